@@ -1,7 +1,10 @@
 // KernelTls: what is missing for it, and what follows from records that are no data.
 #include "child/protocol/kernel_tls.h"
 
+#include "common/unique_fd.h"
+
 #include <cerrno>
+#include <sys/socket.h>
 
 #include "unit/cmocka_cpp.h"
 
@@ -50,6 +53,22 @@ void what_only_openssl_could_answer_is_refused(void **) {
     assert_true(contains(again, "record of type 22"));
 }
 
+// The kernel makes a record of what one call sends.
+void one_call_sends_one_record_at_most(void **) {
+    int ends[2];
+    assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
+    std::string sent = std::string(5000, 'a') + std::string(5000, 'b');
+    std::string received(sent.size(), '\0');
+    const UniqueFd near(ends[0]);
+    const UniqueFd far(ends[1]);
+    const iovec parts[] = {{sent.data(), 5000}, {sent.data() + 5000, 5000}, {sent.data(), 1}};
+    const ssize_t written = KernelTls(near.get(), {}).write(parts);
+    const ssize_t arrived = recv(far.get(), received.data(), received.size(), 0);
+    assert_int_equal(written, 8192);
+    assert_int_equal(arrived, 8192);
+    assert_memory_equal(received.data(), sent.data(), 8192);
+}
+
 } // namespace
 
 int main() {
@@ -57,6 +76,7 @@ int main() {
         cmocka_unit_test(it_takes_a_library_and_a_kernel),
         cmocka_unit_test(a_goodbye_is_the_end),
         cmocka_unit_test(what_only_openssl_could_answer_is_refused),
+        cmocka_unit_test(one_call_sends_one_record_at_most),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);
 }

@@ -18,6 +18,10 @@ namespace pgbalancer {
 // "protocol=TLSv1.3, cipher=…, bits=256", as PostgreSQL logs it. The longest name that OpenSSL has fits in.
 using EncryptionTerms = FixedText<72>;
 
+// Most bytes of data in a record that is sent, as with PostgreSQL. libpq may have room for no more. Older versions
+// leave the rest of a longer record inside OpenSSL, and an asynchronous client then waits on its socket for ever.
+inline constexpr size_t kTlsRecordBytes = 8192;
+
 class EncryptedStream {
   public:
     EncryptedStream() = default;

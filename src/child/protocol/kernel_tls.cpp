@@ -4,6 +4,7 @@
 #include "common/tls_credentials.h"
 #include "common/unique_fd.h"
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <linux/tls.h>
@@ -17,6 +18,8 @@ namespace {
 
 // Before, what is sent could go wrong when the socket took a part of it (OpenSSL's changes in 3.5.7).
 constexpr unsigned long kOpenSslNeeded = 0x30500070;
+
+constexpr size_t kMostParts = 64; // of one record
 
 // RFC 8446, B.1 to B.3
 constexpr uint8_t kAlert = 21;
@@ -95,10 +98,17 @@ ssize_t KernelTls::read(std::span<char> room) {
     return -1;
 }
 
+// The kernel ends a record with each call, so a call takes no more than a record may hold.
 ssize_t KernelTls::write(std::span<const iovec> parts) {
+    iovec record[kMostParts];
+    size_t count = 0;
+    for (size_t room = kTlsRecordBytes; room > 0 && count < std::min(parts.size(), kMostParts); count++) {
+        record[count] = {parts[count].iov_base, std::min(parts[count].iov_len, room)};
+        room -= record[count].iov_len;
+    }
     msghdr message{};
-    message.msg_iov = const_cast<iovec *>(parts.data());
-    message.msg_iovlen = parts.size();
+    message.msg_iov = record;
+    message.msg_iovlen = count;
     return sendmsg(fd_, &message, MSG_NOSIGNAL);
 }
 

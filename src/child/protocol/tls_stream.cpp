@@ -17,8 +17,6 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kTlsRecordBytes = 16384;
-
 std::string common_name(const X509_NAME *name) {
     const int place = X509_NAME_get_index_by_NID(name, NID_commonName, -1);
     const ASN1_STRING *text = place < 0 ? nullptr : X509_NAME_ENTRY_get_data(X509_NAME_get_entry(name, place));
