@@ -1,6 +1,8 @@
 """Kernels and container runtimes that refuse what pgbalancer asks for."""
 
+import os
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -56,6 +58,21 @@ def test_the_log_says_at_the_start_and_after_a_change_how_bytes_are_transferred(
 def test_without_io_uring_many_are_served_at_a_time(make_refused, dbname):
     balancer = make_refused(IO_URING_SETUP)
     assert "io_uring: Operation not permitted" in balancer.log_text()
+    assert_serves_many(balancer, dbname)
+
+
+def test_a_ring_that_cannot_send_is_not_used(session_directory, make_balancer, dbname):
+    library = session_directory.make("ring") / "early_io_uring.so"
+    source = Path(__file__).parent.parent / "support" / "early_io_uring.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    # A program that was built with AddressSanitizer wants that library first.
+    sanitizer = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
+    balancer = make_balancer(environment={"LD_PRELOAD": str(library), "ASAN_OPTIONS": sanitizer})
+    assert_serves_many(balancer, dbname)
+    assert "so each send and receive is a system call of its own" in balancer.log_text()
+
+
+def assert_serves_many(balancer, dbname):
     where = ["-h", balancer.host, "-p", str(balancer.port), "-U", "app", dbname]
     done = subprocess.run(
         [postgres_program("pgbench"), "-n", "-c", "16", "-t", "200", "-f", "-", *where],

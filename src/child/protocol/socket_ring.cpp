@@ -1,5 +1,7 @@
 #include "child/protocol/socket_ring.h"
 
+#include "common/c_handle.h"
+
 #include <cerrno>
 #include <cstring>
 #include <liburing.h>
@@ -7,11 +9,26 @@
 
 namespace pgbalancer {
 
+namespace {
+
+// Linux 5.1 to 5.5 make a ring, but know neither these operations nor the question.
+bool can_send_and_receive(io_uring &ring) {
+    const CHandle<io_uring_probe, io_uring_free_probe> probe(io_uring_get_probe_ring(&ring));
+    return probe && io_uring_opcode_supported(probe.get(), IORING_OP_SEND) != 0 &&
+           io_uring_opcode_supported(probe.get(), IORING_OP_RECV) != 0;
+}
+
+} // namespace
+
 Result<std::shared_ptr<SocketRing>> SocketRing::make() {
     auto ring = std::make_unique<io_uring>();
     const int failed = io_uring_queue_init(kMost, ring.get(), 0);
     if (failed != 0) {
         return Error{.message = strerror(-failed), .sqlstate = {}};
+    }
+    if (!can_send_and_receive(*ring)) {
+        io_uring_queue_exit(ring.get());
+        return Error{.message = "the kernel does not offer it for sockets", .sqlstate = {}};
     }
     return std::shared_ptr<SocketRing>(new SocketRing(std::move(ring)));
 }

@@ -23,7 +23,7 @@ class SocketRing {
         ssize_t result; // as send()'s and recv()'s, but the error's number below zero
     };
 
-    // Error: the kernel refuses it, as many containers do.
+    // Error: the kernel refuses it, as many containers do, or cannot send and receive with it.
     static Result<std::shared_ptr<SocketRing>> make();
     ~SocketRing();
     SocketRing(const SocketRing &) = delete;
