@@ -29,6 +29,29 @@ void shares_become_equal_and_stay_so(void **) {
 
 void what_is_not_used_goes(void **) { assert_true(gives_way(1, 4, kIdleGivesWayMs)); }
 
+void a_released_connection_goes_to_the_lane_with_few(void **) {
+    const struct {
+        SlotClaim owner;
+        SlotClaim needy;
+        bool taken;
+    } cases[] = {
+        {{16, 5000}, {0, 0}, true},
+        {{2, 5000}, {0, 0}, true},
+        {{15, 5000}, {1, kMaxOvertakenMs - 1}, false},
+        {{15, 5000}, {1, kMaxOvertakenMs}, true},
+        {{8, 0}, {7, 5000}, false}, // the shares are equal
+        {{1, -1}, {15, 5000}, false},
+        {{1, -1}, {0, 0}, true},
+        {{1, 10}, {0, 10}, false}, // more pools than slots: they take turns
+        {{1, 10}, {0, 10 + kMaxOvertakenMs}, true},
+    };
+    for (const auto &c : cases) {
+        assert_int_equal(is_taken_over(c.owner, c.needy), c.taken);
+    }
+    assert_true(comes_before({0, 1}, {3, 5000}));
+    assert_true(comes_before({0, 2}, {0, 1}));
+}
+
 } // namespace
 
 int main() {
@@ -36,6 +59,7 @@ int main() {
         cmocka_unit_test(who_has_nothing_is_given_way_to),
         cmocka_unit_test(shares_become_equal_and_stay_so),
         cmocka_unit_test(what_is_not_used_goes),
+        cmocka_unit_test(a_released_connection_goes_to_the_lane_with_few),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);
 }

@@ -13,8 +13,6 @@ namespace pgbalancer {
 
 namespace {
 
-// How long the first waiter of one pool may be overtaken by those of another that keeps its connections busy.
-constexpr int64_t kMaxOvertakenMs = 50;
 // A login that takes longer makes the node suspicious, long before connect_timeout.
 constexpr int64_t kSlowLoginMs = 1000;
 
@@ -148,9 +146,10 @@ void Pools::give_back(ServerConnection &server) {
             return; // comes again when its owner has them
         }
         server.close();
-        open_for(lane);
         if (waiting_ > lane.waiters.size()) {
-            for_each_lane([this](Lane &other) { open_for(other); }); // perhaps it was to make room: see retire()
+            open_for_all(); // perhaps it was to make room: see retire()
+        } else {
+            open_for(lane);
         }
         return;
     }
@@ -200,29 +199,43 @@ void Pools::give_to(ServerConnection &server, Lane &lane) {
     waiter->on_lease(server);
 }
 
-// Another lane's first waiter, if it has waited clearly longer, has nobody to serve him and all slots are taken: the
-// connection just released makes room for one of his.
-bool Pools::serve_other(Lane &released) {
-    if (waiting_ == released.waiters.size() || free_slot() >= 0 || is_retiring()) {
-        return false;
-    }
-    Lane *hungry = nullptr;
+SlotClaim Pools::claim_of(const Lane &lane) const {
+    return {.connections = lane.open,
+            .waited_ms = lane.waiters.empty() ? -1 : worker_.now_ms() - lane.waiters.front()->waiting_since_ms()};
+}
+
+// The lane that is next to get a slot, of those that could open a connection now. Null: none needs one.
+Lane *Pools::neediest_lane() {
+    Lane *neediest = nullptr;
     for_each_lane([&](Lane &lane) {
-        if (&lane != &released && lane.node >= 0 && !lane.served() && away_since_ms(lane.node) == 0 &&
-            gives_way(released.open, lane.open, 0) &&
-            (hungry == nullptr ||
-             lane.waiters.front()->waiting_since_ms() < hungry->waiters.front()->waiting_since_ms())) {
-            hungry = &lane;
+        if (!lane.served() && lane.node >= 0 && away_since_ms(lane.node) == 0 && worker_.now_ms() >= lane.retry_ms &&
+            (neediest == nullptr || comes_before(claim_of(lane), claim_of(*neediest)))) {
+            neediest = &lane;
         }
     });
-    if (hungry == nullptr) {
-        return false;
+    return neediest;
+}
+
+// The lane to which the next connection that `owner` releases has to give its slot. Null: none.
+Lane *Pools::lane_taking_over(const Lane &owner) {
+    if (waiting_ == owner.waiters.size() || free_slot() >= 0 || is_retiring()) {
+        return nullptr;
     }
-    if (!released.waiters.empty() &&
-        hungry->waiters.front()->waiting_since_ms() + kMaxOvertakenMs > released.waiters.front()->waiting_since_ms()) {
-        return false;
+    Lane *needy = neediest_lane();
+    return needy != nullptr && is_taken_over(claim_of(owner), claim_of(*needy)) ? needy : nullptr;
+}
+
+// A slot has become free.
+void Pools::open_for_all() {
+    if (Lane *needy = neediest_lane()) {
+        open_for(*needy);
     }
-    return serve(*hungry, released);
+    for_each_lane([this](Lane &lane) { open_for(lane); });
+}
+
+bool Pools::serve_other(Lane &released) {
+    Lane *needy = lane_taking_over(released);
+    return needy != nullptr && serve(*needy, released);
 }
 
 bool Pools::serve(Lane &hungry, Lane &released) {
@@ -268,7 +281,7 @@ void Pools::on_departed(int slot) {
     worker_.shared().connection(worker_.index(), slot).clear();
     count();
     if (waiting_ > 0) {
-        for_each_lane([this](Lane &lane) { open_for(lane); });
+        open_for_all();
     }
 }
 

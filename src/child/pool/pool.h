@@ -9,6 +9,7 @@
 // Single-threaded; nothing blocks.
 #pragma once
 
+#include "child/pool/slot_policy.h"
 #include "child/pool/waiter.h"
 #include "child/server/account.h"
 #include "child/server/departures.h"
@@ -165,6 +166,10 @@ class Pools final : public Lender {
     bool anyone_waits_for(const ServerConnection &server) const {
         return waiting_ > 0 && !lane_of(server).waiters.empty();
     }
+    // A session waits for this connection, or for its slot.
+    bool is_wanted(const ServerConnection &server) {
+        return !lane_of(server).waiters.empty() || lane_taking_over(lane_of(server)) != nullptr;
+    }
     int open_connections() const { return open_; }
     // The primary could not be reached a moment ago, or had no connection left.
     bool is_refused() const;
@@ -191,6 +196,10 @@ class Pools final : public Lender {
     bool make_room(const Lane &for_whom, bool at_any_price);
     bool serve(Lane &hungry, Lane &released);
     bool serve_other(Lane &released);
+    SlotClaim claim_of(const Lane &lane) const;
+    Lane *neediest_lane();
+    Lane *lane_taking_over(const Lane &owner);
+    void open_for_all();
     bool serves(int node) const;
     bool has_moved(const ServerConnection &server) const;
     void lose(int node);

@@ -18,4 +18,34 @@ constexpr bool gives_way(int has, int needer_has, int64_t idle_ms) {
     return needer_has == 0 || has > needer_has + 1 || idle_ms >= kIdleGivesWayMs;
 }
 
+// How long a lane's first waiter may be overtaken by the waiters of a lane that keeps its connections busy.
+inline constexpr int64_t kMaxOvertakenMs = 50;
+
+// A lane's claim to a slot.
+struct SlotClaim {
+    int connections = 0;    // with those that are being opened
+    int64_t waited_ms = -1; // by its first waiter; -1: no session waits
+};
+
+// Which of two lanes with waiters gets a slot first: the one with fewer connections, then the one that has waited
+// longer.
+constexpr bool comes_before(SlotClaim one, SlotClaim other) {
+    return one.connections != other.connections ? one.connections < other.connections : one.waited_ms > other.waited_ms;
+}
+
+// Whether a connection that `owner` has just released is closed to make room for `needy`. The length of the owner's
+// queue counts only for its last connection: otherwise a pool with many clients would make all pools wait as long.
+constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
+    if (!gives_way(owner.connections, needy.connections, 0)) {
+        return false;
+    }
+    if (owner.waited_ms < 0) {
+        return true;
+    }
+    if (owner.connections == 1) {
+        return needy.waited_ms >= owner.waited_ms + kMaxOvertakenMs;
+    }
+    return needy.connections == 0 || needy.waited_ms >= kMaxOvertakenMs; // else one of its own may be free sooner
+}
+
 } // namespace pgbalancer

@@ -156,8 +156,9 @@ bool Session::must_wait(char type) {
 // A client that sends its next statement before the last is answered would keep the server connection for ever: as long
 // as others wait, one statement or batch is under way at a time.
 bool Session::must_give_way(char type) const {
-    return server_ != nullptr && worker_.pools().anyone_waits_for(*server_) && pins_ == kNotPinned && type != 'd' &&
-           type != 'c' && type != 'f' && type != 'S' && type != 'H' && server_->ends_by_itself();
+    return server_ != nullptr && worker_.pools().waiting() > 0 && pins_ == kNotPinned && type != 'd' && type != 'c' &&
+           type != 'f' && type != 'S' && type != 'H' && server_->ends_by_itself() &&
+           worker_.pools().is_wanted(*server_);
 }
 
 // A pinned session keeps its server connection, but begins nothing there while that is held.
