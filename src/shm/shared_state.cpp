@@ -221,6 +221,7 @@ void SharedState::clear_worker(int index) {
         connection(index, static_cast<int>(i)).clear();
     }
     slot.workload.monotonic_ms.store(0, std::memory_order_relaxed);
+    slot.workload.lacks_descriptors.store(0, std::memory_order_relaxed);
     // Whatever was connected to it, or it to, is not any more.
     bump(slot.counters.disconnections, slot.counters.sockets.load(std::memory_order_relaxed));
     for (int node = 0; node < node_places(); node++) {

@@ -317,6 +317,8 @@ void as_few_as_can_keep_the_door(void **) {
         {{worker(900), worker(100), worker(900)}, {true, true, false}},
         {{worker(900), worker(800), worker(0)}, {true, true, true}},
         {{worker(0, false), worker(0), worker(0)}, {true, true, false}}, // the first hangs, or has ended
+        {{Workload{.lacks_descriptors = true}, worker(0)}, {false, true}},
+        {{Workload{.lacks_descriptors = true}, Workload{.lacks_descriptors = true}}, {true, true}},
     };
     for (const auto &c : cases) {
         for (size_t i = 0; i < c.workers.size(); i++) {

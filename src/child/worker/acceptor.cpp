@@ -1,12 +1,11 @@
 #include "child/worker/acceptor.h"
 
 #include "child/session/serving_worker.h"
+#include "child/worker/descriptor_watch.h"
 #include "child/worker/handover.h"
 #include "common/auth_address.h"
-#include "common/log.h"
 
 #include <cerrno>
-#include <cstring>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <sys/socket.h>
@@ -19,8 +18,9 @@ constexpr std::chrono::milliseconds kNoDescriptorTime{100};
 
 } // namespace
 
-Acceptor::Acceptor(ServingWorker &worker, Handover &handover, const std::vector<int> &listeners)
-    : worker_(worker), handover_(handover) {
+Acceptor::Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
+                   const std::vector<int> &listeners)
+    : worker_(worker), handover_(handover), descriptors_(descriptors) {
     for (const int fd : listeners) {
         // What it accepts inherits them. Neither means anything to a Unix-domain socket.
         const int on = 1;
@@ -75,10 +75,14 @@ void Acceptor::accept_one(int listener) {
     UniqueFd fd(accept4(listener, reinterpret_cast<sockaddr *>(&storage), &size, SOCK_NONBLOCK | SOCK_CLOEXEC));
     if (!fd) {
         if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
-            log_at(LogLevel::error, "cannot accept a client: %s", strerror(errno));
+            descriptors_.note_failure(errno);
             pause(kNoDescriptorTime);
         }
         return;
+    }
+    descriptors_.note_opened(fd.get());
+    if (descriptors_.lacks()) {
+        pause(kNoDescriptorTime); // by then another worker polls the listeners, if one has room
     }
     const auto address = PeerAddress::from_sockaddr(reinterpret_cast<const sockaddr *>(&storage), size);
     if (address && !handover_.pass_on(fd)) {

@@ -1,7 +1,7 @@
 // acceptor.h: takes clients off the listeners that all workers share.
 //
 // A worker polls them only while it keeps the door (workload_policy.h), since the kernel wakes everybody who does. When
-// the process is out of descriptors it stops for a moment instead of spinning. Worker process.
+// the process is short of descriptors it stops for a moment instead of spinning. Worker process.
 #pragma once
 
 #include "common/event_loop.h"
@@ -12,12 +12,14 @@
 
 namespace pgbalancer {
 
+class DescriptorWatch;
 class Handover;
 class ServingWorker;
 
 class Acceptor {
   public:
-    Acceptor(ServingWorker &worker, Handover &handover, const std::vector<int> &listeners);
+    Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
+             const std::vector<int> &listeners);
     void start();
     void stop(); // for good
     // Every tick.
@@ -36,6 +38,7 @@ class Acceptor {
 
     ServingWorker &worker_;
     Handover &handover_;
+    DescriptorWatch &descriptors_;
     std::vector<std::unique_ptr<Listener>> listeners_;
     TimerEvent pause_;
     bool running_ = false;

@@ -1,6 +1,7 @@
 #include "child/worker/handover.h"
 
 #include "child/session/serving_worker.h"
+#include "child/worker/descriptor_watch.h"
 #include "common/log.h"
 #include "common/own_machine.h"
 
@@ -20,8 +21,9 @@ uint32_t thousandths(uint64_t part_ns, uint64_t whole_ns) {
 
 } // namespace
 
-Handover::Handover(ServingWorker &worker, int inbox, const std::vector<int> &outboxes)
-    : worker_(worker), accounts_(worker), inbox_(UniqueFd(inbox)), newcomers_(outboxes.size()) {
+Handover::Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbox, const std::vector<int> &outboxes)
+    : worker_(worker), descriptors_(descriptors), accounts_(worker), inbox_(UniqueFd(inbox)),
+      newcomers_(outboxes.size()) {
     for (const int fd : outboxes) {
         outboxes_.emplace_back(UniqueFd(fd));
     }
@@ -68,9 +70,14 @@ void Handover::publish(const std::optional<ProcessorTime> &passed, uint64_t wall
     mine.monotonic_ms.store(worker_.now_ms(), std::memory_order_relaxed);
 }
 
+bool Handover::lacks_descriptors(int worker) const {
+    return worker_.shared().worker(worker).workload.lacks_descriptors.load(std::memory_order_relaxed) != 0;
+}
+
+// A client is lost if it is sent to a worker that has no descriptor for it.
 bool Handover::serves(int worker) const {
-    return worker_.shared().worker(worker).state.load(std::memory_order_acquire) ==
-           static_cast<uint32_t>(WorkerState::serving);
+    return !lacks_descriptors(worker) && worker_.shared().worker(worker).state.load(std::memory_order_acquire) ==
+                                             static_cast<uint32_t>(WorkerState::serving);
 }
 
 // A worker that hangs says nothing.
@@ -110,6 +117,7 @@ void Handover::look_at_others() {
             static_cast<int64_t>(worker.counters.oldest_wait_us.load(std::memory_order_relaxed) / 1000);
         const uint32_t free = connections - std::min(connections, read(worker.counters.active_connections));
         workers.push_back({.serves = runs(i),
+                           .lacks_descriptors = lacks_descriptors(i),
                            .busy = read(worker.workload.busy),
                            .queued = read(worker.workload.queued),
                            .active_clients = read(worker.workload.active_clients),
@@ -240,7 +248,7 @@ bool Handover::pass_on(const UniqueFd &client) {
     int to = worker_.index();
     if (worker_.is_full()) {
         to = choose_to_make_room(count(&WorkerCountersShm::logging_in), to);
-    } else if (clients >= std::min(most, kTooMany)) {
+    } else if (clients >= std::min(most, kTooMany) || descriptors_.lacks()) {
         to = choose_for_newcomer(count_with_those_sent(), to, clients < most ? kTooMany : 1);
     }
     const auto at = static_cast<size_t>(to);
@@ -287,6 +295,9 @@ void Handover::receive() {
         }
         if (!*message) {
             return;
+        }
+        if ((*message)->fd) {
+            descriptors_.note_opened((*message)->fd.get());
         }
         if ((*message)->type == ControlType::open_connection) {
             open_connection(worker_, **message);

@@ -22,6 +22,7 @@
 
 namespace pgbalancer {
 
+class DescriptorWatch;
 class Session;
 class ServingWorker;
 
@@ -29,7 +30,7 @@ class Handover {
   public:
     // `inbox`: this worker's end to receive from; `outboxes`: by worker, its own unused. None: there is no other
     // worker.
-    Handover(ServingWorker &worker, int inbox, const std::vector<int> &outboxes);
+    Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbox, const std::vector<int> &outboxes);
     void start();
     void stop(); // sends no more; still receives
 
@@ -53,6 +54,7 @@ class Handover {
     void follow(const HandoverPlan &plan);
     bool wanted() const { return plan_.clients > 0; }
     void publish(const std::optional<ProcessorTime> &passed, uint64_t wall_ns, uint32_t active_clients);
+    bool lacks_descriptors(int worker) const;
     bool serves(int worker) const;
     bool runs(int worker) const;
     // Of each worker; kNotServing for one that takes none.
@@ -68,6 +70,7 @@ class Handover {
     void close_sent();
 
     ServingWorker &worker_;
+    DescriptorWatch &descriptors_;
     ServedAccounts accounts_;
     ControlChannel inbox_;
     IoEvent mail_;

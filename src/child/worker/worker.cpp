@@ -36,8 +36,9 @@ int run_worker(WorkerContext context) {
 }
 
 WorkerProcess::WorkerProcess(WorkerContext given)
-    : ServingWorker(std::move(given)), handover_(*this, context().inbox, context().outboxes),
-      acceptor_(*this, handover_, context().listeners) {}
+    : ServingWorker(std::move(given)), descriptors_(shared().worker(index()).workload),
+      handover_(*this, descriptors_, context().inbox, context().outboxes),
+      acceptor_(*this, handover_, descriptors_, context().listeners) {}
 
 int WorkerProcess::run() {
     start();
@@ -136,6 +137,7 @@ void WorkerProcess::on_tick() {
     if (passed) {
         share_processors(*passed, wall_ns);
     }
+    descriptors_.look();
     handover_.tick(passed, wall_ns, active);
     acceptor_.keep_door(handover_.keeps_door());
     if (draining() && leaves_by_ms_ == 0) {

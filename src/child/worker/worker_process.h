@@ -5,6 +5,7 @@
 #include "child/session/serving_worker.h"
 #include "child/worker/acceptor.h"
 #include "child/worker/courtesy.h"
+#include "child/worker/descriptor_watch.h"
 #include "child/worker/handover.h"
 #include "child/worker/processor_time.h"
 #include "common/event_loop.h"
@@ -53,6 +54,7 @@ class WorkerProcess final : public ServingWorker {
     const bool may_wait_for_turn_ = sched_getscheduler(0) == SCHED_OTHER; // else somebody has chosen another policy
     bool waits_for_turn_ = false;                                         // SCHED_BATCH
     int64_t last_tick_ms_ = 0;
+    DescriptorWatch descriptors_;
     Handover handover_;
     Acceptor acceptor_;
 };

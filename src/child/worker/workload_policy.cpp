@@ -133,6 +133,9 @@ HandoverPlan plan_handover(std::span<const Workload> workers, int self) {
 }
 
 bool keeps_door(std::span<const Workload> workers, int self) {
+    if (workers[static_cast<size_t>(self)].lacks_descriptors) {
+        return std::ranges::none_of(workers, &Workload::serves);
+    }
     return std::ranges::all_of(workers.first(static_cast<size_t>(self)),
                                [](const Workload &before) { return !before.serves || before.busy >= kWantsHelp; });
 }

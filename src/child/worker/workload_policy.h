@@ -21,10 +21,11 @@ namespace pgbalancer {
 
 // Of one worker, since the tick before. Shares of time are in thousandths.
 struct Workload {
-    bool serves = false;         // and has said so a moment ago
-    uint32_t busy = 0;           // on a processor
-    uint32_t queued = 0;         // ready to run, while others had the processors
-    uint32_t active_clients = 0; // that have sent or been told something, or wait for an answer
+    bool serves = false;            // and has said so a moment ago
+    bool lacks_descriptors = false; // then it does not count as serving
+    uint32_t busy = 0;              // on a processor
+    uint32_t queued = 0;            // ready to run, while others had the processors
+    uint32_t active_clients = 0;    // that have sent or been told something, or wait for an answer
     uint32_t waiting_clients = 0;
     uint32_t wait_ms = 0;          // of the first of them
     uint32_t connections = 0;      // to servers, that it may have and no client keeps for itself
@@ -43,7 +44,7 @@ struct HandoverPlan {
 HandoverPlan plan_handover(std::span<const Workload> workers, int self);
 
 // Whether this one takes clients off the listeners: the first that serves does, and each next one as long as all before
-// it are busy.
+// it are busy. A worker that lacks descriptors does only if no worker serves.
 bool keeps_door(std::span<const Workload> workers, int self);
 
 // Which worker takes a client that `self` has let in: another that has clearly fewer, if that many more than those are

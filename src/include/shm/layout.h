@@ -132,6 +132,8 @@ struct alignas(kCacheLineBytes) WorkloadShm {
     std::atomic<uint32_t> relieved{0};    // 1 = clients had to leave lately
     std::atomic<uint32_t> refused{0};     // 1 = some server takes no more connections
     std::atomic<int64_t> monotonic_ms{0}; // when this was written; 0 = never
+
+    std::atomic<uint32_t> lacks_descriptors{0}; // 1 = it can open few or none; written at once, also by a lone worker
 };
 
 struct alignas(kCacheLineBytes) WorkerShm {

@@ -46,6 +46,11 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     if (!any_worker_serves(shared)) {
         add("no worker serves clients");
     }
+    for (int i = 0; i < shared.worker_count(); i++) {
+        if (shared.worker(i).workload.lacks_descriptors.load(std::memory_order_relaxed) != 0) {
+            add("worker " + std::to_string(i) + " is short of file descriptors");
+        }
+    }
     for (const NodeReport &node : nodes) {
         const NodeSnapshot &snapshot = node.snapshot;
         if ((snapshot.status != NodeStatus::up && !is_taken_out(node.snapshot.status)) || snapshot.refuses_logins) {
