@@ -49,6 +49,10 @@ class Account {
     void forget_defaults();
     void forget(const ServerConnection &closed) { asked_ = asked_ == &closed ? nullptr : asked_; }
 
+    // A server has ended one of its connections by idle_session_timeout.
+    bool has_idle_timeout() const { return has_idle_timeout_; }
+    void note_idle_timeout() { has_idle_timeout_ = true; }
+
   protected:
     Account(std::string database, std::string user, Database &known)
         : database_(std::move(database)), user_(std::move(user)), known_(known) {}
@@ -69,6 +73,7 @@ class Account {
     const ServerConnection *asked_ = nullptr; // for it
     int64_t defaults_us_ = 0;
     bool plain_ = true;
+    bool has_idle_timeout_ = false;
 };
 
 } // namespace pgbalancer

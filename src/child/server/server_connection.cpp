@@ -19,11 +19,19 @@
 
 namespace pgbalancer {
 
+namespace {
+
+// A connection that was idle for less is not expected to meet idle_session_timeout, unless one of its account has.
+constexpr int64_t kShortIdleMs = 10;
+
+} // namespace
+
 ServerConnection::ServerConnection(Lender &lender, Account &account, int slot, int node)
     : OwedReplies(static_cast<size_t>(lender.worker().config().prepared_statement_cache_size)), lender_(lender),
       worker_(lender.worker()), out_(worker_.to_servers()), account_(account), slot_(slot), node_(node),
       age_share_(static_cast<uint8_t>(worker_.dice().roll())), opened_ms_(worker_.now_ms()),
-      established_(worker_.no_settings()), shown_(worker_, slot) {}
+      copies_after_ms_(account.has_idle_timeout() ? 0 : kShortIdleMs), established_(worker_.no_settings()),
+      shown_(worker_, slot) {}
 
 ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
 
@@ -354,11 +362,32 @@ void ServerConnection::close_unopened() {
 void ServerConnection::lease_to(Lessee &lessee) {
     lessee_ = &lessee;
     unanswered_ = false;
+    input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
     state_ = State::leased;
     if (shown_.count_lease() > 0) {
         bump(worker_.counters().reuses);
     }
     publish_lease();
+}
+
+void ServerConnection::begin_input_copy(const char *first, const VirtualTransaction &transaction, bool is_read) {
+    if (expected().owes(Purpose::client) || transaction_status() != 'I') {
+        input_.give_up(); // the lease began with another message, such as one that is too large to be kept
+        return;
+    }
+    if (!is_read) {
+        kept_read_.clear();
+    }
+    unanswered_ = true;
+    input_.begin(first, transaction);
+}
+
+void ServerConnection::copy_input(std::string_view handled) {
+    if (unanswered_) {
+        input_.add(handled);
+    } else {
+        input_.give_up();
+    }
 }
 
 void ServerConnection::end_lease() {

@@ -14,6 +14,7 @@
 #include "child/protocol/wire.h"
 #include "child/server/drawn_here.h"
 #include "child/server/established.h"
+#include "child/server/input_copy.h"
 #include "child/server/opening.h"
 #include "child/server/owed_replies.h"
 #include "child/server/own_answer.h"
@@ -135,9 +136,19 @@ class ServerConnection final : public Endpoint, public OwedReplies {
         unanswered_ = true;
     }
     // Null if there is none, or the client has heard something of it.
-    const std::string *unanswered_read() const { return unanswered_ ? &kept_read_ : nullptr; }
+    const std::string *unanswered_read() const { return unanswered_ && !kept_read_.empty() ? &kept_read_ : nullptr; }
     // Null if none is under way.
     ReadGuard *read_guard() { return guard_ != nullptr && guard_->active() ? guard_.get() : nullptr; }
+
+    // -- The server's idle_session_timeout (input_copy.h).
+    // The connection was idle for a while before this lease, and the client has sent nothing on it yet.
+    bool may_time_out() const { return input_.is_wanted(); }
+    // `first`: the message that is about to be sent. `is_read`: keep_read() has been called for it.
+    void begin_input_copy(const char *first, const VirtualTransaction &transaction, bool is_read);
+    bool copies_input() const { return input_.is_on(); }
+    void copy_input(std::string_view handled);
+    // Null unless the timeout has ended the connection before the server read any of this.
+    const InputCopy *unread_input() const { return timed_out_ && unanswered_ && input_.is_on() ? &input_ : nullptr; }
 
     // Sends a Query of pgbalancer's own.
     void send_internal_query(std::string_view sql, Purpose purpose);
@@ -308,11 +319,14 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // What passes
     bool pass_through_ = false;  // replication: no account is kept
     bool forward_rest_ = false;  // of the message whose body is passing through
-    bool unanswered_ = false;    // kept_read_
+    bool unanswered_ = false;    // kept_read_, input_
+    bool timed_out_ = false;     // by the server's idle_session_timeout
     uint64_t rest_bytes_ = 0;    // of the message passing through
     int64_t batch_began_ms_ = 0; // 0: nothing of a client is under way
     Buffer in_;
     std::string kept_read_;
+    InputCopy input_;
+    int64_t copies_after_ms_; // of idleness
     std::unique_ptr<ReadGuard> guard_;
 
     // What is there

@@ -299,8 +299,18 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
 
 // Whatever was going on, this is the last thing the server says.
 bool ServerConnection::on_last_words(const ServerReport &report, std::string_view body) {
+    timed_out_ = report.sqlstate == "57P05";
+    if (timed_out_) {
+        account_.note_idle_timeout();
+    }
     if (lessee_ == nullptr) {
         close(); // before anybody leases it
+        return false;
+    }
+    // The connection was idle in the pool, which is no fault of the session's or of the node's.
+    if (timed_out_ && (lessee_->outlives_server() || !lessee_->logged_in())) {
+        farewell_ = Farewell::with_its_server; // what has not been answered is not committed
+        lose();
         return false;
     }
     NodeCountersShm &counters = worker_.shared().node_counters(worker_.index(), node_);

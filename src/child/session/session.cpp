@@ -288,8 +288,13 @@ size_t Session::process(std::string_view data) {
     }
     // A pause must leave what it is about with the kernel's and our buffers, not with the gatherer.
     worker_.to_servers().flush();
-    if (server_ != nullptr && server_->blocked()) {
-        intake_.await(Wait::server);
+    if (server_ != nullptr) {
+        if (server_->copies_input()) {
+            server_->copy_input(data.substr(0, pos));
+        }
+        if (server_->blocked()) {
+            intake_.await(Wait::server);
+        }
     }
     return pos;
 }

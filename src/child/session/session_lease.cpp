@@ -99,7 +99,10 @@ void Session::on_lease_failed(std::string_view report_body) {
 // The server connection is given the session's settings. It waits for the answer: were a setting refused, what follows
 // must not run with the wrong one.
 void Session::bring_in_line() {
-    const bool asks = phase_ == Phase::login && worker_.pools().may_be_behind(*server_); // for what it reports
+    // A login may ask for what the server reports now. In session mode that also starts the server's
+    // idle_session_timeout anew: the connection's time in the pool must not count against the client.
+    const bool asks = phase_ == Phase::login &&
+                      (worker_.pools().may_be_behind(*server_) || (pins_ != kNotPinned && server_->may_time_out()));
     if (server_->settings() == settings_.now() && !asks) {
         report_changes();
         return;

@@ -127,6 +127,14 @@ Session::Interrupted Session::interrupted(const ServerConnection &server, const 
 bool Session::outlives_server() const { return phase_ == Phase::ready && pins_ == kNotPinned; }
 
 void Session::on_server_lost(const ServerConnection &server) {
+    if (const InputCopy *unread = server.unread_input()) {
+        forget_server();
+        virtual_ = unread->transaction();
+        intake_.stream(0, false); // a message that was passing through begins again
+        intake_.put_back(unread->bytes());
+        try_elsewhere();
+        return;
+    }
     const Owed owed(server.expected());
     if (const std::string *read = server.unanswered_read();
         read != nullptr && owed.one && pins_ == kNotPinned && server.farewell() != Farewell::alone) {

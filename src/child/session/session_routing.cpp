@@ -73,8 +73,14 @@ bool Session::lease_chosen(std::string_view data) {
     if (destination_.is_chosen()) {
         server_->begin_read(data.substr(0, destination_.left()));
         destination_.begin_read();
-    } else if (const size_t kept = destination_.take_kept(); kept > 0) {
+        return true;
+    }
+    const size_t kept = destination_.take_kept();
+    if (kept > 0) {
         server_->keep_read(data.substr(0, kept));
+    }
+    if (server_->may_time_out() && !destination_.is_read()) {
+        server_->begin_input_copy(data.data(), virtual_, kept > 0);
     }
     return true;
 }
