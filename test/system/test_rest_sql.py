@@ -403,3 +403,29 @@ def test_lost_servers(make_balancer, session_directory):
     finally:
         with contextlib.suppress(RuntimeError):
             cluster.stop()
+
+
+@pytest.mark.parametrize(
+    "written, type_name",
+    [
+        ("1234567890123456.78", "numeric"), ("-0.1234567890123456789012345", "numeric"), ("10.50", "numeric"), ("1.5e-7", "numeric"),
+        ("123456789012345678901234567890", "numeric"), ("1e400", "numeric"), ("9223372036854775807", "bigint"), ("0.1", "float8"),
+        ('{"n":[1234567890123456.78,true,null,{}],"\\"1\\\\":"2.50","e":-1}', "json"),
+    ],
+)  # fmt: skip
+def test_a_number_keeps_its_digits(rest, cluster, written, type_name):
+    body = f'{{"ignored": [1, 2.5], "params": [3, {written}], "query": "SELECT $2::{type_name}::text WHERE $1 = 3"}}'
+    answer = rest.post("/api/sql", body.encode())
+    assert answer.status == 200, answer.text
+    assert answer.json["result"]["rows"] == [[cluster.primary.scalar(f"SELECT '{written}'::{type_name}::text")]]
+
+
+def test_a_whole_number_that_was_a_double_is_an_integer(rest):
+    answer = rest.post("/api/sql", b'{"query": "SELECT $1::int, $2::int, $3::int", "params": [7.0, 1e3, 1.0E7]}')
+    assert answer.json["result"]["rows"] == [[7, 1000, 10000000]]
+
+
+@pytest.mark.parametrize("written", ["01", "1.", "-", "1e", "+1", "1-2", ".5", "1 2"])
+def test_what_is_no_number_stays_malformed(rest, written):
+    answer = rest.post("/api/sql", f'{{"query": "SELECT $1", "params": [{written}]}}'.encode())
+    assert answer.status == 400 and "not JSON" in answer.text

@@ -3,28 +3,14 @@
 #include "restapi/core/api.h"
 #include "restapi/core/body_fields.h"
 #include "restapi/helios/helios_handlers.h"
+#include "restapi/helios/sql_parameters.h"
 #include "restapi/http/responses.h"
-
-#include <charconv>
 
 namespace pgbalancer {
 
 namespace {
 
 constexpr size_t kMostParameters = 65535; // of the protocol
-
-// What the server reads as a value of whichever type the statement wants there.
-std::optional<std::string> parameter_text(const json_t *value) {
-    switch (json_typeof(value)) {
-    case JSON_NULL: return std::nullopt;
-    case JSON_STRING: return std::string(json_string_value(value), json_string_length(value));
-    case JSON_REAL: {
-        char text[32]; // the shortest that means the same number
-        return std::string(text, std::to_chars(text, text + sizeof text, json_real_value(value)).ptr);
-    }
-    default: return Json::share(value).text();
-    }
-}
 
 HttpResponse sql_response(const ApiCall &call, SqlAnswer answer) {
     if (answer.end == SqlAnswer::End::done) {
@@ -60,11 +46,14 @@ Reply post_helios_sql(Api &api, ApiCall &call) {
     // know.
     HttpRequest request;
     request.headers = {{"content-type", "application/json"}};
-    request.body = std::exchange(call.request.body, {});
+    const std::string written = std::exchange(call.request.body, {});
+    SqlParameters values(written);
+    request.body = values.take_indexed_body();
     BodyFields body(request);
     SqlQuestion question{.text = body.required_text("query")};
     if (auto problem = body.syntax_problem()) {
-        return problem;
+        request.body = written; // the message is to quote what the client wrote
+        return BodyFields(request).syntax_problem().value_or(*problem);
     }
     if (trimmed(question.text).empty()) {
         return call.face->refuse(400, "invalid_value", "Empty query");
@@ -76,7 +65,7 @@ Reply post_helios_sql(Api &api, ApiCall &call) {
                                  "params must be an array of at most " + std::to_string(kMostParameters) + " values");
     }
     for (size_t i = 0; i < count; i++) {
-        question.values.push_back(parameter_text(json_array_get(parameters, i)));
+        question.values.push_back(values.text_of(json_array_get(parameters, i)));
     }
     api.sql().run(call, std::move(question), sql_response);
     return std::nullopt;

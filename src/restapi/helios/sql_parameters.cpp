@@ -1,0 +1,120 @@
+#include "restapi/helios/sql_parameters.h"
+
+#include <algorithm>
+#include <charconv>
+#include <cmath>
+#include <limits>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr std::string_view kDigits = "0123456789";
+
+bool skip_one_of(std::string_view &text, std::string_view characters) {
+    const bool found = !text.empty() && characters.find(text.front()) != std::string_view::npos;
+    text.remove_prefix(found ? 1 : 0);
+    return found;
+}
+
+bool skip_digits(std::string_view &text) {
+    const size_t count = std::min(text.find_first_not_of(kDigits), text.size());
+    text.remove_prefix(count);
+    return count > 0;
+}
+
+// RFC 8259, section 6.
+bool is_json_number(std::string_view text) {
+    skip_one_of(text, "-");
+    if (!(skip_one_of(text, "0") || skip_digits(text)) || (skip_one_of(text, ".") && !skip_digits(text))) {
+        return false;
+    }
+    if (skip_one_of(text, "eE")) {
+        skip_one_of(text, "+-");
+        return skip_digits(text) && text.empty();
+    }
+    return text.empty();
+}
+
+// Of the string, the number or else the one byte at the start of `text`.
+size_t token_length(std::string_view text) {
+    if (text.front() == '"') {
+        size_t end = 1;
+        while (end < text.size() && text[end] != '"') {
+            end += text[end] == '\\' ? 2U : 1U;
+        }
+        return std::min(end + 1, text.size());
+    }
+    return std::clamp<size_t>(text.find_first_not_of("0123456789+-.eE"), 1, text.size());
+}
+
+// Programs write a whole number as 7.0 or 1.0E7 when they keep it in a double. The server's integer types refuse both.
+std::string whole_if_exact(std::string_view number) {
+    if (number.ends_with(".0")) {
+        return std::string(number.substr(0, number.size() - 2));
+    }
+    constexpr double kLargestExact = 1e15;
+    double value = 0;
+    const bool exact = number.find_first_of("eE") <= std::numeric_limits<double>::digits10 &&
+                       std::from_chars(number.data(), number.data() + number.size(), value).ec == std::errc() &&
+                       std::abs(value) <= kLargestExact && value == std::floor(value);
+    return exact ? std::to_string(static_cast<int64_t>(value)) : std::string(number);
+}
+
+} // namespace
+
+SqlParameters::SqlParameters(std::string_view body) {
+    indexed_.reserve(body.size());
+    while (!body.empty()) {
+        const std::string_view token = body.substr(0, token_length(body));
+        body.remove_prefix(token.size());
+        if (is_json_number(token)) {
+            indexed_ += std::to_string(numbers_.size());
+            numbers_.push_back(token);
+        } else {
+            indexed_ += token;
+        }
+    }
+}
+
+std::optional<std::string> SqlParameters::text_of(const json_t *value) const {
+    switch (json_typeof(value)) {
+    case JSON_NULL: return std::nullopt;
+    case JSON_STRING: return std::string(json_string_value(value), json_string_length(value));
+    case JSON_INTEGER: return whole_if_exact(number_at(value));
+    default: break;
+    }
+    std::string text;
+    append_json(text, value);
+    return text;
+}
+
+std::string_view SqlParameters::number_at(const json_t *index) const {
+    return numbers_[static_cast<size_t>(json_integer_value(index))];
+}
+
+// NOLINTNEXTLINE(misc-no-recursion): jansson limits the depth
+void SqlParameters::append_json(std::string &out, const json_t *value) const {
+    if (json_is_integer(value)) {
+        out += number_at(value);
+    } else if (json_is_array(value)) {
+        out += '[';
+        for (size_t i = 0; i < json_array_size(value); i++) {
+            out += i == 0 ? "" : ",";
+            append_json(out, json_array_get(value, i));
+        }
+        out += ']';
+    } else if (json_is_object(value)) {
+        out += '{';
+        const char *separator = "";
+        for (const char *name : Json::share(value).names()) {
+            out.append(std::exchange(separator, ",")).append(Json(name).text()).append(":");
+            append_json(out, json_object_get(value, name));
+        }
+        out += '}';
+    } else {
+        out += Json::share(value).text();
+    }
+}
+
+} // namespace pgbalancer
