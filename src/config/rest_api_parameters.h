@@ -44,7 +44,7 @@ inline constexpr Parameter kRestApi[] = {
      "A request must have arrived, its answer have been taken, or the next request have begun within this time."},
     {"rest_api_max_connections", rest_api, IntType{&Config::rest_api_max_connections, 1, 100000}, "1000", kReload,
      "Connections to the REST API at a time.",
-     "When there are more, those that are idle or still sending their request give way."},
+     "When there are more, those that are idle or still sending their request give way. Streams of events get half of them, and 100 at most."},
     {"rest_api_max_body_size", rest_api, BytesType{&Config::rest_api_max_body_size}, "1MB", kReload,
      "The longest body of a request.",
      "16 kB at most from callers who have not shown who they are."},

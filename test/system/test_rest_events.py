@@ -55,3 +55,20 @@ def test_events_come_as_they_happen_and_are_not_lost(make_balancer):
     again.close()
     assert rest.get("/api/v1/events", headers={"Last-Event-ID": "x"}).status == 400
     assert rest.request("HEAD", "/api/v1/events").status == 200
+
+
+def test_streams_leave_connections_for_other_requests(make_balancer):
+    balancer = make_balancer(rest_api_max_connections=8)
+    rest = RestClient(balancer.rest_port)
+    listeners = [Listener(rest, Connection="close") for _ in range(8)]
+    assert rest.get("/api/v1/health/live").status == 200
+    assert [listener.answer.status for listener in listeners] == [200] * 4 + [503] * 4
+    # With a lower limit the streams are too many: one of them gives way.
+    balancer.write_conf(rest_api_max_connections=2)
+    assert balancer.command("reload").returncode == 0
+    for listener in listeners[4:]:
+        listener.close()
+    for _ in range(6):
+        assert rest.get("/api/v1/health/live").status == 200
+    for listener in listeners[:4]:
+        listener.close()

@@ -19,7 +19,7 @@ constexpr size_t kMostListeners = 100;
 } // namespace
 
 bool EventStream::add(const ApiCall &call, uint64_t last_seen) {
-    if (listeners_.size() >= kMostListeners) {
+    if (listeners_.size() >= std::min(kMostListeners, server_.most_streams())) {
         return false;
     }
     listeners_.push_back({.call = call, .last_seen = std::min(last_seen, shared_.last_event())});

@@ -23,6 +23,7 @@ class HttpConnection {
     // It can take the next request, and nobody is about to look whether it has come.
     bool is_left_alone() const { return state_ == State::reading && !going_on_; }
     bool can_give_way() const { return state_ == State::reading || state_ == State::lingering; }
+    bool is_streaming() const { return state_ == State::streaming; }
     int64_t deadline_ms() const { return deadline_ms_; }
     // Bytes on their way to the client.
     size_t unsent() const;

@@ -52,7 +52,7 @@ void HttpServer::close_door(uint32_t door) {
     std::erase_if(listeners_, [door](const auto &listener) { return listener->door == door; });
 }
 
-void HttpServer::accept_from(const Listener &listener) {
+void HttpServer::accept_from(Listener &listener) {
     for (int i = 0; i < kAcceptsAtOnce; i++) {
         sockaddr_storage address{};
         socklen_t size = sizeof address;
@@ -63,6 +63,9 @@ void HttpServer::accept_from(const Listener &listener) {
             if (none_left && make_room()) {
                 reap(); // no connection's callback is running here
                 continue;
+            }
+            if (none_left) {
+                listener.event.disarm(); // until the next tick: it would be readable in every turn
             }
             return;
         }
@@ -100,14 +103,18 @@ void HttpServer::serve(UniqueFd fd, const HttpPeer &peer) {
     connections_.emplace(id, std::make_unique<HttpConnection>(*this, id, std::move(stream), peer));
 }
 
-// Closes the connection that would time out first among those that nothing is owed to.
+// Closes the connection that would time out first among those that nothing is owed to. If there is none it closes a
+// stream, whose client can come back and say where it was.
 bool HttpServer::make_room() {
     HttpConnection *first = nullptr;
+    HttpConnection *stream = nullptr;
     for (const auto &[id, connection] : connections_) {
         if (connection->can_give_way() && (first == nullptr || connection->deadline_ms() < first->deadline_ms())) {
             first = connection.get();
         }
+        stream = connection->is_streaming() ? connection.get() : stream;
     }
+    first = first != nullptr ? first : stream;
     if (first != nullptr) {
         first->close();
     }
@@ -178,6 +185,11 @@ void HttpServer::on_more() {
 }
 
 void HttpServer::on_tick() {
+    for (const auto &listener : listeners_) {
+        if (!listener->event.armed()) {
+            listener->event.arm<&Listener::on_readable>(loop_, listener->fd, EV_READ, listener.get());
+        }
+    }
     const int64_t now = std::chrono::duration_cast<std::chrono::milliseconds>(coarse_monotonic_now()).count();
     std::vector<HttpConnection *> late;
     for (const auto &[id, connection] : connections_) {

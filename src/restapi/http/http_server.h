@@ -77,6 +77,8 @@ class HttpServer {
     // A connection that has been accepted already, by whomever.
     void serve(UniqueFd fd, const HttpPeer &peer);
     size_t connection_count() const { return connections_.size(); }
+    // Streams have no end, so they get half of the connections at most.
+    size_t most_streams() const { return (options_.connections + 1) / 2; }
     // Whether some answer has not left yet.
     bool has_unsent() const;
 
@@ -103,7 +105,7 @@ class HttpServer {
         void on_readable(short) { server->accept_from(*this); }
     };
 
-    void accept_from(const Listener &listener);
+    void accept_from(Listener &listener);
     bool make_room();
     HttpConnection *find(HttpTicket ticket) const;
     void closed(HttpConnection &connection);
