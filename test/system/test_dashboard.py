@@ -118,6 +118,18 @@ def test_it_shows_the_cluster(page, balancer, trio):
 
 @pytest.mark.long
 @needs_browser
+def test_more_tabs_than_the_browser_has_connections(page, url):
+    for tab in range(8):
+        if tab > 0:
+            page.driver.switch_to.new_window("window")
+            page.driver.set_page_load_timeout(20)
+            page.driver.get(url)
+        log_in(page, "other")
+        page.await_text("#events", "New primary")
+
+
+@pytest.mark.long
+@needs_browser
 def test_actions_with_the_mouse(page, balancer, trio):
     log_in(page, "app")
     page.find('[data-node="2"] button').click()

@@ -47,13 +47,6 @@ export class Api {
     return this.#ask('POST', `api/v1/${path}`, body)
   }
 
-  // The response to GET `path`, whose body has no end.
-  async stream(path, headers, signal) {
-    const response = await this.#fetch('GET', `api/v1/${path}`, { headers, signal })
-    if (!response.ok) throw await this.#refusal(response)
-    return response
-  }
-
   async #ask(method, path, body) {
     const response = await this.#fetch(method, path, {
       headers: body === undefined ? {} : { 'Content-Type': 'application/json' },

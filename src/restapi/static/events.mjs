@@ -1,12 +1,12 @@
-// events.mjs: the list of what happened, as it happens.
+// events.mjs: the list of what has happened.
+//
+// The page asks for the history and does not listen to the stream of events. A browser opens six connections to a host
+// for all its tabs, so six tabs with a stream each could ask nothing else.
 
-import { ApiError } from './api.mjs'
-import { byId, element, setText } from './dom.mjs'
-import { readEvents } from './event_stream.mjs'
+import { byId, element } from './dom.mjs'
 import { clock } from './format.mjs'
 
 const MOST = 200
-const RETRY_MS = 2000
 
 const WHAT = {
   started: 'pgbalancer has started',
@@ -34,44 +34,21 @@ export function describe({ type, node_id: node, reason }, nameOf) {
   return [WHAT[type], server, reason?.replaceAll('->', '→')].filter(Boolean).join(': ') || type
 }
 
+// Numbers begin anew when pgbalancer is restarted.
+const identity = ({ id, timestamp }) => `${id} ${timestamp}`
+
 export class EventList {
-  #api
   #list = byId('events')
-  #lastId = '0' // everything that is still known
-  #connection = null
+  #newest = null // its identity
 
-  // `nameOf` as for describe(); `onEvent` is called after each event.
-  constructor(api, nameOf, onEvent) {
-    this.#api = api
-    this.nameOf = nameOf
-    this.onEvent = onEvent
-  }
-
-  // Listens from now on, with the present credentials.
-  async follow() {
-    this.#connection?.abort()
-    const connection = (this.#connection = new AbortController())
-    while (!connection.signal.aborted) {
-      try {
-        const headers = { Accept: 'text/event-stream', 'Last-Event-ID': this.#lastId }
-        const response = await this.#api.stream('events', headers, connection.signal)
-        setText(byId('events-state'), '')
-        await readEvents(response, (event) => this.#add(event))
-      } catch (error) {
-        if (connection.signal.aborted || (error instanceof ApiError && error.status === 401)) return
-      }
-      setText(byId('events-state'), 'Not connected; trying again')
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+  // `history` as GET failover/history has it, oldest first; `nameOf` as for describe().
+  show(history, nameOf) {
+    const known = history.findLastIndex((event) => identity(event) === this.#newest)
+    for (const event of history.slice(known + 1).slice(-MOST)) {
+      const time = element('time', { datetime: event.timestamp }, clock(event.timestamp))
+      this.#list.prepend(element('li', { 'data-type': event.type }, time, element('span', {}, describe(event, nameOf))))
+      this.#newest = identity(event)
     }
-  }
-
-  #add({ id, data }) {
-    if (id) this.#lastId = id
-    const event = JSON.parse(data)
-    const time = element('time', { datetime: event.timestamp }, clock(event.timestamp))
-    const line = element('li', { 'data-type': event.type }, time, element('span', {}, describe(event, this.nameOf)))
-    this.#list.prepend(line)
     while (this.#list.children.length > MOST) this.#list.lastChild.remove()
-    this.onEvent(event)
   }
 }

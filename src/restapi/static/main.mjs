@@ -22,7 +22,7 @@ const nameOf = (id) => {
 }
 
 const api = new Api(sessionStorage)
-const login = new Login(api, () => start())
+const login = new Login(api, () => refresh())
 const dialog = new NodeDialog(api, () => login.mayChange, () => refresh())
 const topology = new Topology((id) => dialog.open(nodes.find((node) => node.node_id === id)))
 const pool = new PoolView()
@@ -30,7 +30,7 @@ const outlook = new ForecastView()
 const watchdog = new WatchdogView()
 const traffic = new Chart(byId('traffic'), 'Queries per second', count, { colour: nodeColour, name: (id) => nameOf(Number(id)) })
 const latency = new Chart(byId('latency'), 'Mean response time', milliseconds)
-const events = new EventList(api, nameOf, () => refreshSoon())
+const events = new EventList()
 
 let timer = null
 let running = null
@@ -55,14 +55,16 @@ function showTraffic(status) {
 async function load() {
   // The one question that anybody may ask.
   showHealth(await api.get('health'))
-  const [status, list, stats, processes, forecast, pgbalancers] = await Promise.all([
+  const [status, list, stats, processes, forecast, pgbalancers, history] = await Promise.all([
     api.get('status'), api.get('nodes'), api.get('pool/stats'), api.get('pool/processes'), api.get('failover/forecast'), api.get('watchdog'),
+    api.get('failover/history'),
   ])
   nodes = await Promise.all(list.nodes.map((node) => api.get(`nodes/${node.node_id}`)))
   topology.show(nodes)
   dialog.refresh(nodes)
   outlook.show(forecast, nameOf)
   watchdog.show(pgbalancers)
+  events.show(history.events, nameOf)
   showTraffic(status)
   setText(byId('clients'), count(stats.clients))
   pool.show(stats, processes.processes.flatMap((worker) => worker.pools))
@@ -99,16 +101,5 @@ async function refresh() {
   if (!document.hidden && !loggedOut) timer = setTimeout(refresh, PERIOD_MS)
 }
 
-let soon = null
-function refreshSoon() {
-  clearTimeout(soon)
-  soon = setTimeout(refresh, 50)
-}
-
-async function start() {
-  await refresh() // events name servers
-  events.follow()
-}
-
 document.addEventListener('visibilitychange', () => !document.hidden && refresh())
-start()
+refresh()

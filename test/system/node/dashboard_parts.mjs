@@ -1,9 +1,8 @@
-// The dashboard's modules that need no page: what they make of values, samples and streams.
+// The dashboard's modules that need no page: what they make of values and samples.
 import assert from 'node:assert/strict'
 import test from 'node:test'
 
 import { describe } from '../../../src/restapi/static/events.mjs'
-import { EventParser } from '../../../src/restapi/static/event_stream.mjs'
 import { possibleActions } from '../../../src/restapi/static/node_dialog.mjs'
 import { details, summary } from '../../../src/restapi/static/forecast.mjs'
 import { connectionStates, groupPools } from '../../../src/restapi/static/pool.mjs'
@@ -72,16 +71,6 @@ test('times of another day have a date', () => {
   assert.equal(format.clock(new Date(2026, 5, 7, 9, 5, 1).toISOString(), now), '09:05:01')
   assert.equal(format.clock(new Date(2026, 5, 6, 9, 5, 1).toISOString(), now), '6/6 09:05:01')
   assert.equal(format.clock('yesterday', now), '–')
-})
-
-test('events are found wherever the stream is cut', () => {
-  const stream = ': hello\n\nid: 1\nevent: node_status\ndata: {"a":\ndata:1}\n\r\ndata: two\r\n\r\nretry: 5\n\ndata: unfinished'
-  const expected = [{ id: '1', event: 'node_status', data: '{"a":\n1}' }, { id: '1', event: 'message', data: 'two' }]
-  for (let cut = 0; cut <= stream.length; cut++) {
-    const parser = new EventParser()
-    assert.deepEqual([...parser.push(stream.slice(0, cut)), ...parser.push(stream.slice(cut))], expected, `cut at ${cut}`)
-  }
-  assert.throws(() => [...new EventParser().push('data: '.padEnd(2 << 20, 'x'))])
 })
 
 test('a series forgets what is older than it shows', () => {

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 
 import { Api } from '../../../src/restapi/static/api.mjs'
-import { readEvents } from '../../../src/restapi/static/event_stream.mjs'
 import { connectionStates, groupPools } from '../../../src/restapi/static/pool.mjs'
 
 const url = process.env.DASHBOARD_URL
@@ -57,12 +56,9 @@ test('nodes', async () => {
 })
 
 test('events, from the first that is known', async () => {
-  const connection = new AbortController()
-  const response = await api.stream('events', { Accept: 'text/event-stream', 'Last-Event-ID': '0' }, connection.signal)
-  const first = await new Promise((resolve, reject) => readEvents(response, resolve).catch(reject))
-  connection.abort()
-  types(JSON.parse(first.data), { timestamp: 'string', type: 'string', reason: 'string' })
-  assert.equal(first.id, '1')
+  const [first] = (await api.get('failover/history')).events
+  types(first, { timestamp: 'string', type: 'string', reason: 'string' })
+  assert.equal(first.id, 1)
 })
 
 test('what is changed is said', async (t) => {
