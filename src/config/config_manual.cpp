@@ -57,7 +57,8 @@ number for life. In the same way those of a pgbalancer end in its number, from 0
 
 A file whose name ends in `.yaml` or `.yml` holds the same names as one mapping. Lists may be sequences, lists of
 name:mode may be mappings, and `backends` may stand for the `backend_*N` parameters: N is `id`, or else the place in the
-sequence. So may `peers` for those of pgbalancers.
+sequence. So may `peers` for those of pgbalancers. A value may be a block (`|` or `>`), whose last line end is dropped.
+Only `auth_query` and commands may have several lines.
 
 ```yaml
 port: 9999

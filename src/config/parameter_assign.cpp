@@ -81,6 +81,19 @@ Complaint check_text(TextKind kind, std::string_view text) {
     }
 }
 
+// SQL and shell commands: a line end may end a comment or a command there, so it is kept as it is.
+bool takes_several_lines(const Parameter &parameter) {
+    const std::string_view name = parameter.name;
+    return name == "auth_query" || name.ends_with("_command") || name.ends_with("_cmd");
+}
+
+bool has_forbidden_character(const Parameter &parameter, std::string text) {
+    if (takes_several_lines(parameter)) {
+        std::erase_if(text, [](char c) { return c == '\n' || c == '\t'; });
+    }
+    return has_control_character(text);
+}
+
 // Reads text into the member a type points to.
 struct Assign {
     const Parameter &parameter;
@@ -305,7 +318,7 @@ struct Assign {
 
 std::optional<std::string> assign_parameter(const Parameter &parameter, std::string_view text,
                                             const std::string &base_directory, const Part &part) {
-    if (has_control_character(text)) {
+    if (has_forbidden_character(parameter, std::string(text))) {
         return "contains a control character";
     }
     // In a text any blank may be meant; elsewhere it has come with what was copied from a web page.

@@ -31,6 +31,11 @@ class YamlEvent {
     }
     // A scalar without quotes, which may be one of YAML's ways to write null.
     bool is_plain() const { return event_.data.scalar.style == YAML_PLAIN_SCALAR_STYLE; }
+    // A scalar behind | or >.
+    bool is_block() const {
+        const yaml_scalar_style_t style = event_.data.scalar.style;
+        return style == YAML_LITERAL_SCALAR_STYLE || style == YAML_FOLDED_SCALAR_STYLE;
+    }
 
     // The name of the anchor on this node, or null. An alias is an event of its own.
     const void *anchor() const {

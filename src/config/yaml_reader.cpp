@@ -167,7 +167,9 @@ class YamlReader {
             return false;
         }
         value = event_.text();
-        if (event_.is_plain()) {
+        if (event_.is_block()) {
+            value.erase(value.find_last_not_of('\n') + 1); // YAML keeps the end of the last line
+        } else if (event_.is_plain()) {
             if (begins_with_typographic_quote(value)) {
                 problems_.error(event_.line(), "the value of \"" + printable(name) + "\" is in typographic quotes");
                 return false;

@@ -154,3 +154,21 @@ def test_check_reads_as_whom_work_dir_belongs_to(make_service):
     assert checked.returncode == DO_NOT_RESTART and str(balancer.passwd_path) in checked.stderr
     balancer.passwd_path.chmod(0o644)
     assert balancer.command("check").returncode == 0
+
+
+@pytest.mark.parametrize("prefix", ["", "rest_api_", "backend_"])
+def test_check_finds_a_key_that_the_owner_of_work_dir_cannot_read(make_service, session_directory, prefix):
+    """Only a pgbalancer that root starts can read root's keys."""
+    certificate, key = Authority(session_directory.make("tls")).sign("server")
+    used = {"": {"ssl": "on"}, "backend_": {"backend_sslmode": "require"}}.get(prefix, {})
+    balancer = make_service(pgbalancer_user=None, **used, **{f"{prefix}ssl_cert": certificate, f"{prefix}ssl_key": key})
+    balancer.passwd_path.chmod(0o644)
+    account = pwd.getpwnam(ACCOUNT).pw_uid
+    balancer.settings["work_dir"].mkdir()
+    os.chown(balancer.settings["work_dir"], account, -1)
+    checked = balancer.command("check")
+    assert checked.returncode == DO_NOT_RESTART and str(key) in checked.stderr
+    os.chown(key, account, -1)
+    assert balancer.command("check").returncode == 0
+    balancer.conf_path.chmod(0o600)
+    assert f'cannot read "{balancer.conf_path}"' in balancer.command("check").stderr

@@ -310,7 +310,11 @@ struct CheckRow {
             expect_refused(parameter, {"localhost", "192.0.2", "192.0.2.1/24", "192.0.2.256", "*", " 192.0.2.1"});
             break;
         }
-        expect_refused(parameter, {"a\nb", "tab\t", "\x7f", {"nul\0", 4}});
+        expect_refused(parameter, {"a\rb", "\x7f", {"nul\0", 4}});
+        if (parameter.name != "auth_query" && !parameter.name.ends_with("_command") &&
+            !parameter.name.ends_with("_cmd")) {
+            expect_refused(parameter, {"a\nb", "tab\t"});
+        }
     }
     void operator()(const ListType &type) const {
         if (type.kind == ListKind::addresses) {

@@ -1,5 +1,6 @@
 #include "child/auth/auth_passwd.h"
 
+#include "common/pgpass.h"
 #include "common/typed_text.h"
 #include "common/userlist.h"
 #include "common/words.h"
@@ -10,6 +11,9 @@
 namespace pgbalancer {
 
 namespace {
+
+constexpr const char *kLikePgpass =
+    "this looks like a line of .pgpass (host:port:database:user:password), but pool_passwd takes user:password";
 
 // Takes the next line, without its line end.
 std::string_view take_line(std::string_view &rest) {
@@ -70,8 +74,8 @@ Result<PasswordEntry> read_line(std::string_view line) {
     if (!secret) {
         return wrong_line("user \"" + std::string(user) + "\": " + secret.error().message);
     }
-    return PasswordEntry{
-        .user = std::string(user), .secret = std::move(*secret), .doubt = doubt_about(user, is_plain ? text : "")};
+    const std::string doubt = is_pgpass_line(line) ? kLikePgpass : doubt_about(user, is_plain ? text : "");
+    return PasswordEntry{.user = std::string(user), .secret = std::move(*secret), .doubt = doubt};
 }
 
 Result<PasswordEntry> read_userlist_line(std::string_view line) {

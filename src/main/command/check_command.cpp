@@ -1,7 +1,9 @@
 #include "main/command/check_command.h"
 
+#include "common/certificate_dates.h"
 #include "common/edited_file.h"
 #include "common/host_port.h"
+#include "common/pgpass.h"
 #include "common/words.h"
 #include "common/writable_directory.h"
 #include "main/process/listeners.h"
@@ -15,6 +17,7 @@
 #include <cerrno>
 #include <cstdio>
 #include <filesystem>
+#include <set>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -31,7 +34,7 @@ bool lists_somebody(const std::string &pool_passwd) {
     std::string_view rest = file ? file->text.view() : std::string_view();
     while (!rest.empty()) {
         const std::string_view line = take_until(rest, '\n');
-        if (!line.starts_with('#') && line.find(':') != std::string_view::npos) {
+        if (!line.starts_with('#') && line.find(':') != std::string_view::npos && !is_pgpass_line(line)) {
             return true;
         }
     }
@@ -73,6 +76,22 @@ std::string fault_of(const std::string &directory) {
            (exists ? "\" may not be written by " + login_name({}) : "\" does not exist");
 }
 
+// Those that pgbalancer shows. The one for clients is judged where it is loaded.
+std::set<std::string> own_certificates(const Config &config) {
+    std::set<std::string> paths;
+    if (config.enable_rest_api) {
+        paths.insert(config.rest_api_ssl_cert);
+    }
+    if (config.use_watchdog && config.wd_ssl) {
+        paths.insert(config.wd_ssl_cert);
+    }
+    for (const BackendConfig &backend : config.backends) {
+        paths.insert(backend.ssl_cert);
+    }
+    paths.erase("");
+    return paths;
+}
+
 bool has_nobody_to_promote(const Config &config) {
     return config.cluster_admin_user.empty() && config.failover_command.empty() && !config.backends.empty() &&
            needs_login(LoginPurpose::operations, config, config.backends.front());
@@ -96,6 +115,11 @@ std::vector<std::string> find_shortcomings(const Config &config) {
     for (const std::string &directory : config.unix_socket_directories) {
         if (does_without(config, directory)) {
             found.push_back("one socket less: " + fault_of(directory));
+        }
+    }
+    for (const std::string &path : own_certificates(config)) {
+        if (std::string problem = certificate_date_problem(path); !problem.empty()) {
+            found.push_back(std::move(problem));
         }
     }
     if (keeps_everybody_out(config)) {

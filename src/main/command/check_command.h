@@ -9,7 +9,8 @@
 
 namespace pgbalancer {
 
-// Reads pool_passwd, and looks for directories, as the account that this process is of. Asks no server.
+// Reads pool_passwd and certificates, and looks for directories, as the account that this process is of. Asks no
+// server.
 std::vector<std::string> find_shortcomings(const Config &config);
 
 // Tries every login that pgbalancer will need at every server, and says how each went. False: not all of them work.

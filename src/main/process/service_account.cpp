@@ -10,6 +10,7 @@
 #include <pwd.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -70,8 +71,22 @@ Status become_owner_of(const std::string &work_dir, const Config &config) {
     if (geteuid() != 0 || stat(work_dir.c_str(), &status) != 0 || status.st_uid == 0) {
         return Ok{};
     }
-    learn_private_keys(config);
-    return become_account(status.st_uid, status.st_gid, false);
+    if (Status became = become_account(status.st_uid, status.st_gid, false); !became) {
+        return became;
+    }
+    // A service manager starts it as that account, which then has no right to read root's private keys.
+    give_up_file_rights();
+    std::vector<std::string> paths{config.source_path}; // the other files are read by the check itself
+    if (config.use_watchdog && config.wd_ssl) {
+        paths.insert(paths.end(), {config.wd_ssl_cert, config.wd_ssl_key, config.wd_ssl_ca_cert});
+    }
+    for (const std::string &path : paths) {
+        if (access(path.c_str(), R_OK) != 0 && errno == EACCES) {
+            return Error{.message = "the account that owns \"" + work_dir + "\" cannot read \"" + path + "\"",
+                         .sqlstate = {}};
+        }
+    }
+    return Ok{};
 }
 
 Status become_service_account(const Config &config, AccountFor purpose) {
