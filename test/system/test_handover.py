@@ -262,7 +262,8 @@ def test_a_worker_that_was_refused_a_connection_once(make_balancer, cluster, dbn
         cluster.primary.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'other'")
         with pytest.raises(psycopg.OperationalError, match="too many connections for role"):
             while True:
-                with suppress(psycopg.errors.SerializationFailure):  # its server connection was lost amid the statement
+                # Its server process may end before it reads the statement, or while it runs it.
+                with suppress(psycopg.errors.SerializationFailure, psycopg.errors.AdminShutdown):
                     silent.execute("SELECT 1")
     finally:
         cluster.primary.query("ALTER ROLE other CONNECTION LIMIT -1")
