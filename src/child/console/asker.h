@@ -6,6 +6,8 @@
 #include "sql/catalog_facts.h"
 #include "sql/fingerprint.h"
 
+#include <string_view>
+
 namespace pgbalancer {
 
 class Worker;
@@ -15,6 +17,7 @@ struct Asker {
     const CatalogFacts &facts; // of its database
     const ParameterSet &settings;
     const LexRules &lex_rules;
+    std::string_view client_encoding;
     RouteSession route; // as decide_route() takes it, for a statement that would come now
     int node;           // to which it has a server connection; -1: it has none
 };

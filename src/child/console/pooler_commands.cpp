@@ -1,6 +1,7 @@
 #include "child/console/pooler_commands.h"
 
 #include "child/console/pooler_report.h"
+#include "child/protocol/client_encoding.h"
 #include "child/protocol/wire.h"
 
 #include <algorithm>
@@ -99,7 +100,8 @@ void PoolerAnswer::append_rows(std::string &out) const {
         w.begin('D').u16(static_cast<uint16_t>(row.size()));
         for (const auto &value : row) {
             if (value) {
-                w.u32(static_cast<uint32_t>(value->size())).bytes(*value);
+                const std::string text = in_client_encoding(*value, asker_.client_encoding);
+                w.u32(static_cast<uint32_t>(text.size())).bytes(text);
             } else {
                 w.u32(UINT32_MAX);
             }

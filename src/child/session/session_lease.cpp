@@ -1,5 +1,6 @@
 // session_lease.cpp: Session and the server connection it has for a transaction: asking, waiting, getting, giving back.
 #include "child/pool/pool.h"
+#include "child/protocol/client_encoding.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
@@ -41,7 +42,9 @@ void Session::give_up_waiting(std::string_view sqlstate, std::string_view messag
     }
     intake_.over(Wait::lease);
     intake_.over(Wait::hold);
-    fail_locally(sqlstate, message);
+    // It may name a database or a host. Before the login is complete, PostgreSQL converts nothing either.
+    fail_locally(sqlstate, phase_ == Phase::ready ? in_client_encoding(message, settings_.client_encoding())
+                                                  : std::string(message));
 }
 
 bool Session::leaves_unknown_state() const {

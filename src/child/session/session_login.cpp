@@ -328,6 +328,7 @@ void Session::authenticated() {
 
 ParameterSetRef Session::startup_settings() {
     ParameterSet::Entries settings = settings_of(login_->startup());
+    clean_application_name(settings, worker_.shared());
     if (const auto known = worker_.config().application_name_add_host ? client() : std::nullopt) {
         add_host(settings, *known);
     }

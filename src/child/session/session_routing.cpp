@@ -179,6 +179,7 @@ Asker Session::asker() {
             .facts = pool_->known().facts,
             .settings = *settings_.now(),
             .lex_rules = settings_.lex_rules(),
+            .client_encoding = settings_.client_encoding(),
             .route = state,
             .node = server_ != nullptr ? server_->node() : -1};
 }

@@ -1,6 +1,9 @@
 #include "child/state/application_name.h"
 
+#include "child/protocol/client_encoding.h"
 #include "common/host_port.h"
+#include "common/typed_text.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
 
@@ -14,7 +17,51 @@ constexpr size_t kMaxShownBytes = 63; // NAMEDATALEN - 1
 
 bool is_plain(char c) { return c >= ' ' && c <= '~'; }
 
+// 0: no health check has logged in yet.
+int server_version(const SharedState &shared) {
+    int version = 0;
+    for (int node = 0; node < shared.node_count(); node++) {
+        NodeObservation seen;
+        if (shared.read_observation(node, seen)) {
+            version = std::max(version, seen.server_version);
+        }
+    }
+    return version;
+}
+
+std::string in_ascii(std::string_view name, int version) {
+    constexpr int kFirstWithEscapes = 160000;
+    constexpr std::string_view kDigits = "0123456789abcdef";
+    std::string out;
+    for (const char c : name) {
+        const auto byte = static_cast<unsigned char>(c);
+        if (is_ascii(c)) {
+            out += c;
+        } else if (version < kFirstWithEscapes) {
+            out += '?';
+        } else {
+            out += {'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 0xfU]};
+        }
+    }
+    return out;
+}
+
 } // namespace
+
+void clean_application_name(ParameterSet::Entries &settings, const SharedState &shared) {
+    for (ParameterSet::Entry &entry : settings) {
+        if (entry.name != kSetting || std::ranges::all_of(entry.value, is_ascii)) {
+            continue;
+        }
+        const std::string name = setting_in_statement(entry.value).value;
+        const int version = server_version(shared);
+        const std::string clean = in_ascii(name, version);
+        // The server does it better where it can read the name: it cuts a long one before it replaces bytes.
+        if (!is_utf8(name) || (version != 0 && (clean.size() <= kMaxShownBytes || clean.size() == name.size()))) {
+            entry.value = setting_statement(kSetting, clean);
+        }
+    }
+}
 
 std::string name_with_host(std::string_view name, const PeerSocket &client) {
     const PeerAddress &address = client.address;

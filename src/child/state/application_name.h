@@ -1,7 +1,9 @@
-// application_name.h: names of applications that say where their client is (application_name_add_host).
+// application_name.h: the name that a client gives at login: in plain ASCII, and with the place where the client is
+// (application_name_add_host).
 //
-// As pgbouncer writes them: "psql - 192.0.2.7:50123", and "app" for who gives no name. Each client's settings differ
-// from everybody else's then; what is known of those who begin alike but for the name is found by the last two. Pure.
+// The place as pgbouncer writes it: "psql - 192.0.2.7:50123", and "app" for who gives no name. Each client's settings
+// differ from everybody else's then; what is known of those who begin alike but for the name is found by the last two.
+// No I/O.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -11,6 +13,13 @@
 #include <string_view>
 
 namespace pgbalancer {
+
+class SharedState;
+
+// PostgreSQL takes any bytes as the name at login, and replaces those that are not ASCII: by '?', and since version 16
+// by \xNN. A pooled connection gets the name in SQL, which must be valid in the client's encoding. So the bytes are
+// replaced here, as the servers' version would do it.
+void clean_application_name(ParameterSet::Entries &settings, const SharedState &shared);
 
 // No longer than PostgreSQL's names, for which the application's is cut: it is the host that is wanted. In plain ASCII,
 // so that PostgreSQL leaves it as it is.

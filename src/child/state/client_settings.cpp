@@ -21,9 +21,9 @@ void ClientSettings::arrive(ParameterSetRef at_start, ParameterSetRef now, const
     note_told(told);
 }
 
-bool ClientSettings::speaks_utf8() const {
+std::string_view ClientSettings::client_encoding() const {
     const std::string *encoding = told_->find("client_encoding");
-    return encoding == nullptr || *encoding == "UTF8";
+    return encoding != nullptr ? std::string_view(*encoding) : "UTF8";
 }
 
 bool ClientSettings::started_with(std::string_view name) const {

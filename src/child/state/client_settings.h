@@ -32,7 +32,8 @@ class ClientSettings {
     const ParameterSetRef &told() const { return told_; }
     // How the client's texts are to be read, by what it was told.
     const LexRules &lex_rules() const { return lex_rules_; }
-    bool speaks_utf8() const;
+    std::string_view client_encoding() const;
+    bool speaks_utf8() const { return client_encoding() == "UTF8"; }
 
     // `name`: as a ParameterStatus has it, in whatever case.
     bool started_with(std::string_view name) const;
