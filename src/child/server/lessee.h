@@ -36,6 +36,7 @@ class Lessee : public Endpoint {
     SequenceUser sequence_user() const { return {.identity = identity_, .index = index_, .draws = draws_}; }
     // As they will be when all that was sent is done.
     ClientStatements &statements() { return statements_; }
+    uint32_t told_pid() const;                                  // in BackendKeyData
     uint32_t most_row_bytes() const { return most_row_bytes_; } // see ClientWishes
 
     // -- For operators.

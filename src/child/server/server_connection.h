@@ -269,6 +269,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool on_description(char type, std::string_view body);
     bool on_ready(std::string_view body);
     bool on_parameter_status(std::string_view body);
+    [[gnu::cold]] void pass_notification(std::string_view body, bool for_client);
     bool accept(Violation violation);
     void count_batch();
     bool is_last_warning(std::string_view body) const;

@@ -27,14 +27,13 @@ bool is_payload(char type) {
     case 'D': // DataRow
     case 'V': // FunctionCallResponse
     case 'N': // NoticeResponse
-    case 'A': // NotificationResponse
         return true;
     default: return false;
     }
 }
 
-// Comes without being asked for: NoticeResponse, NotificationResponse.
-bool is_news(char type) { return type == 'N' || type == 'A'; }
+// Comes without being asked for: NoticeResponse.
+bool is_news(char type) { return type == 'N'; }
 
 // CommandComplete, EmptyQueryResponse, PortalSuspended.
 bool ends_statement(char type) { return type == 'C' || type == 'I' || type == 's'; }
@@ -183,6 +182,7 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case 'Z': return on_ready(body);
     case 'E': return on_error(body, for_client);
     case 'S': return on_parameter_status(body);
+    case 'A': pass_notification(body, for_client); return false;
     case '1': return accept(complete(Reply::parse, clients())) && for_client;
     case '2': return accept(complete(Reply::bind, clients())) && for_client;
     case '3': return accept(complete(Reply::close, clients())) && for_client;
@@ -241,6 +241,26 @@ bool ServerConnection::on_parameter_status(std::string_view body) {
     const std::string_view told = told_value(name, value);
     established_.report(worker_.parameters().with(*reported(), name, told));
     return lessee_ != nullptr && told == value && lessee_->on_parameter_status(name, value);
+}
+
+// Clients recognize their own notifications by the process id that they were told at login. A session that listens also
+// gets those that come amid the answer to a statement of pgbalancer's.
+void ServerConnection::pass_notification(std::string_view body, bool for_client) {
+    FieldReader fields(body);
+    const uint32_t sender = fields.u32();
+    if (!fields.ok()) {
+        protocol_violation("malformed NotificationResponse");
+        return;
+    }
+    if (for_client || (lessee_ != nullptr && lessee_->logged_in() && !muted())) {
+        std::string out;
+        MessageWriter(out)
+            .begin('A')
+            .u32(sender == server_pid_ ? lessee_->told_pid() : sender)
+            .bytes(fields.rest())
+            .end();
+        worker_.to_clients().add_copy(*lessee_, out);
+    }
 }
 
 bool ServerConnection::on_ready(std::string_view body) {

@@ -76,6 +76,7 @@ class Session final : public Waiter {
     Phase phase() const { return phase_; }
     ServerConnection *server() const { return server_; }
     Registration &registration() { return registration_; }
+    const Registration &registration() const { return registration_; }
     // The server has got only part of a message: what comes next there is taken for the rest of it.
     bool awaits_client() const;
     // The client has sent or been told something, or waits for an answer.

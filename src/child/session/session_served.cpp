@@ -17,6 +17,7 @@ const Session &session_of(const Lessee &lessee) { return static_cast<const Sessi
 // -- Lessee
 
 const ParameterSetRef &Lessee::needed_birth() const { return session_of(*this).needed_birth(); }
+uint32_t Lessee::told_pid() const { return static_cast<uint32_t>(session_of(*this).registration().cancel_key() >> 32); }
 bool Lessee::logged_in() const { return session_of(*this).phase() == Session::Phase::ready; }
 std::string Lessee::client_address() const { return session_of(*this).client_address(); }
 bool Lessee::leaves_unknown_state() const { return session_of(*this).leaves_unknown_state(); }
