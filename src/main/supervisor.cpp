@@ -260,6 +260,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     case ControlType::facts_changed: return message.body.empty();
     case ControlType::node_suspect: return pass_on_suspicion(message);
     case ControlType::cancel: return child.kind == ChildKind::worker && pass_on_cancel(child, message);
+    case ControlType::cancel_done: return child.kind == ChildKind::worker && pass_on_cancel_done(message);
     case ControlType::node_report: {
         const auto body = message.body_as<NodeBody>();
         if (child.kind != ChildKind::health || !body || body->node < 0 || body->node >= nodes_.size()) {
@@ -360,6 +361,18 @@ bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &m
         !owner.link()->send_body(ControlType::cancel, *body)) {
         log_at(LogLevel::warning, "a cancel request from %s for %s is lost: it has not read its channel for long",
                from.name().c_str(), owner.name().c_str());
+    }
+    return true;
+}
+
+bool Supervisor::pass_on_cancel_done(const ControlMessage &message) {
+    const auto body = message.body_as<CancelSender>();
+    if (!body || body->worker >= static_cast<uint32_t>(children_.worker_count())) {
+        return false;
+    }
+    ChildRecord &worker = children_.worker(static_cast<int>(body->worker));
+    if (worker.running()) {
+        (void)worker.link()->send_body(ControlType::cancel_done, *body); // if it is lost, the sender's wait times out
     }
     return true;
 }

@@ -95,6 +95,7 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     bool pass_on_suspicion(const ControlMessage &message);
     void suspect(int node);
     bool pass_on_cancel(const ChildRecord &from, const ControlMessage &message);
+    bool pass_on_cancel_done(const ControlMessage &message);
     void on_reload_answer(ChildRecord &child, bool done);
     void tell_of_reload();
     void vacate_places();

@@ -79,6 +79,8 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         construct<EventRingShm>(base, layout.events, 1);
         construct<ScheduleShm>(base, layout.schedules, SegmentLayout::schedule_places(sizes));
         construct<RoleMembersShm>(base, layout.role_members, 1);
+        construct<TerminationsShm>(base, layout.terminations, 1);
+        // The table of clients starts as the kernel's zeros: only the pages that are used take memory.
         random_bytes(state.segment().limit_hash_key);
         state.segment().start_time_us = wall_now_us();
         state.segment().primary_node.store(-1, std::memory_order_relaxed);
@@ -238,7 +240,7 @@ void SharedState::clear_worker(int index) {
 }
 
 void SharedState::set_cancel_key(int worker_index, uint32_t session, uint64_t key) {
-    cancel_keys(worker_index)[session].store(key, std::memory_order_relaxed);
+    cancel_keys(worker_index)[session].store(key, std::memory_order_release); // behind its ClientShm
     std::atomic<uint32_t> &high_water = worker(worker_index).sessions_high_water;
     if (session >= high_water.load(std::memory_order_relaxed)) {
         high_water.store(session + 1, std::memory_order_release);

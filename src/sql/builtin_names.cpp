@@ -60,6 +60,7 @@ constexpr NamedEffects kSpecial[] = {
     {"pg_backend_pid", kNodeBound},
     {"pg_backup_start", kPinSession | kVolatile}, // ends with its session
     {"pg_blocking_pids", kVolatile | kNodeBound},
+    {"pg_cancel_backend", kSignalsBackend | kVolatile},
     {"pg_conf_load_time", kNodeBound},
     {"pg_control_checkpoint", kNodeBound},
     {"pg_control_init", kNodeBound},
@@ -100,6 +101,7 @@ constexpr NamedEffects kSpecial[] = {
     {"pg_stat_file", kServerFile},
     {"pg_stat_get_*", kNodeBound},
     {"pg_stat_have_stats", kNodeBound},
+    {"pg_terminate_backend", kSignalsBackend | kVolatile},
     {"pg_timezone_abbrevs", kNoEffect},
     {"pg_try_advisory_lock", kSessionLock},
     {"pg_try_advisory_lock_shared", kSessionLock},

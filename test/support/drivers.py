@@ -78,10 +78,15 @@ def _jdbc(target: Any, logins: list[Login]) -> list[str]:
                 openssl("pkcs8", "-topk8", "-nocrypt", "-outform", "DER", "-in", key, "-out", binary)
             url += f"&sslcert={certificate}&sslkey={binary}"
         lines.append("\t".join([url, login.user, login.password or "none"]))
-    argv = ["java", "-Xshare:auto", "-XX:TieredStopAtLevel=1", "-Duser.home=/nonexistent", "-cp", str(_JDBC), str(_HERE / "Logins.java")]
-    done = subprocess.run(argv, input="\n".join(lines) + "\n", capture_output=True, text=True, timeout=100)
+    return run_java(_HERE / "Logins.java", given="\n".join(lines) + "\n").splitlines()
+
+
+def run_java(source: Path, *arguments: str, given: str = "") -> str:
+    """Runs the program with pgjdbc; its output."""
+    argv = ["java", "-Xshare:auto", "-XX:TieredStopAtLevel=1", "-Duser.home=/nonexistent", "-cp", str(_JDBC), str(source), *arguments]
+    done = subprocess.run(argv, input=given, capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stderr
-    return done.stdout.splitlines()
+    return done.stdout
 
 
 def why_missing(driver: str) -> str:

@@ -1,4 +1,4 @@
-"""Runs JavaScript against npm's `pg`, installed once under build/node."""
+"""Runs JavaScript against npm's `pg` and `knex`, installed once under build/node."""
 
 import fcntl
 import os
@@ -9,7 +9,7 @@ from pathlib import Path
 from .paths import BUILD
 
 _DIRECTORY = BUILD / "node"
-_PACKAGE = "pg@8"
+_PACKAGES = {"pg": 8, "knex": 3}
 
 
 def available() -> bool:
@@ -20,10 +20,11 @@ def _install() -> None:
     _DIRECTORY.mkdir(parents=True, exist_ok=True)
     with open(_DIRECTORY / ".lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if (_DIRECTORY / "node_modules" / "pg").is_dir():
+        if all((_DIRECTORY / "node_modules" / name).is_dir() for name in _PACKAGES):
             return
+        wanted = [f"{name}@{version}" for name, version in _PACKAGES.items()]
         subprocess.run(
-            ["npm", "install", "--prefix", str(_DIRECTORY), "--no-audit", "--no-fund", "--loglevel=error", _PACKAGE],
+            ["npm", "install", "--prefix", str(_DIRECTORY), "--no-audit", "--no-fund", "--loglevel=error", *wanted],
             check=True, timeout=120,
         )  # fmt: skip
 

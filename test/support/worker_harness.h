@@ -178,10 +178,11 @@ class WorkerHarness {
 
     static SharedState make_state(const Config &config, uint32_t nodes) {
         virtual_system = {};
-        auto state = SharedState::create({.workers = 1,
-                                          .max_pool = static_cast<uint32_t>(config.max_pool),
-                                          .sessions_per_worker = 8,
-                                          .nodes = nodes});
+        auto state = SharedState::create(
+            {.workers = 1,
+             .max_pool = static_cast<uint32_t>(config.max_pool),
+             .sessions_per_worker = static_cast<uint32_t>(std::max(8, config.max_login_connections)),
+             .nodes = nodes});
         require(static_cast<bool>(state), "shared memory");
         return std::move(*state);
     }

@@ -71,6 +71,7 @@ inline std::string describe(const Classification &what) {
                                                                  {kNow, "Now"},
                                                                  {kNodeBound, "NodeBound"},
                                                                  {kShowsSetting, "ShowsSetting"},
+                                                                 {kSignalsBackend, "SignalsBackend"},
                                                                  {kVolatile, "Volatile"},
                                                                  {kSerialInsert, "SerialInsert"}};
     std::string text = kKinds[static_cast<size_t>(what.kind)];

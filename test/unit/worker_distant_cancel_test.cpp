@@ -12,13 +12,13 @@ using namespace pgbalancer::test;
 
 namespace {
 
-void cancel(WorkerHarness &harness, uint32_t pid, uint32_t secret) {
+WorkerHarness::Client &cancel(WorkerHarness &harness, uint32_t pid, uint32_t secret) {
     std::string packet;
     MessageWriter(packet).begin_untyped().u32(kCancelRequestCode).u32(pid).u32(secret).end();
     WorkerHarness::Client &client = harness.connect();
     client.send(packet);
     harness.settle();
-    expect(client.ended_by_worker() && client.heard().entries().empty(), "it is answered with silence");
+    return client;
 }
 
 // The keys that the supervisor was told to send to others.
@@ -47,14 +47,17 @@ void a_key_that_nobody_has(void **) {
     for (const bool several : {true, false}) {
         Scene scene(of_several(several));
         scene.harness.shared().watchdog().writes_until_us = kForEver;
-        cancel(scene.harness, 7, 4711);
+        const WorkerHarness::Client &client = cancel(scene.harness, 7, 4711);
         const auto at_once = sent_on(scene.harness); // its session may be on its way between two workers
         scene.harness.pass(std::chrono::milliseconds(10));
         const auto later = sent_on(scene.harness);
         expect(at_once.empty(), "not yet");
         expect(later == (several ? std::vector<uint32_t>{4711} : std::vector<uint32_t>{}), "once, if there are others");
+        expect(client.ended_by_worker() != several, "its connection stays open while it is on its way to others");
+        scene.harness.pass(WorkerHarness::kAWhile);
         scene.harness.pass(WorkerHarness::kAWhile);
         expect(sent_on(scene.harness).empty(), "and not again");
+        expect(client.ended_by_worker() && client.heard().entries().empty(), "it is answered with silence");
     }
 }
 
@@ -68,17 +71,20 @@ void one_that_another_has_found_here(void **) {
 }
 
 void a_flood(void **) {
-    Scene scene(of_several(true));
+    Config with = of_several(true);
+    with.max_login_connections = 300; // each request keeps its connection until it has been sent on
+    Scene scene(with);
     for (uint32_t i = 0; i < 300; i++) {
         cancel(scene.harness, 7, i);
     }
     scene.harness.pass(std::chrono::milliseconds(10));
     const size_t first = sent_on(scene.harness).size();
     scene.harness.pass(WorkerHarness::kAWhile);
+    scene.harness.pass(WorkerHarness::kAWhile);
     cancel(scene.harness, 7, 4711);
     scene.harness.pass(std::chrono::milliseconds(10));
     const auto afterwards = sent_on(scene.harness);
-    expect(first > 0 && first <= 50, "most are dropped");
+    expect(first == 50, "most are dropped");
     expect(afterwards == std::vector<uint32_t>{4711}, "and the next one is not");
 }
 

@@ -85,6 +85,8 @@ class Worker {
     ExternalChecks &checks() { return checks_; }
     // Whether the password is right that this session has logged in with.
     virtual void on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) = 0;
+    // A cancel request has had its effect, or will have none. The sender may be a session of any worker.
+    virtual void on_cancel_done(const CancelSender &sender) = 0;
     // Of roles; null: not known. Valid within one callback.
     const RoleMembers *members();
     // For pgbalancer's own logins as that user; null: none is known.

@@ -46,6 +46,7 @@ enum class Purpose : uint8_t {
     defaults, // reading what the pool's sessions start with
     numbers,  // reading what currval() and lastval() would answer
     ticket,   // reading how far the primary has written
+    check,    // asking whether the session may do something to other clients
 };
 
 struct Expectation {

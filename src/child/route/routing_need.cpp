@@ -16,7 +16,7 @@ namespace {
 // A query with these effects is still a read; only where it may run depends on them.
 constexpr uint32_t kReadEffects = kNow | kNodeBound | kShowsSetting;
 // A hint overrides these: whoever wrote it knows the function or wants to see that node.
-constexpr uint32_t kHintableEffects = kReadEffects | kVolatile | kOpaque;
+constexpr uint32_t kHintableEffects = kReadEffects | kVolatile | kOpaque | kSignalsBackend;
 
 // Why a query with these effects is the primary's.
 RouteReason why_not(uint32_t effects, bool facts_loaded, uint32_t effects_of_text) {

@@ -12,11 +12,14 @@
 
 namespace pgbalancer {
 
-void CancelCourier::send(ServerConnection &server) {
+bool CancelCourier::send(ServerConnection &server, const CancelSender &sender) {
     const TlsConnectorRef connector = server.encrypted() ? worker_.connectors().to(server.node()) : nullptr;
-    if (start(server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
-        server.cancel_started();
+    if (!start(server.descriptor(), server.server_pid(), server.server_secret(), connector, &server)) {
+        return false;
     }
+    errands_.back().sender = sender;
+    server.cancel_started();
+    return true;
 }
 
 bool CancelCourier::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector,
@@ -113,6 +116,7 @@ void CancelCourier::finish(Errand &errand) {
     if (ServerConnection *server = std::exchange(errand.server, nullptr)) {
         server->cancel_finished();
     }
+    worker_.on_cancel_done(errand.sender);
 }
 
 void CancelCourier::forget(const ServerConnection &server) {

@@ -2,12 +2,14 @@
 //
 // Each travels on a connection of its own, which the server closes when it has passed the signal on. Until then the
 // server connection it is meant for is not given to another session, so that a late signal can hit nobody else's
-// query. Worker process; asynchronous; bounded by connect_timeout.
+// query. Its answers wait, too, so that the signal cannot hit the session's own next statement. Worker process;
+// asynchronous; bounded by connect_timeout.
 #pragma once
 
 #include "child/protocol/tls_opening.h"
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
+#include "main/control_message.h"
 
 #include <cstdint>
 #include <list>
@@ -26,7 +28,8 @@ class CancelCourier {
     CancelCourier(const CancelCourier &) = delete;
     CancelCourier &operator=(const CancelCourier &) = delete;
 
-    void send(ServerConnection &server);
+    // True: the request is on its way, and Worker::on_cancel_done() follows when the server has acted on it.
+    bool send(ServerConnection &server, const CancelSender &sender = {});
     // To the server at the other end of `peer`, for a process that serves nobody any more. `connector`: the request is
     // to be encrypted, as that connection is; null: it is not.
     void send(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector) {
@@ -45,6 +48,7 @@ class CancelCourier {
         ServerConnection *server;
         uint32_t pid;
         uint32_t secret;
+        CancelSender sender;
         UniqueFd fd;
         IoEvent io;
         int64_t deadline_ms = 0;

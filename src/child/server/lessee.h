@@ -77,6 +77,8 @@ class Lessee : public Endpoint {
     bool on_parameter_status(std::string_view name, std::string_view value);
     void on_exchange_done(Purpose purpose, const Error *error, std::string_view report_body);
     void on_ticket(const std::string *answer, const Error &error);
+    // The answer to a question of Purpose::check. Null: it has failed, as `error` says.
+    void on_check(const std::string *answer, const Error &error);
     // The transaction that has just ended was rolled back.
     void on_rollback();
     // The standby has refused the read, and nothing of it was passed on.

@@ -19,7 +19,7 @@ void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known)
     }
     FieldReader fields(body);
     uint16_t columns = fields.u16();
-    if (purpose == Purpose::numbers || purpose == Purpose::ticket) {
+    if (purpose == Purpose::numbers || purpose == Purpose::ticket || purpose == Purpose::check) {
         for (; columns > 0 && fields.ok(); columns--) {
             value_.append(fields.bytes(fields.u32())).push_back(kNextColumn);
         }

@@ -150,6 +150,12 @@ void ServerConnection::on_nothing_read(ssize_t n) {
 }
 
 void ServerConnection::take_in(std::string_view fresh) {
+    if (cancel_in_flight() && state_ == State::leased) {
+        // The answer waits for cancel_finished(): with it the client would send a statement that the signal could hit.
+        in_.append(fresh);
+        wait_for(blocked() ? EV_WRITE : short{0});
+        return;
+    }
     if (worker_.write_lease().watched()) {
         worker_.write_lease().look();
         if (state_ == State::closed) {
@@ -440,9 +446,17 @@ void ServerConnection::abandon() {
 }
 
 void ServerConnection::cancel_finished() {
-    if (cancels_in_flight_ > 0 && --cancels_in_flight_ == 0 && state_ == State::idle) {
-        lender_.give_back(*this);
+    if (cancels_in_flight_ == 0 || --cancels_in_flight_ > 0) {
+        return;
     }
+    if (state_ == State::idle) {
+        lender_.give_back(*this);
+        return;
+    }
+    if (worker_.write_lease().watched()) {
+        worker_.write_lease().look(); // as in take_in()
+    }
+    go_on();
 }
 
 // -- Sending.

@@ -29,6 +29,13 @@ void ServerConnection::on_own_answer(Purpose purpose) {
         }
         return;
     }
+    case Purpose::check: {
+        const std::string answer = own_answer_.take_value();
+        if (lessee_ != nullptr) {
+            lessee_->on_check(failed ? nullptr : &answer, own_answer_.error());
+        }
+        return;
+    }
     default: {
         const std::string report = own_answer_.take_report();
         if (lessee_ != nullptr) {

@@ -323,6 +323,9 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
     if (timed_out_) {
         account_.note_idle_timeout();
     }
+    if (report.sqlstate == "57P01") {
+        worker_.shared().note_termination(account_.database());
+    }
     if (lessee_ == nullptr) {
         close(); // before anybody leases it
         return false;

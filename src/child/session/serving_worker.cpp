@@ -2,17 +2,11 @@
 
 #include "common/log.h"
 
-#include <chrono>
-
 namespace pgbalancer {
 
 namespace {
 
 constexpr uint64_t kNeverSeen = UINT64_MAX; // of SharedState::changes()
-// More than a client is on its way from one worker to another.
-constexpr std::chrono::milliseconds kHandoverTime{5};
-// In a tick.
-constexpr int kMostDistantCancels = 50;
 
 } // namespace
 
@@ -180,61 +174,6 @@ void ServingWorker::session_closed(Session &session) {
     free_sessions_.push_back(index);
     session_count_--;
     drop(counters().sockets);
-}
-
-void ServingWorker::route_cancel(uint32_t pid, uint32_t secret) {
-    if (!pass_cancel(pid, secret)) {
-        cancel_again({.pid = pid, .secret = secret, .by_client = true});
-    }
-}
-
-// Whose key nobody has may be on its way from one worker to another. Later it is no session's any more, or one of
-// another pgbalancer's. PostgreSQL does not answer either.
-void ServingWorker::cancel_again(LateCancel cancel) {
-    late_cancels_.push_back(cancel);
-    if (!late_cancels_event_.pending()) {
-        late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), kHandoverTime, this);
-    }
-}
-
-void ServingWorker::on_late_cancels() {
-    for (const LateCancel &cancel : std::exchange(late_cancels_, {})) {
-        const bool distant = !pass_cancel(cancel.pid, cancel.secret) && cancel.by_client && config().use_watchdog;
-        // Anybody may send any number of wrong keys, and each of these goes to all peers.
-        if (distant && distant_cancels_ < kMostDistantCancels) {
-            distant_cancels_++;
-            const DistantCancelBody body{.key_pid = cancel.pid, .key_secret = cancel.secret};
-            (void)control().send_body(ControlType::distant_cancel, body);
-        }
-    }
-}
-
-bool ServingWorker::pass_cancel(uint32_t pid, uint32_t secret) {
-    const auto owner = shared().find_cancel_key(uint64_t{pid} << 32 | secret);
-    if (!owner) {
-        return false;
-    }
-    const CancelBody body{.worker = static_cast<uint32_t>(owner->worker),
-                          .worker_generation = owner->worker_generation,
-                          .session = owner->session,
-                          .key_pid = pid,
-                          .key_secret = secret};
-    if (owner->worker == index()) {
-        on_cancel_message(body);
-    } else if (!control().send_body(ControlType::cancel, body)) {
-        log_at(LogLevel::warning, "a cancel request could not be passed on");
-    }
-    return true;
-}
-
-void ServingWorker::on_cancel_message(const CancelBody &body) {
-    Session *target = session(body.session);
-    const uint64_t key = uint64_t{body.key_pid} << 32 | body.key_secret;
-    if (target != nullptr && key != 0 && target->registration().cancel_key() == key) {
-        target->cancel();
-    } else {
-        cancel_again({.pid = body.key_pid, .secret = body.key_secret});
-    }
 }
 
 } // namespace pgbalancer

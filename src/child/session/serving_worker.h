@@ -9,6 +9,7 @@
 #include "child/session/tls_turns.h"
 #include "common/log.h"
 
+#include <chrono>
 #include <cstdint>
 #include <memory>
 #include <optional>
@@ -18,6 +19,9 @@
 #include <vector>
 
 namespace pgbalancer {
+
+// More than a client is on its way from one worker to another.
+inline constexpr std::chrono::milliseconds kHandoverTime{5};
 
 class ServingWorker : public Worker {
   public:
@@ -75,8 +79,10 @@ class ServingWorker : public Worker {
     // Who has just connected, to another worker.
     void take_client(UniqueFd fd);
 
-    // A client's CancelRequest: whose is it?
-    void route_cancel(uint32_t pid, uint32_t secret);
+    // -- Cancel requests (cancel_routing.cpp).
+    // Takes the request to the session with this key. Session::on_cancel_done() of the sender follows, perhaps at once.
+    void route_cancel(const Session &sender, uint64_t key, bool terminates = false);
+    void on_cancel_done(const CancelSender &sender) override;
 
     void on_write_lease() override;
     void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) override;
@@ -91,7 +97,7 @@ class ServingWorker : public Worker {
     void look_at_nodes(); // all of them, whether they have changed or not
     void drain_from_now() { draining_ = true; }
     void on_cancel_message(const CancelBody &body);
-    void renew_cancel_allowance() { distant_cancels_ = 0; }
+    void tick_cancels();
     void forget_closed_sessions() { graveyard_.clear(); }
 
   private:
@@ -102,18 +108,23 @@ class ServingWorker : public Worker {
     bool is_door_full();
     bool has_room_at_door();
     void note_refusal(const char *limit, const PeerAddress &address);
-    bool pass_cancel(uint32_t pid, uint32_t secret);
+    bool pass_cancel(CancelBody request);
     struct LateCancel {
-        uint32_t pid;
-        uint32_t secret;
+        CancelBody request;
         bool by_client = false; // and not passed on by somebody who had found its session here
     };
-    void cancel_again(LateCancel cancel);
+    struct AwaitedCancel {
+        CancelSender sender;
+        int64_t until_ms;
+    };
+    void cancel_again(const LateCancel &cancel);
     void on_late_cancels();
+    bool send_to_peers(const CancelBody &request);
 
     uint64_t changes_ = 0;  // as last seen; with a lease to look at never what is there now
     uint64_t taken_up_ = 0; // likewise, but right
     std::vector<LateCancel> late_cancels_;
+    std::vector<AwaitedCancel> awaited_cancels_;
     int distant_cancels_ = 0; // sent on since the last tick
     TimerEvent late_cancels_event_;
     Pools pools_;

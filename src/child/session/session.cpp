@@ -337,7 +337,7 @@ bool Session::has_vanished() {
 }
 
 bool Session::is_worth_finishing(const ServerConnection &server) const {
-    if (wishes().cancel_abandoned) {
+    if (wishes().cancel_abandoned || terminated_) {
         return false;
     }
     const bool in_block =
@@ -431,21 +431,36 @@ void Session::reply(std::string_view bytes) { worker_.to_clients().add_copy(*thi
 
 void Session::protocol_violation(std::string_view message) { end("08P01", message); }
 
-void Session::cancel() {
+bool Session::cancel(const CancelSender &sender) {
     bump(worker_.counters().cancels);
     if (is_kept_waiting() && phase_ == Phase::ready) {
         give_up_waiting("57014", "canceling statement due to user request");
-        return;
+        return false;
     }
     if (lease_.exchange.held_ready() != 0) {
-        return; // the statement is done: PostgreSQL would ignore it
+        return false; // the statement is done: PostgreSQL would ignore it
     }
     if (intake_.waits_for(Wait::exchange)) {
         lease_.exchange.postpone_cancel(); // it is meant for the client's statement, which has not been sent yet
-        return;
+        return false;
     }
-    if (server_ != nullptr && !server_->quiet()) {
-        worker_.pools().cancels().send(*server_);
+    // Nothing is known of what a replication connection runs.
+    return server_ != nullptr && (!server_->expected().empty() || is_replication()) &&
+           worker_.pools().cancels().send(*server_, sender);
+}
+
+void Session::terminate() {
+    terminated_ = true;
+    end("57P01", "terminating connection due to administrator command");
+}
+
+// Drivers send their next statement when the connection of their cancel request closes, as PostgreSQL closes it only
+// after it has sent the signal.
+void Session::on_cancel_done() {
+    if (phase_ == Phase::ready) {
+        on_signal_done();
+    } else {
+        close();
     }
 }
 

@@ -24,6 +24,7 @@
 #include "child/route/destination.h"
 #include "child/route/router.h"
 #include "child/server/preparing.h"
+#include "child/session/interception.h"
 #include "child/state/client_settings.h"
 #include "child/state/client_statements.h"
 #include "child/state/intake.h"
@@ -40,6 +41,7 @@
 #include "shm/layout.h"
 #include "sql/statement_cache.h"
 
+#include <chrono>
 #include <cstdint>
 #include <memory>
 #include <optional>
@@ -55,6 +57,10 @@ class ServingWorker;
 class ParsedAhead;
 struct SettingCommand;
 struct Asker;
+struct BackendSignal;
+struct CancelSender;
+struct DatabaseCommand;
+struct LoneStatement;
 
 class Session final : public Waiter {
   public:
@@ -96,8 +102,13 @@ class Session final : public Waiter {
     void end(std::string_view sqlstate, std::string_view message);
     void end_with(std::string_view messages);
     void close();
-    // Cancel request: forwarded, or answered here when the session only waits.
-    void cancel();
+    // Cancel request: forwarded, or answered here when the session only waits. True: it is on its way to a server, and
+    // the sender hears when it has arrived.
+    bool cancel(const CancelSender &sender);
+    // pg_terminate_backend() of another session.
+    void terminate();
+    // The cancel request that this session has sent has had its effect, or will have none.
+    void on_cancel_done();
     // Every tick of the worker: limits on time.
     void check_limits(int64_t now_ms);
     // Shutdown: whether the session can go now without tearing a transaction.
@@ -163,6 +174,7 @@ class Session final : public Waiter {
     bool on_parameter_status(std::string_view name, std::string_view value);
     void on_exchange_done(Purpose purpose, const Error *error, std::string_view report_body);
     void on_ticket(const std::string *answer, const Error &error);
+    void on_check(const std::string *answer, const Error &error);
     void on_rollback() {
         if (own_) {
             end_own_transaction(false);
@@ -257,6 +269,7 @@ class Session final : public Waiter {
     ParameterSetRef told_to_others() const;
     void tell_others();
     void complete_login();
+    void publish_client(int64_t active_us);
     bool take_place();
     bool take_own_places();
 
@@ -297,6 +310,7 @@ class Session final : public Waiter {
     Foreseen foresee(const PreparedStatement &statement, std::string_view data, size_t end);
     bool on_parse(std::string_view message, std::string_view data);
     bool on_local_parse(std::string_view name, const PreparedStatementRef &statement, std::string_view next);
+    [[gnu::cold]] Step on_rare_parse(const PreparedStatementRef &statement, uint32_t effects, std::string_view data);
     size_t on_bind(MessageHeader header, std::string_view data);
     size_t bind_unknown(const BindMessage &bind);
     inline size_t bind_known(const BindMessage &bind, const ClientStatement &named, const Foreseen &next);
@@ -369,6 +383,32 @@ class Session final : public Waiter {
     Step on_own_bind(std::string_view portal, std::string_view name);
     Step on_own_describe(char kind, std::string_view name);
     Step on_own_execute(std::string_view portal);
+
+    // ==== Statements about other clients, of which the server knows nothing.
+
+    // session_intercept.cpp: such a statement as a Query or in a batch, and what it waits for
+    static constexpr uint32_t kAboutClients = kSignalsBackend | kNeedsIdleDatabase;
+    [[gnu::cold]] Step intercept_query(std::string_view text);
+    // `data` begins with the statement's Parse or Bind. With Step::done, `taken` bytes of it have been answered.
+    [[gnu::cold]] Step intercept_batch(const PreparedStatementRef &statement, std::string_view data, size_t &taken);
+    Step intercept(const LoneStatement &lone);
+    Interception &interception_of(const LoneStatement &lone);
+    std::optional<Step> hinders_answer(const LoneStatement &lone, std::string_view column);
+    Step check_at_server(const std::string &sql);
+    Step pause(std::chrono::milliseconds time);
+    void end_pause();
+    Step answer_lone(const LoneStatement &lone, std::string_view column, const Error *error,
+                     std::string_view detail = {});
+
+    // session_signals.cpp: pg_cancel_backend() and pg_terminate_backend() with the process id that a client was told
+    Step intercept_signal(const LoneStatement &lone, const BackendSignal &signal);
+    Step check_signal(const BackendSignal &signal, std::string_view role);
+    void stop_waiting_to_check();
+    void send_signal();
+    void on_signal_done();
+
+    // session_database_use.cpp: DROP DATABASE and its relatives while clients are connected to the database
+    Step intercept_database_command(const LoneStatement &lone, const DatabaseCommand &command);
 
     // ==== Before a statement is sent: a server connection that may run it.
 
@@ -545,15 +585,17 @@ class Session final : public Waiter {
     Registration registration_;
     Intake intake_;
     VirtualTransaction virtual_;
-    PreparedStatementRef ahead_;            // parsed when the batch was looked at
-    StatementRef waiting_statement_;        // classified before the session had to wait
-    std::unique_ptr<RefusedBatch> refused_; // what is discarded after an error of ours while it waited
-    std::unique_ptr<OwnSettings> own_;      // null: it has none
+    PreparedStatementRef ahead_;                 // parsed when the batch was looked at
+    StatementRef waiting_statement_;             // classified before the session had to wait
+    std::unique_ptr<RefusedBatch> refused_;      // what is discarded after an error of ours while it waited
+    std::unique_ptr<OwnSettings> own_;           // null: it has none
+    std::unique_ptr<Interception> interception_; // null: no statement about other clients waits
     Destination destination_;
     Phase phase_ = Phase::startup;
     bool discarding_ = false; // after an error of ours in the extended protocol: up to the next Sync
     bool asks_again_ = false; // it has waited before, for another node
     bool asks_numbers_ = false;
+    bool terminated_ = false; // what it has under way is cancelled, also a write
 };
 
 } // namespace pgbalancer

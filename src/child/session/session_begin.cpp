@@ -154,6 +154,7 @@ void Session::fail_locally(std::string_view sqlstate, std::string_view message) 
     }
     bump(worker_.counters().errors);
     waiting_statement_ = {};
+    interception_.reset();
     destination_.end();
     if (virtual_.deferred()) {
         virtual_.fail_here();

@@ -34,6 +34,12 @@ std::string flaw_in_close(std::string_view body) {
     return {};
 }
 
+// An EXECUTE of a statement that the client has prepared through the protocol.
+bool executes_prepared(const PreparedStatement &statement, ClientStatements &prepared) {
+    const Classification &what = statement.statement()->what();
+    return what.kind == StatementKind::execute && prepared.find_named(what.name) != nullptr;
+}
+
 } // namespace
 
 // What a statement of a batch may do, as far as that must be known before a server connection is leased for it.
@@ -70,7 +76,11 @@ bool Session::on_parse(std::string_view message, std::string_view data) {
         if (next.birth == Birth::wait) { // on the wrong connection Bind is refused, if it comes to that
             return false;
         }
-        if (on_local_parse(name, statement, data.substr(message.size()))) {
+        if ((next.effects & (kNamesPrepared | kAboutClients)) != 0) {
+            if (const Step step = on_rare_parse(statement, next.effects, data); step != Step::next) {
+                return step == Step::done;
+            }
+        } else if (on_local_parse(name, statement, data.substr(message.size()))) {
             return true;
         }
     }
@@ -96,12 +106,31 @@ bool Session::on_parse(std::string_view message, std::string_view data) {
     if (!name.empty() && deallocation_under_way()) {
         return false;
     }
+    if ((next.effects & kNamesPrepared) != 0 && executes_prepared(*statement, statements_)) {
+        name_prepared(statement->statement()->what()); // the server finds the columns of EXECUTE while it parses
+    }
     switch (preparing().parse(name, statement, message)) {
     case Preparing::Parsed::sent: break;
     case Preparing::Parsed::waits: intake_.await(Wait::outcome); return false;
     case Preparing::Parsed::to_stay: lease_.footprint.add(kPinSession); break;
     }
     return true;
+}
+
+// `data` begins with the Parse.
+Session::Step Session::on_rare_parse(const PreparedStatementRef &statement, uint32_t effects, std::string_view data) {
+    if ((effects & kAboutClients) != 0) {
+        size_t taken = 0;
+        const Step step = intercept_batch(statement, data, taken);
+        if (step == Step::done) {
+            intake_.stream(taken - read_header(data.data()).total(), false); // Bind and Execute are answered, too
+        }
+        if (step != Step::next) {
+            return step;
+        }
+    }
+    // Whether the named statement exists must be known.
+    return executes_prepared(*statement, statements_) && awaits_answers() ? Step::wait : Step::next;
 }
 
 // A program that serves several connections from one thread, as pgbench does, and waits for this answer would wait for
@@ -171,8 +200,15 @@ size_t Session::on_bind(MessageHeader header, std::string_view data) {
     Foreseen next;
     if (statement != nullptr && (server_ == nullptr || !server_->skipping())) {
         next = foresee(*statement, data, header.total());
-        if (next.birth == Birth::wait || ((next.effects & kNamesPrepared) != 0 && awaits_answers())) {
+        if (next.birth == Birth::wait) {
             return 0;
+        }
+        if ((next.effects & (kNamesPrepared | kAboutClients)) != 0) {
+            size_t taken = 0;
+            if (((next.effects & kNamesPrepared) != 0 && awaits_answers()) ||
+                ((next.effects & kAboutClients) != 0 && intercept_batch(named->statement, data, taken) != Step::next)) {
+                return taken;
+            }
         }
     }
     if (!ensure_server_for_batch(data)) {

@@ -259,8 +259,9 @@ bool Session::arrive(std::string_view state) {
     } else {
         destination_.memory().chosen = -1;
     }
-    registration_.show();
     pool_ = &worker_.pools().find_or_make(database, user);
+    publish_client(worker_.now_ms() * 1000);
+    registration_.show();
     pool_->session_added();
     if (plain.asks_sequences) {
         pool_->known().sequence_askers.note_question(settings_.at_start());

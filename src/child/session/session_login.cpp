@@ -4,6 +4,7 @@
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
 #include "child/state/application_name.h"
+#include "common/clock.h"
 #include "common/log.h"
 #include "common/random.h"
 
@@ -62,8 +63,9 @@ void Session::go_on_with_login(Login::Outcome outcome, std::string_view answer) 
     case Login::Outcome::encrypts: want_tls(); break;
     case Login::Outcome::cancels: {
         const CancelRequest request = login_->cancel_request();
-        worker_.route_cancel(request.pid, request.secret);
-        close();
+        intake_.await(Wait::exchange); // until on_cancel_done()
+        update_interest();
+        worker_.route_cancel(*this, uint64_t{request.pid} << 32 | request.secret);
         break;
     }
     case Login::Outcome::fetches: fetch_secret(); break;
@@ -364,6 +366,16 @@ void Session::tell_others() {
                          settings_.told());
 }
 
+// For other workers, which find it when it has a cancel key.
+void Session::publish_client(int64_t active_us) {
+    ClientInfo info;
+    info.database = is_replication() ? 0 : SharedState::name_key(pool_->database());
+    info.server_user.set(pool_->user());
+    ClientShm &entry = worker_.shared().client(worker_.index(), index_);
+    entry.info.write(info);
+    entry.active_us.store(active_us, std::memory_order_relaxed);
+}
+
 void Session::complete_login() {
     if (server_ != nullptr) {
         settings_.note_told(server_->reported());
@@ -376,18 +388,15 @@ void Session::complete_login() {
     for (const auto &entry : settings_.told()->entries()) {
         append_parameter_status(out, entry.name, entry.value);
     }
-    // In session mode the process id is the server's, as applications may compare it with pg_backend_pid(); otherwise
-    // it is as random as the secret, but positive.
-    uint32_t pid = 0;
-    uint32_t secret = 0;
-    uint64_t cancel_key = 0;
-    do {
-        const uint64_t random = random_u64();
-        pid = server_ != nullptr && pins_ != kNotPinned ? server_->server_pid() : static_cast<uint32_t>(random >> 33);
-        secret = static_cast<uint32_t>(random);
-        cancel_key = uint64_t{pid} << 32 | secret;
-    } while (cancel_key == 0);
-    registration_.set_cancel_key(cancel_key);
+    // In session mode the process id is the server's, as applications may compare it with pg_backend_pid(). Otherwise
+    // it is random and positive, and higher than that of any server process.
+    const uint64_t random = random_u64();
+    const uint32_t pid = server_ != nullptr && pins_ != kNotPinned
+                             ? server_->server_pid()
+                             : static_cast<uint32_t>(random >> 34) + kLowestOwnPid;
+    const uint32_t secret = std::max(static_cast<uint32_t>(random), uint32_t{1}); // a key of 0 is none
+    publish_client(monotonic_now_us());
+    registration_.set_cancel_key(uint64_t{pid} << 32 | secret);
     MessageWriter w(out);
     w.begin('K').u32(pid).u32(secret).end();
     append_ready(out, 'I');

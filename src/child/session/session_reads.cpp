@@ -20,7 +20,8 @@ namespace pgbalancer {
 namespace {
 
 // What a read may have been noted for that leaves nothing behind on its server connection.
-constexpr uint32_t kTraceless = kNow | kNodeBound | kShowsSetting | kVolatile | kLocks | kReadsSequenceState;
+constexpr uint32_t kTraceless =
+    kNow | kNodeBound | kShowsSetting | kVolatile | kLocks | kReadsSequenceState | kSignalsBackend;
 
 } // namespace
 

@@ -41,6 +41,7 @@ void Lessee::on_exchange_done(Purpose purpose, const Error *error, std::string_v
     session_of(*this).on_exchange_done(purpose, error, report_body);
 }
 void Lessee::on_ticket(const std::string *answer, const Error &error) { session_of(*this).on_ticket(answer, error); }
+void Lessee::on_check(const std::string *answer, const Error &error) { session_of(*this).on_check(answer, error); }
 void Lessee::on_rollback() { session_of(*this).on_rollback(); }
 void Lessee::on_read_refused() { session_of(*this).on_read_refused(); }
 void Lessee::on_replies_drained() { session_of(*this).on_replies_drained(); }

@@ -119,11 +119,14 @@ void WorkerProcess::send_all() {
 }
 
 void WorkerProcess::on_tick() {
-    renew_cancel_allowance();
+    tick_cancels();
     pools().tick(now_ms());
     uint32_t active = 0;
     for_each_session([this, &active](Session &session) {
-        active += session.is_active_since(last_tick_ms_) ? 1 : 0;
+        if (session.is_active_since(last_tick_ms_)) {
+            active++;
+            shared().client(index(), session.index()).note_activity(session.activity_ms() * 1000);
+        }
         session.check_limits(now_ms());
     });
     last_tick_ms_ = now_ms();
@@ -201,6 +204,12 @@ void WorkerProcess::handle(const ControlMessage &message) {
     case ControlType::cancel:
         if (const auto body = message.body_as<CancelBody>()) {
             on_cancel_message(*body);
+            return;
+        }
+        break;
+    case ControlType::cancel_done:
+        if (const auto body = message.body_as<CancelSender>()) {
+            on_cancel_done(*body);
             return;
         }
         break;

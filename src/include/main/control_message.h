@@ -22,6 +22,7 @@ enum class ControlType : uint16_t {
     reopen_logs = 3, // no body
     cancel = 4,      // CancelBody: also worker → supervisor, which passes it to the owner
     look = 5,        // no body, to workers: nodes or `hold` in shared memory have changed, and some may be asleep
+    cancel_done = 6, // CancelSender: the way back of `cancel`, when the request has had its effect
     // child → supervisor
     ready = 16,          // no body: the child serves
     node_suspect = 17,   // NodeBody: a connection to that node failed; passed on to health, which probes it at once
@@ -68,6 +69,14 @@ struct ShutDownBody {
     ShutDownMode mode;
 };
 
+// The session that waits until its cancel request has had its effect.
+struct CancelSender {
+    uint64_t identity = 0; // 0: no session waits
+    uint32_t worker = 0;
+    uint32_t worker_generation = 0;
+    uint32_t session = 0;
+};
+
 // A cancel request whose key belongs to a session of another worker.
 struct CancelBody {
     uint32_t worker;
@@ -75,6 +84,8 @@ struct CancelBody {
     uint32_t session; // index in that worker's session table
     uint32_t key_pid;
     uint32_t key_secret;
+    bool terminates = false; // pg_terminate_backend(): the session ends
+    CancelSender sender{};
 };
 
 // Texts end with a zero byte: PostgreSQL's names are no longer.

@@ -9,6 +9,7 @@
 // is left is written with SegmentShm::mutex held: the places of clients, and whose defaults have changed.
 #pragma once
 
+#include "shm/client_layout.h"
 #include "shm/door_layout.h"
 #include "shm/node_layout.h"
 #include "shm/restart_conditions.h"
@@ -421,6 +422,7 @@ struct SharedStateSizes {
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
+    uint64_t clients, terminations;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_places, clients_at_door,
         failed_logins, operations, events, schedules, role_members, total;
 
@@ -445,6 +447,8 @@ struct SegmentLayout {
         layout.events = place(sizeof(EventRingShm));
         layout.schedules = place(uint64_t{schedule_places(sizes)} * sizeof(ScheduleShm));
         layout.role_members = place(sizeof(RoleMembersShm));
+        layout.terminations = place(sizeof(TerminationsShm));
+        layout.clients = place(uint64_t{sizes.workers} * sizes.sessions_per_worker * sizeof(ClientShm));
         layout.total = offset;
         return layout;
     }

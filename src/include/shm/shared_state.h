@@ -165,6 +165,21 @@ class SharedState {
     void set_cancel_key(int worker, uint32_t session, uint64_t key);
     std::optional<CancelOwner> find_cancel_key(uint64_t key) const;
 
+    // -- Clients that have logged in (client_table.cpp). An entry counts while its session has a cancel key.
+    ClientShm &client(int worker, uint32_t session) const {
+        return table<ClientShm>(layout_.clients)[static_cast<uint64_t>(worker) * sizes_.sessions_per_worker + session];
+    }
+    struct FoundClient {
+        uint64_t cancel_key;
+        ClientInfo info;
+    };
+    // The client that was told this process id at login. Nothing: there is none, or more than one.
+    std::optional<FoundClient> find_client(uint32_t pid) const;
+    // The clients of a database, without the one that has `own_key`, and without those that have been idle since the
+    // last note_termination() for it.
+    uint32_t count_clients(std::string_view database, uint64_t own_key) const;
+    void note_termination(std::string_view database) const;
+
     // -- Limits that hold over all workers. These four take the lock: of two clients that come for the last place,
     // exactly one gets it. A slot is good for the life of the segment: kAllClients, or that of a name; -1: the table is
     // full. Ask only for names that have passed authentication, so that nobody can fill the table from outside.
@@ -291,6 +306,8 @@ class SharedState {
         return table<std::atomic<uint64_t>>(layout_.cancel_keys) +
                static_cast<uint64_t>(worker) * SegmentLayout::cancel_row(sizes_);
     }
+    template <class Visit> void for_each_client(Visit visit) const;
+    std::atomic<int64_t> &termination_us(std::string_view database) const;
     LimitKeysShm &limit_keys() const { return *table<LimitKeysShm>(layout_.limit_keys); }
     ClientPlacesShm &client_places(int worker) const { return table<ClientPlacesShm>(layout_.client_places)[worker]; }
     std::atomic<uint32_t> &own_places(int worker, int slot) const;

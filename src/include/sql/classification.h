@@ -102,6 +102,7 @@ enum Effect : uint32_t {
     kSetsLocally = 1U << 28, // set_config(…, true)
     // current_setting(): which setting it is decides whether a node's own shows (child/state/shown_settings.h).
     kShowsSetting = 1U << 29,
+    kSignalsBackend = 1U << 30, // pg_cancel_backend(), pg_terminate_backend(): a client of pgbalancer may be meant
 };
 
 // A statement with any of these moves a sequence, as far as the text and the catalog show.

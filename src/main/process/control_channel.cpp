@@ -24,6 +24,7 @@ bool is_known(uint16_t type) {
     case ControlType::reload:
     case ControlType::reopen_logs:
     case ControlType::cancel:
+    case ControlType::cancel_done:
     case ControlType::look:
     case ControlType::ready:
     case ControlType::node_suspect:
