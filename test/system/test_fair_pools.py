@@ -1,11 +1,16 @@
 """A user with many clients does not keep another user waiting for longer than one statement.
 
-Each statement of the greedy user waits for an advisory lock of the test's, so the test decides which one ends.
+Mostly, each statement of the greedy user waits for an advisory lock of the test's, so the test decides which one ends.
 """
+
+from contextlib import ExitStack
 
 import pytest
 
 from support import frontend
+from support.balancer import PgBalancer
+from support.postgres import PostgresCluster
+from support.raw_client import connected
 from support.rest_client import RestClient, Scrape
 from support.waiting import await_condition
 
@@ -93,3 +98,18 @@ def test_clients_that_send_ahead_do_not_keep_their_slots(crowd, raw):
     await_condition(lambda: Scrape(rest).sum("pgbalancer_bytes_total", '"in"') > before, what="the worker has read it")
     crowd.end_statement(0)
     assert is_answered(light)
+
+
+def test_a_busy_pool_makes_room_at_a_full_server(session_directory):
+    cluster = PostgresCluster(session_directory, max_connections="12", max_wal_senders="0", wal_level="minimal")
+    balancer = PgBalancer(session_directory, cluster, num_init_children=1, max_pool=32, connect_timeout="10s")
+    try:
+        with ExitStack() as stack:
+            clients = [stack.enter_context(connected(balancer)) for _ in range(24)]
+            for client in clients:  # work for far longer than the test takes
+                client.send(frontend.query("SELECT pg_sleep(0.2)") * 500)
+            await_condition(lambda: "remaining connection slots" in balancer.log_text(), what="the server is full")
+            assert balancer.query("SELECT 1", dbname="postgres", user="other") == [(1,)]
+    finally:
+        balancer.stop()
+        cluster.stop()

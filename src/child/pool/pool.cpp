@@ -168,7 +168,7 @@ void Pools::give_back(ServerConnection &server) {
     if (server.state() != ServerConnection::State::idle) {
         return;
     }
-    if (waiting_ > 0 && serve_other(lane) && server.state() != ServerConnection::State::idle) {
+    if (waiting_ > 0 && serve_other(server, lane) && server.state() != ServerConnection::State::idle) {
         return;
     }
     if (lane.waiters.empty()) {
@@ -233,7 +233,24 @@ void Pools::open_for_all() {
     for_each_lane([this](Lane &lane) { open_for(lane); });
 }
 
-bool Pools::serve_other(Lane &released) {
+// Such a lane also opens none for a moment, or it would take the room at the server before the lane that has asked.
+void Pools::yield_busy_connections() {
+    for_each_lane([this](Lane &lane) {
+        if (!lane.waiters.empty() && lane.open - lane.opening > 1) {
+            lane.yields = true;
+            lane.retry_ms = std::max(lane.retry_ms, worker_.now_ms() + kYieldMs);
+        }
+    });
+}
+
+bool Pools::serve_other(ServerConnection &server, Lane &released) {
+    if (released.yields) {
+        released.yields = false;
+        if (worker_.now_ms() < released.retry_ms && released.open - released.opening > 1) {
+            retire(server);
+            return true;
+        }
+    }
     Lane *needy = lane_taking_over(released);
     return needy != nullptr && serve(*needy, released);
 }

@@ -50,6 +50,7 @@ struct Lane {
     int64_t retry_ms = 0;         // no attempt to connect before
     int64_t failing_since_ms = 0; // 0: the last attempt to connect succeeded
     int64_t room_wanted_ms = 0;   // others were asked for room last: see want_room()
+    bool yields = false;          // until retry_ms: see yield_busy_connections()
     std::string last_error;
 
     bool served() const { return static_cast<size_t>(opening) >= waiters.size(); }
@@ -161,6 +162,8 @@ class Pools final : public Lender {
 
     // The server has none left for somebody else.
     void close_oldest_idle();
+    // Likewise: lanes whose connections are never idle give up the next one that is released.
+    void yield_busy_connections();
     void close_all();
 
     bool anyone_waits_for(const ServerConnection &server) const {
@@ -195,7 +198,7 @@ class Pools final : public Lender {
     void want_room(Lane &lane, const ServerReport &said) const;
     bool make_room(const Lane &for_whom, bool at_any_price);
     bool serve(Lane &hungry, Lane &released);
-    bool serve_other(Lane &released);
+    bool serve_other(ServerConnection &server, Lane &released);
     SlotClaim claim_of(const Lane &lane) const;
     Lane *neediest_lane();
     Lane *lane_taking_over(const Lane &owner);

@@ -21,6 +21,9 @@ constexpr bool gives_way(int has, int needer_has, int64_t idle_ms) {
 // How long a lane's first waiter may be overtaken by the waiters of a lane that keeps its connections busy.
 inline constexpr int64_t kMaxOvertakenMs = 50;
 
+// How long a busy lane leaves room at a full server to others. A lane that was refused tries again within two ticks.
+inline constexpr int64_t kYieldMs = 300;
+
 // A lane's claim to a slot.
 struct SlotClaim {
     int connections = 0;    // with those that are being opened

@@ -104,6 +104,7 @@ void WorkerProcess::between_turns() {
     if (room_wanted_ != shared().room_wanted().load(std::memory_order_acquire)) {
         room_wanted_ = shared().room_wanted().load(std::memory_order_acquire);
         pools().close_oldest_idle();
+        pools().yield_busy_connections();
     }
     send_all();
 }
