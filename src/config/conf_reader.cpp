@@ -169,6 +169,10 @@ Settings read_conf(std::string_view text, ProblemList &problems) {
 std::string conf_quoted(std::string_view value, Backslashes backslashes) {
     std::string text = "'";
     for (const char c : value) {
+        if (c == '\n' && backslashes == Backslashes::escape) {
+            text += "\\n";
+            continue;
+        }
         text += c;
         if (c == '\'' || (c == '\\' && backslashes == Backslashes::escape)) {
             text += c;

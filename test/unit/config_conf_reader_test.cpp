@@ -121,7 +121,8 @@ void problems_are_bounded(void **) {
 }
 
 void quoted_values_come_back(void **) {
-    for (const std::string_view value : {"", "plain", "it's", "'", "''", "\\", "\\'", "a\\nb", "# no comment", "  "}) {
+    for (const std::string_view value :
+         {"", "plain", "it's", "'", "''", "\\", "\\'", "a\\nb", "a\n\tb", "# no comment", "  "}) {
         const Reading reading = read("a = " + conf_quoted(value) + " # comment");
         const std::string expected = "1 a=<" + std::string(value) + ">\n";
         assert_string_equal(reading.settings.c_str(), expected.c_str());
