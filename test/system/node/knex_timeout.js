@@ -3,10 +3,9 @@ const knex = require("knex")({ client: "pg", connection: {}, pool: { min: 1, max
 
 async function main() {
     await knex.raw("CREATE TABLE items (id int)");
-    await knex.raw("SELECT 1");
     const failure = await knex
-        .raw("INSERT INTO items SELECT 1 FROM pg_sleep(3)")
-        .timeout(500, { cancel: true })
+        .raw("INSERT INTO items SELECT 1 FROM pg_sleep(20)")
+        .timeout(1000, { cancel: true })
         .catch((error) => error);
     const { rows } = await knex.raw("SELECT count(*) FROM items");
     console.log(failure.name, rows[0].count);
