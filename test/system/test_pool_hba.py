@@ -223,7 +223,7 @@ def test_rules_decide_as_postgresql_does(cluster, make_balancer, folder, roles, 
         path.write_text(text)
         with hba_of(server, text.encode()):
             server.reload()
-            balancer.reload()
+            assert balancer.command("reload").returncode == 0  # its former rules would pass the marker on to the server
             marker = {"user": "x", "database": f"in_force_{number}"}
             for target, socket in sockets.items():
                 await_condition(lambda: asked_for(target, socket, HOST, marker) == "reject", what="the rules are in force")
