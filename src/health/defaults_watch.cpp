@@ -176,9 +176,7 @@ void DefaultsWatch::take(DefaultsByName now) {
 
 void DefaultsWatch::take(const RoleMembers &members) {
     if (!shared_.role_members().write(members)) {
-        log_at(LogLevel::warning,
-               "roles have more than %zu members: rules of pool_hba with +role or samerole refuse all",
-               RoleMembersShm::kMost);
+        log_at(LogLevel::warning, "%s", kTooManyMembers);
     }
     if (!prepared_) {
         ask(Asked::preparation);

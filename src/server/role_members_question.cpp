@@ -11,13 +11,10 @@ namespace pgbalancer {
 
 using namespace std::chrono_literals;
 
-const char *const kRoleMembersQuestion =
-    "WITH RECURSIVE m(member, role) AS (SELECT r.oid, r.oid FROM pg_catalog.pg_roles r "
-    "UNION SELECT m.member, a.roleid FROM m "
-    "JOIN pg_catalog.pg_auth_members a ON a.member OPERATOR(pg_catalog.=) m.role) "
-    "SELECT u.rolname, r.rolname FROM m "
-    "JOIN pg_catalog.pg_roles u ON u.oid OPERATOR(pg_catalog.=) m.member "
-    "JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) m.role";
+const char *const kRoleMembersQuestion = "SELECT r.rolname, r.rolname FROM pg_catalog.pg_roles r UNION "
+                                         "SELECT u.rolname, r.rolname FROM pg_catalog.pg_auth_members m "
+                                         "JOIN pg_catalog.pg_roles u ON u.oid OPERATOR(pg_catalog.=) m.member "
+                                         "JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) m.roleid";
 
 std::optional<RoleMembers> read_role_members(const PGresult &answer) {
     if (PQnfields(&answer) != 2) {

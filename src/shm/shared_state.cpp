@@ -71,8 +71,8 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         construct<NodeCountersShm>(base, layout.node_counters, workers * sizes.node_places());
         construct<ConnectionSlotShm>(base, layout.connections, workers * sizes.max_pool);
         construct<std::atomic<uint64_t>>(base, layout.cancel_keys, workers * SegmentLayout::cancel_row(sizes));
-        construct<LimitKeysShm>(base, layout.limit_keys, 1);
-        construct<ClientPlacesShm>(base, layout.client_places, workers);
+        construct<LimitKeyShm>(base, layout.limit_keys, sizes.limit_slots());
+        construct<ClientPlacesShm>(base, layout.client_places, workers * sizes.limit_slots());
         construct<ClientsAtDoorShm>(base, layout.clients_at_door, workers);
         construct<FailedLoginsShm>(base, layout.failed_logins, 1);
         construct<OperationRingShm>(base, layout.operations, 1);
@@ -281,57 +281,77 @@ AddressCells SharedState::cells_of(const PeerAddress &address) const {
     return last_address_.cells;
 }
 
-int SharedState::limit_slot(LimitKind kind, std::string_view name) const {
-    const uint64_t key = limit_key(segment(), kind, name);
-    LimitKeysShm &keys = limit_keys();
-    const Lock lock(segment().mutex);
-    for (uint32_t probe = 0; probe < kLimitEntries; probe++) {
-        const uint32_t at = static_cast<uint32_t>((key + probe) % kLimitEntries);
-        const uint64_t found = keys[at].load(std::memory_order_relaxed);
-        if (found == 0) {
-            keys[at].store(key, std::memory_order_relaxed);
+// With the lock held. Returns the slot that has this key; else gives the key the first slot without clients.
+int SharedState::slot_for(uint64_t key) const {
+    LimitKeyShm *keys = table<LimitKeyShm>(layout_.limit_keys);
+    const uint32_t names = sizes_.limited_names();
+    int vacant = kTooManyNames;
+    for (uint32_t probe = 0; probe < names; probe++) {
+        const int slot = 1 + static_cast<int>((key % names + probe) % names);
+        const uint64_t found = keys[slot].load(std::memory_order_relaxed);
+        if (found == key) {
+            return slot;
         }
-        if (found == 0 || found == key) {
-            return static_cast<int>(at);
+        if (vacant == kTooManyNames && places_taken(slot) == 0) {
+            vacant = slot;
+        }
+        if (found == 0) {
+            break; // no search has ever passed this slot
         }
     }
-    return -1;
+    if (vacant != kTooManyNames) {
+        keys[vacant].store(key, std::memory_order_relaxed);
+    }
+    return vacant;
 }
 
 // With the lock held, by that worker: what its predecessor has left there goes first.
 std::atomic<uint32_t> &SharedState::own_places(int worker_index, int slot) const {
-    ClientPlacesShm &places = client_places(worker_index);
-    const uint32_t generation = worker(worker_index).generation.load(std::memory_order_relaxed);
-    if (places.generation.load(std::memory_order_relaxed) != generation) {
-        for (std::atomic<uint32_t> &taken : places.taken) {
+    WorkerShm &owner = worker(worker_index);
+    const std::span<ClientPlacesShm> places = client_places(worker_index);
+    const uint32_t generation = owner.generation.load(std::memory_order_relaxed);
+    if (owner.places_generation.load(std::memory_order_relaxed) != generation) {
+        for (ClientPlacesShm &taken : places) {
             taken.store(0, std::memory_order_relaxed);
         }
-        places.generation.store(generation, std::memory_order_release);
+        owner.places_generation.store(generation, std::memory_order_release);
     }
-    return places.taken[static_cast<size_t>(slot)];
+    return places[static_cast<size_t>(slot)];
 }
 
 uint32_t SharedState::places_taken(int slot) const {
     uint32_t total = 0;
     for (int i = 0; i < worker_count(); i++) {
         const WorkerShm &owner = worker(i);
-        const ClientPlacesShm &places = client_places(i);
         if (owner.state.load(std::memory_order_acquire) != static_cast<uint32_t>(WorkerState::empty) &&
-            places.generation.load(std::memory_order_acquire) == owner.generation.load(std::memory_order_relaxed)) {
-            total += places.taken[static_cast<size_t>(slot)].load(std::memory_order_relaxed);
+            owner.places_generation.load(std::memory_order_acquire) ==
+                owner.generation.load(std::memory_order_relaxed)) {
+            total += client_places(i)[static_cast<size_t>(slot)].load(std::memory_order_relaxed);
         }
     }
     return total;
 }
 
-bool SharedState::take_place(int worker_index, int slot, uint32_t limit) const {
-    const Lock lock(segment().mutex);
+// With the lock held.
+bool SharedState::add_place(int worker_index, int slot, uint32_t limit) const {
     std::atomic<uint32_t> &own = own_places(worker_index, slot);
     if (places_taken(slot) >= limit) {
         return false;
     }
     own.store(own.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
     return true;
+}
+
+bool SharedState::take_place(int worker_index, int slot, uint32_t limit) const {
+    const Lock lock(segment().mutex);
+    return add_place(worker_index, slot, limit);
+}
+
+int SharedState::take_named_place(int worker_index, LimitKind kind, std::string_view name, uint32_t limit) const {
+    const uint64_t key = limit_key(segment(), kind, name);
+    const Lock lock(segment().mutex);
+    const int slot = slot_for(key);
+    return slot == kTooManyNames || add_place(worker_index, slot, limit) ? slot : kLimitReached;
 }
 
 void SharedState::give_place_back(int worker_index, int slot) const {
@@ -342,10 +362,9 @@ void SharedState::give_place_back(int worker_index, int slot) const {
 
 void SharedState::move_place(int slot, int from, uint32_t from_generation, int to) const {
     const Lock lock(segment().mutex);
-    ClientPlacesShm &before = client_places(from);
     // Otherwise it went with the worker that had it.
-    if (before.generation.load(std::memory_order_relaxed) == from_generation) {
-        std::atomic<uint32_t> &taken = before.taken[static_cast<size_t>(slot)];
+    if (worker(from).places_generation.load(std::memory_order_relaxed) == from_generation) {
+        std::atomic<uint32_t> &taken = client_places(from)[static_cast<size_t>(slot)];
         taken.store(taken.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
     }
     std::atomic<uint32_t> &own = own_places(to, slot);

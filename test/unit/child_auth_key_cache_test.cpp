@@ -116,6 +116,17 @@ void a_password_is_matched_and_only_the_right_one_is_kept(void **) {
     assert_false(old_password);
 }
 
+// An open session needs its user's key for each new server connection.
+void a_client_key_outlasts_the_logins_of_ten_thousand_users(void **) {
+    KeyCache cache(key_of('t'));
+    const ScramKeys keys = derive_scram_keys("pencil", "salt", kFew);
+    for (int user = 0; user <= 10000; user++) {
+        cache.remember_client_key(verifier_from(keys, std::to_string(user)), keys.client_key);
+    }
+    const bool known = cache.client_key(verifier_from(keys, "0")) != nullptr;
+    assert_true(known);
+}
+
 void a_client_key_must_belong_to_its_verifier(void **) {
     KeyCache cache(key_of('t'));
     const ScramKeys keys = derive_scram_keys("pencil", "salt", kFew);
@@ -163,6 +174,7 @@ int main() {
         cmocka_unit_test(the_least_recently_used_goes_first),
         cmocka_unit_test(salts_depend_on_the_user_and_the_tree_only),
         cmocka_unit_test(a_password_is_matched_and_only_the_right_one_is_kept),
+        cmocka_unit_test(a_client_key_outlasts_the_logins_of_ten_thousand_users),
         cmocka_unit_test(a_client_key_must_belong_to_its_verifier),
         cmocka_unit_test(precomputing_is_bounded_and_goes_on_where_it_stopped),
     };

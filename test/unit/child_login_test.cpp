@@ -276,6 +276,23 @@ void what_a_server_says_of_a_user_decides(void **) {
     }
 }
 
+void too_many_memberships_are_refused_at_once(void **) {
+    RoleMembers members;
+    for (size_t i = 0; i <= RoleMembersShm::kMost; i++) {
+        members.add("joe", "staff");
+    }
+    const auto shared = std::make_unique<RoleMembersShm>();
+    uint64_t version = 0;
+    const bool too_many = !shared->write(members) && shared->read(members, version);
+    Conversation conversation;
+    conversation.say(startup_packet("ann"));
+    (void)conversation.heard();
+    conversation.look_up(nullptr, &members);
+    const std::string heard = conversation.heard();
+    assert_true(too_many);
+    assert_string_equal(heard.c_str(), " 53400!");
+}
+
 void nobody_slips_past_a_rule_that_is_not_understood_yet(void **) {
     RoleMembers members;
     members.add("ann", "staff");
@@ -324,6 +341,7 @@ int main() {
         cmocka_unit_test(what_a_server_says_of_a_user_decides),
         cmocka_unit_test(tls_is_agreed_to_once),
         cmocka_unit_test(the_hash_of_a_password_proves_who_knows_it),
+        cmocka_unit_test(too_many_memberships_are_refused_at_once),
         cmocka_unit_test(nobody_slips_past_a_rule_that_is_not_understood_yet),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);

@@ -59,15 +59,17 @@ void a_client_comes_and_goes(void **) {
 
 void limits_hold_over_all_workers(void **) {
     SharedState shared = make_state();
-    const int user = shared.limit_slot(LimitKind::user, "u");
-    const int database = shared.limit_slot(LimitKind::database, "u");
+    const auto as_user = [](Registration &client) { return client.take_named_place(LimitKind::user, "u", 1) >= 0; };
+    const auto in_database = [](Registration &client) {
+        return client.take_named_place(LimitKind::database, "u", 1) >= 0;
+    };
     Registration first(shared, 0, 0);
     Registration second(shared, 1, 0);
-    const bool had = first.take_place(kAllClients, 2) && first.take_place(user, 1) && first.take_place(database, 1);
+    const bool had = first.take_place(kAllClients, 2) && as_user(first) && in_database(first);
     const bool one_more = second.take_place(kAllClients, 2);
-    const bool refused = !second.take_place(user, 1);
+    const bool refused = !as_user(second);
     first.give_places_back();
-    const bool free_again = second.take_place(user, 1) && second.take_place(database, 1);
+    const bool free_again = as_user(second) && in_database(second);
     assert_true(had);
     assert_true(one_more);
     assert_true(refused);

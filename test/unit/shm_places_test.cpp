@@ -22,7 +22,7 @@ constexpr int kWorkers = 4;
 constexpr unsigned kPatienceSeconds = 60; // after which a test that waits for ever is killed
 
 SharedState make_state() {
-    auto state = SharedState::create({.workers = kWorkers, .max_pool = 1, .sessions_per_worker = 1, .nodes = 1});
+    auto state = SharedState::create({.workers = kWorkers, .max_pool = 1, .sessions_per_worker = 256, .nodes = 1});
     if (!state) {
         abort();
     }
@@ -97,7 +97,7 @@ void the_last_place_is_for_exactly_one(void **) {
     SharedState state = make_state();
     constexpr uint64_t kRounds = 5000;
     constexpr uint64_t kRivals = 2;
-    const int slot = state.limit_slot(LimitKind::database, "db");
+    const int slot = kAllClients;
     std::atomic<uint64_t> &arrived = state.facts_generation(); // any counters that all see
     std::atomic<uint64_t> &placed = state.room_wanted();
     const auto all_have_arrived = [&](uint64_t times) {
@@ -140,8 +140,7 @@ void slots_are_claimed_once_by_processes_at_a_time(void **) {
         children.push_back(start([&, worker] {
             bool all = true;
             for (int i = 0; i < kNames; i++) {
-                const int slot = state.limit_slot(LimitKind::user, "user" + std::to_string(i));
-                all = state.take_place(worker, slot, kWorkers) && all;
+                all = state.take_named_place(worker, LimitKind::user, "user" + std::to_string(i), kWorkers) > 0 && all;
             }
             return all ? 0 : 1;
         }));
@@ -149,8 +148,8 @@ void slots_are_claimed_once_by_processes_at_a_time(void **) {
     const int failed = wait_for(children);
     int wrong = 0;
     for (int i = 0; i < kNames; i++) {
-        const int slot = state.limit_slot(LimitKind::user, "user" + std::to_string(i));
-        wrong += state.places_taken(slot) == kWorkers ? 0 : 1;
+        const int slot = state.take_named_place(0, LimitKind::user, "user" + std::to_string(i), kWorkers + 1);
+        wrong += slot > 0 && state.places_taken(slot) == kWorkers + 1 ? 0 : 1;
     }
     assert_int_equal(failed, 0);
     assert_int_equal(wrong, 0);
@@ -158,7 +157,7 @@ void slots_are_claimed_once_by_processes_at_a_time(void **) {
 
 void a_client_on_its_way_keeps_its_place(void **) {
     SharedState state = make_state();
-    const int slot = state.limit_slot(LimitKind::user, "app");
+    const int slot = kAllClients;
     const uint32_t origin = state.worker(0).generation;
     const bool taken = state.take_place(0, slot, 2) && state.take_place(0, slot, 2);
     const bool third = state.take_place(1, slot, 2);
@@ -182,7 +181,7 @@ void a_client_on_its_way_keeps_its_place(void **) {
 // Workers that do nothing but what needs the mutex are killed, most of them with it.
 void killed_workers_cost_nobody_anything(void **) {
     SharedState state = make_state();
-    const int slot = state.limit_slot(LimitKind::user, "app");
+    const int slot = kAllClients;
     const uint64_t whose = SharedState::name_key("app");
     std::atomic<uint64_t> &turns = state.facts_generation();
     constexpr int kDeaths = 100;

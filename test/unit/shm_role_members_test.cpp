@@ -31,25 +31,39 @@ void members_are_told(void **) {
     assert_false(read.has("a", "bc"));
 }
 
+void memberships_are_followed_through_other_roles(void **) {
+    RoleMembers members;
+    for (const char *role : {"ann", "team", "staff", "guests"}) {
+        members.add(role, role);
+    }
+    members.add("ann", "team");
+    members.add("team", "staff");
+    members.add("guests", "staff");
+    members.sort();
+    assert_true(members.has("ann", "ann"));
+    assert_true(members.has("ann", "staff"));
+    assert_false(members.has("ann", "guests"));
+    assert_false(members.has("staff", "team"));
+    assert_false(members.has("nobody", "nobody"));
+}
+
 // Half of them would let in whom the other half refuses.
 void too_many_are_none(void **) {
     const auto shared = std::make_unique<RoleMembersShm>();
     RoleMembers members;
     for (size_t i = 0; i < RoleMembersShm::kMost; i++) {
-        members.add(std::to_string(i), "staff");
+        members.add("ann", "staff");
     }
-    members.sort();
     uint64_t version = 0;
     RoleMembers read;
-    const bool most = shared->write(members) && shared->read(read, version);
+    const bool most = shared->write(members) && shared->read(read, version) && read.has("ann", "staff");
     members.add("one", "more");
     const bool more = shared->write(members);
     const bool told = shared->read(read, version);
     assert_true(most);
-    assert_true(read.has("7", "staff"));
     assert_false(more);
-    assert_false(told);
-    assert_true(version != shared->version());
+    assert_true(told && read.too_many() && shared->too_many());
+    assert_false(read.has("ann", "staff"));
 }
 
 } // namespace
@@ -57,6 +71,7 @@ void too_many_are_none(void **) {
 int main() {
     const CMUnitTest tests[] = {
         cmocka_unit_test(members_are_told),
+        cmocka_unit_test(memberships_are_followed_through_other_roles),
         cmocka_unit_test(too_many_are_none),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);

@@ -67,8 +67,8 @@ void tables_do_not_overlap(void **) {
                                 3 * 2 * sizeof(NodeCountersShm),
                                 3 * 4 * sizeof(ConnectionSlotShm),
                                 3 * 104 * sizeof(uint64_t), // rows are whole cache lines
-                                sizeof(LimitKeysShm),
-                                3 * sizeof(ClientPlacesShm),
+                                kSizes.limit_slots() * sizeof(LimitKeyShm),
+                                3 * sizeof(ClientPlacesShm) * kSizes.limit_slots(),
                                 sizeof(EventRingShm)};
     for (size_t i = 0; i < std::size(lengths); i++) {
         assert_true(starts[i] + lengths[i] <= starts[i + 1]);
@@ -139,7 +139,7 @@ void a_cancel_key_leads_to_its_session(void **) {
 void a_dead_workers_share_goes_and_its_totals_stay(void **) {
     SharedState state = make_state();
     const uint32_t first = state.begin_worker(1);
-    const int slot = state.limit_slot(LimitKind::user, "app");
+    const int slot = kAllClients;
     const int code = in_child([&] {
         WorkerCountersShm &counters = state.worker(1).counters;
         bump(counters.clients, 5);
@@ -187,30 +187,44 @@ void a_dead_workers_share_goes_and_its_totals_stay(void **) {
 
 void names_get_one_slot_each(void **) {
     SharedState state = make_state();
-    const int user = state.limit_slot(LimitKind::user, "app");
-    const int again = state.limit_slot(LimitKind::user, "app");
-    const int database = state.limit_slot(LimitKind::database, "app");
+    state.begin_worker(0);
+    const int user = state.take_named_place(0, LimitKind::user, "app", 2);
+    const int again = state.take_named_place(0, LimitKind::user, "app", 2);
+    const int third = state.take_named_place(0, LimitKind::user, "app", 2);
+    const int database = state.take_named_place(0, LimitKind::database, "app", 2);
     // PostgreSQL sees the first 63 bytes of a name only.
     const std::string long_name(63, 'x');
-    const int cut = state.limit_slot(LimitKind::user, long_name);
-    const int uncut = state.limit_slot(LimitKind::user, long_name + "y");
-    assert_true(user >= 0);
+    const int cut = state.take_named_place(0, LimitKind::user, long_name, 2);
+    const int uncut = state.take_named_place(0, LimitKind::user, long_name + "y", 2);
+    assert_true(user > 0);
     assert_int_equal(user, again);
+    assert_int_equal(third, SharedState::kLimitReached);
     assert_int_not_equal(user, database);
     assert_int_equal(cut, uncut);
 }
 
-void a_full_table_says_so(void **) {
+void a_full_table_refuses_until_a_name_has_no_clients(void **) {
     SharedState state = make_state();
-    uint32_t taken = 0;
-    while (taken < kLimitEntries && state.limit_slot(LimitKind::user, "u" + std::to_string(taken)) >= 0) {
-        taken++;
+    state.begin_worker(0);
+    const auto take = [&state](uint32_t name) {
+        return state.take_named_place(0, LimitKind::user, std::to_string(name), 1);
+    };
+    const uint32_t names = state.sizes().limited_names();
+    int last = 0;
+    for (uint32_t name = 0; name < names; name++) {
+        last = take(name);
     }
-    const int over = state.limit_slot(LimitKind::user, "one more");
-    const int known = state.limit_slot(LimitKind::user, "u0");
-    assert_int_equal(taken, kLimitEntries);
-    assert_int_equal(over, -1);
-    assert_true(known >= 0);
+    const int over = take(names);
+    state.give_place_back(0, last);
+    const int reused = take(names);
+    uint32_t still_limited = 0;
+    for (uint32_t name = 0; name <= names; name++) {
+        still_limited += take(name) == SharedState::kLimitReached ? 1 : 0;
+    }
+    assert_true(last > 0);
+    assert_int_equal(over, SharedState::kTooManyNames);
+    assert_int_equal(reused, last);
+    assert_int_equal(still_limited, names);
 }
 
 void renewals_are_told_by_name(void **) {
@@ -314,7 +328,7 @@ int main() {
         cmocka_unit_test(a_cancel_key_leads_to_its_session),
         cmocka_unit_test(a_dead_workers_share_goes_and_its_totals_stay),
         cmocka_unit_test(names_get_one_slot_each),
-        cmocka_unit_test(a_full_table_says_so),
+        cmocka_unit_test(a_full_table_refuses_until_a_name_has_no_clients),
         cmocka_unit_test(renewals_are_told_by_name),
         cmocka_unit_test(history_keeps_the_latest_events),
         cmocka_unit_test(what_others_do_pushes_no_failover_out),

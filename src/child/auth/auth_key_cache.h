@@ -21,8 +21,10 @@ class PasswordFile;
 
 class KeyCache {
   public:
-    static constexpr size_t kDefaultCapacity = 4096; // entries of some 300 bytes
-    static constexpr size_t kPrecomputeLimit = 200;  // about 0.2 s
+    // Entries of some 300 bytes, made as users log in. A ClientKey that is pushed out cannot be derived again, and the
+    // user's open sessions need it for new server connections.
+    static constexpr size_t kDefaultCapacity = 100'000;
+    static constexpr size_t kPrecomputeLimit = 200; // about 0.2 s
 
     // `tree_key`: random, made once by the supervisor and the same in every worker: the salts shown for unknown and
     // for clear-text users come from it, so that neither asking twice nor another worker tells them apart. (A salt

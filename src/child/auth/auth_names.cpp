@@ -23,7 +23,7 @@ Result<AuthName> name_or_pattern(const HbaToken &token) {
 HbaMatch if_true(bool matches) { return matches ? HbaMatch::yes : HbaMatch::no; }
 
 HbaMatch match_member(std::string_view user, std::string_view role, const RoleMembers *members) {
-    return members == nullptr ? HbaMatch::needs_members : if_true(members->has(user, role));
+    return members == nullptr || members->too_many() ? HbaMatch::needs_members : if_true(members->has(user, role));
 }
 
 } // namespace

@@ -193,7 +193,10 @@ Login::Outcome Login::follow_rules(const Rules &rules) {
     switch (identity.match) {
     case HbaMatch::no: return refuse_account(std::move(identity.refusal));
     case HbaMatch::needs_host_name: return Outcome::asks_host_name;
-    case HbaMatch::needs_members: return Outcome::awaits_members;
+    case HbaMatch::needs_members:
+        return rules.members != nullptr && rules.members->too_many()
+                   ? refuse_account({"53400", kTooManyMembers, {}, {}})
+                   : Outcome::awaits_members;
     case HbaMatch::yes: break;
     }
     switch (rule->method) {

@@ -236,14 +236,13 @@ bool Session::take_own_places() {
         if (limit.limit == 0) {
             continue;
         }
-        const int slot = worker_.shared().limit_slot(limit.kind, limit.name);
+        const int slot = registration_.take_named_place(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
         if (slot < 0) {
-            log_at(LogLevel::warning, "no room to count the connections of \"%s\": not limited", limit.name.c_str());
-            continue;
-        }
-        if (!registration_.take_place(slot, static_cast<uint32_t>(limit.limit))) {
             registration_.give_places_back(); // not when the client has read why
-            end("53300", limit.message + ("\"" + limit.name + "\""));
+            end("53300", slot == SharedState::kLimitReached
+                             ? limit.message + ("\"" + limit.name + "\"")
+                             : "max_user_client_connections and max_db_client_connections can count the clients of " +
+                                   std::to_string(kMostLimitedNames) + " users and databases at a time");
             return false;
         }
     }

@@ -31,6 +31,14 @@ bool Registration::take_place(int slot, uint32_t limit) {
     return true;
 }
 
+int Registration::take_named_place(LimitKind kind, std::string_view name, uint32_t limit) {
+    const int slot = shared_.take_named_place(worker_, kind, name, limit);
+    if (slot >= 0) {
+        *std::ranges::find(slots_, kNone) = static_cast<int16_t>(slot);
+    }
+    return slot;
+}
+
 void Registration::give_places_back() {
     for (int16_t &slot : slots_) {
         if (slot != kNone) {

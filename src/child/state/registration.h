@@ -10,6 +10,7 @@
 
 #include <array>
 #include <cstdint>
+#include <string_view>
 
 namespace pgbalancer {
 
@@ -38,8 +39,10 @@ class Registration {
     void hide();
     void set_cancel_key(uint64_t key);
 
-    // `slot`: kAllClients, or SharedState::limit_slot(). False: `limit` clients have theirs already.
+    // `slot`: kAllClients. False: `limit` clients have theirs already.
     [[nodiscard]] bool take_place(int slot, uint32_t limit);
+    // Among the clients of a user or a database. Returns what SharedState::take_named_place() returns.
+    [[nodiscard]] int take_named_place(LimitKind kind, std::string_view name, uint32_t limit);
     void give_places_back();
 
     Luggage luggage() const;
@@ -48,7 +51,7 @@ class Registration {
 
   private:
     static constexpr int16_t kNone = -1;
-    static_assert(kAllClients <= INT16_MAX);
+    static_assert(kMostLimitedNames <= INT16_MAX);
 
     SharedState &shared_;
     uint64_t cancel_key_ = 0;

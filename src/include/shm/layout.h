@@ -148,6 +148,8 @@ struct alignas(kCacheLineBytes) WorkerShm {
     std::atomic<uint64_t> held{0};
     // Written by the worker: cancel keys at and above this index have never been used.
     std::atomic<uint32_t> sessions_high_water{0};
+    // Written with SegmentShm::mutex held: the `generation` whose clients the worker's ClientPlacesShm count.
+    std::atomic<uint32_t> places_generation{0};
 
     WorkloadShm workload;
     WorkerCountersShm counters;
@@ -213,19 +215,17 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
 
 enum class LimitKind : uint8_t { user, database, address };
 
-// Open-addressed table of names (as keyed hashes) that have a count. Entries stay for the life of the segment. Guarded
-// by SegmentShm::mutex, as are the places.
-inline constexpr uint32_t kLimitEntries = 4096;
-using LimitKeysShm = std::array<std::atomic<uint64_t>, kLimitEntries>;
+// A slot is one thing that clients are counted for. The first slot counts all clients. The others form an
+// open-addressed table of users and databases, kept as keyed hashes; a slot without clients is given to the next name
+// that needs one. Guarded by SegmentShm::mutex, as are the places.
+inline constexpr uint32_t kAllClients = 0;
+inline constexpr uint32_t kMostLimitedNames = 32000; // at a time; a session keeps its slots in 16 bits
+using LimitKeyShm = std::atomic<uint64_t>;           // 0 = the slot was never used
 
-// The places that the clients of one worker have: by entry of that table, and behind them the one count of all clients.
-// They count while `generation` is the worker's own, so that those of one that has died are gone without a write.
-// Written by that worker, and by the one that takes over a client from it.
-inline constexpr uint32_t kAllClients = kLimitEntries;
-struct ClientPlacesShm {
-    std::atomic<uint32_t> generation{0};
-    std::array<std::atomic<uint32_t>, kLimitEntries + 1> taken{};
-};
+// How many clients of one worker have a place in one slot. The number counts while WorkerShm::places_generation is the
+// worker's generation, so that the places of a dead worker are gone without a write. Written by that worker, and by the
+// worker that takes over a client from it.
+using ClientPlacesShm = std::atomic<uint32_t>;
 
 // ---- Holding sessions ------------------------------------------------------------------------------
 
@@ -418,6 +418,9 @@ struct SharedStateSizes {
     uint32_t spare_nodes = 0; // that may be added later
 
     constexpr uint32_t node_places() const { return nodes + spare_nodes; }
+    // Each client has one user and one database, and one worker has room for all clients.
+    constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMostLimitedNames); }
+    constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
 };
 
 // Where each table starts, in bytes from the beginning of the segment.
@@ -439,8 +442,8 @@ struct SegmentLayout {
         layout.node_counters = place(uint64_t{sizes.workers} * sizes.node_places() * sizeof(NodeCountersShm));
         layout.connections = place(uint64_t{sizes.workers} * sizes.max_pool * sizeof(ConnectionSlotShm));
         layout.cancel_keys = place(uint64_t{sizes.workers} * cancel_row(sizes) * sizeof(std::atomic<uint64_t>));
-        layout.limit_keys = place(sizeof(LimitKeysShm));
-        layout.client_places = place(uint64_t{sizes.workers} * sizeof(ClientPlacesShm));
+        layout.limit_keys = place(uint64_t{sizes.limit_slots()} * sizeof(LimitKeyShm));
+        layout.client_places = place(uint64_t{sizes.workers} * sizes.limit_slots() * sizeof(ClientPlacesShm));
         layout.clients_at_door = place(uint64_t{sizes.workers} * sizeof(ClientsAtDoorShm));
         layout.failed_logins = place(sizeof(FailedLoginsShm));
         layout.operations = place(sizeof(OperationRingShm));

@@ -181,11 +181,12 @@ class SharedState {
     void note_termination(std::string_view database) const;
 
     // -- Limits that hold over all workers. These four take the lock: of two clients that come for the last place,
-    // exactly one gets it. A slot is good for the life of the segment: kAllClients, or that of a name; -1: the table is
-    // full. Ask only for names that have passed authentication, so that nobody can fill the table from outside.
-    int limit_slot(LimitKind kind, std::string_view name) const;
-    // The worker itself. False: `limit` clients have one already.
+    // exactly one gets it. The worker itself asks. False: `limit` clients have a place in that slot already.
     [[nodiscard]] bool take_place(int worker, int slot, uint32_t limit) const;
+    // Returns the slot of that user or database, which is valid until the place is given back, or one of these two.
+    static constexpr int kLimitReached = -1;
+    static constexpr int kTooManyNames = -2; // more than kMostLimitedNames have clients
+    [[nodiscard]] int take_named_place(int worker, LimitKind kind, std::string_view name, uint32_t limit) const;
     void give_place_back(int worker, int slot) const;
     // The worker `to`: has the client now, which kept its place in a worker of that generation while on its way.
     void move_place(int slot, int from, uint32_t from_generation, int to) const;
@@ -308,8 +309,12 @@ class SharedState {
     }
     template <class Visit> void for_each_client(Visit visit) const;
     std::atomic<int64_t> &termination_us(std::string_view database) const;
-    LimitKeysShm &limit_keys() const { return *table<LimitKeysShm>(layout_.limit_keys); }
-    ClientPlacesShm &client_places(int worker) const { return table<ClientPlacesShm>(layout_.client_places)[worker]; }
+    std::span<ClientPlacesShm> client_places(int worker) const {
+        return {table<ClientPlacesShm>(layout_.client_places) + static_cast<uint64_t>(worker) * sizes_.limit_slots(),
+                sizes_.limit_slots()};
+    }
+    int slot_for(uint64_t key) const;
+    bool add_place(int worker, int slot, uint32_t limit) const;
     std::atomic<uint32_t> &own_places(int worker, int slot) const;
     OperationRingShm &operations() const { return *table<OperationRingShm>(layout_.operations); }
     EventRingShm &events() const { return *table<EventRingShm>(layout_.events); }

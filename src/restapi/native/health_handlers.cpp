@@ -64,6 +64,9 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
             add("node " + std::to_string(snapshot.id) + ": " + remark);
         }
     }
+    if (api.config().enable_pool_hba && shared.role_members().too_many()) {
+        add(kTooManyMembers);
+    }
     if (!api.gap().empty()) {
         add(api.gap());
     }
