@@ -5,6 +5,7 @@
 #include "child/protocol/wire.h"
 #include "common/random.h"
 
+#include <algorithm>
 #include <utility>
 
 namespace pgbalancer {
@@ -22,6 +23,15 @@ void append_negotiation(std::string &out, const StartupMessage &startup) {
         w.string(option);
     }
     w.end();
+}
+
+// A user's name is usually checked by the server, which has a role of exactly that name or refuses the login. Nothing
+// checks a name that server_user_map takes by `all`.
+bool is_mapped_as_anybody(const Config &config, const StartupMessage &startup) {
+    const bool has_database = !startup.replication || startup.replication_value == "database";
+    return config.server_user_for(has_database ? startup.database : std::string(), startup.user) != startup.user &&
+           std::ranges::find(config.server_user_map, startup.user, &ServerUserEntry::user) ==
+               config.server_user_map.end();
 }
 
 } // namespace
@@ -270,6 +280,7 @@ Login::Outcome Login::take_answer(std::string_view body, const Rules &rules, std
     const std::string_view password = std::get<std::string_view>(read);
     if (external_) {
         password_ = std::make_unique<const SecretText>(password);
+        checks_spelling_ = is_mapped_as_anybody(rules.config, startup_);
         return Outcome::checks;
     }
     const std::string &user = startup_.user;
@@ -286,7 +297,8 @@ LoginQuestion Login::question() const {
             .client = address_.is_local_socket() ? std::string() : address_.text(),
             .user = startup_.user,
             .password = *password_,
-            .patience = {}};
+            .patience = {},
+            .checks_spelling = checks_spelling_};
 }
 
 Login::Outcome Login::go_on(const LoginAnswer &answer) {

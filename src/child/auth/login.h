@@ -134,6 +134,7 @@ class Login {
     int encryption_requests_ = 0;
     bool started_ = false;
     bool scram_started_ = false;
+    bool checks_spelling_ = false; // see LoginQuestion
 };
 
 void append_authentication(std::string &out, uint32_t code, std::string_view data = {});
