@@ -131,7 +131,7 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
     const ServerLogin login = admin_login(config);
     const std::string text = fill_in(command.text, command.nodes, command.action);
     const std::string name(command.parameter);
-    log_at(LogLevel::notice, "%s: %s", name.c_str(), text.c_str());
+    log_at(LogLevel::notice, "%s: started", name.c_str()); // its text may hold a password
     CommandLog log(command, reporter);
     Environment environment = environment_;
     environment.insert(environment.end(), {{"PGUSER", login.user}, // the last one counts

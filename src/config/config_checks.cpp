@@ -247,6 +247,12 @@ class ConsistencyCheck : SettingCheck {
             problems_.error(line_for("backend_sslmode", backend),
                             "server " + number + " cannot be verified: backend_ssl_ca_cert is not set");
         }
+        // As libpq: anybody can get a certificate from a public authority, so only the name in it proves something.
+        if (backend.ssl_ca_cert == kSystemAuthorities && backend.sslmode != SslMode::verify_full &&
+            backend.sslmode != SslMode::disable) {
+            problems_.error(line_for("backend_ssl_ca_cert", backend),
+                            "server " + number + ": backend_ssl_ca_cert = system needs backend_sslmode = verify-full");
+        }
         if (backend.ssl_cert.empty() != backend.ssl_key.empty()) {
             const int line = std::max(line_for("backend_ssl_cert", backend), line_for("backend_ssl_key", backend));
             problems_.error(line,

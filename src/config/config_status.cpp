@@ -6,13 +6,21 @@
 
 namespace pgbalancer {
 
-std::optional<std::string> parameter_value(const Config &config, std::string_view name) {
+namespace {
+
+Secrets secrets_for(Viewer viewer) {
+    return viewer == Viewer::administrator ? Secrets::commands_plain : Secrets::masked;
+}
+
+} // namespace
+
+std::optional<std::string> parameter_value(const Config &config, std::string_view name, Viewer viewer) {
     const auto ref = find_parameter(name);
     if (!ref) {
         return std::nullopt;
     }
     const auto part = find_part(config, *ref);
-    return part ? std::optional(parameter_text(*ref->parameter, *part, Secrets::masked)) : std::nullopt;
+    return part ? std::optional(parameter_text(*ref->parameter, *part, secrets_for(viewer))) : std::nullopt;
 }
 
 bool is_guarded(std::string_view name) {
@@ -20,11 +28,11 @@ bool is_guarded(std::string_view name) {
     return ref && ref->parameter->change.guarded;
 }
 
-std::vector<ParameterStatus> describe_parameters(const Config &config) {
+std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer viewer) {
     std::vector<ParameterStatus> statuses;
     for (const ParameterRef &ref : parameters_of({&config})) {
         statuses.push_back({.name = ref.name(),
-                            .value = parameter_text(*ref.parameter, *find_part(config, ref), Secrets::masked),
+                            .value = parameter_text(*ref.parameter, *find_part(config, ref), secrets_for(viewer)),
                             .default_value = std::string(ref.parameter->default_text),
                             .help = ref.parameter->help,
                             .reloadable = ref.parameter->change.reloadable,

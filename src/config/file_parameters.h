@@ -46,7 +46,8 @@ inline constexpr Parameter kFiles[] = {
      "In PostgreSQL's order: what log_connections and the like ask for has the level log. debug1 to debug5 mean debug, panic "
      "means fatal."},
     {"log_per_node_statement", files_and_log, BoolType{&Config::log_per_node_statement}, "off", kReload,
-     "Write a message for each statement that is sent, with the node and the reason."},
+     "Write a message for each statement that is sent, with the node and the reason.",
+     "A statement that mentions a password, a secret or encryption is masked from its first string constant on."},
     {"notice_per_node_statement", files_and_log, BoolType{&Config::notice_per_node_statement}, "off", kReload,
      "Send the client a NOTICE for each statement, with the node and the reason."},
     {"log_connections", files_and_log, BoolType{&Config::log_connections}, "off", kReload,

@@ -92,11 +92,13 @@ struct DurationType {
 
 enum class TextKind : uint8_t {
     plain,
-    secret,  // shown masked
-    path,    // a relative one starts from the configuration file's directory
-    host,    // name, address, or (absolute path) directory of the server's Unix-domain socket
-    machine, // name or address
-    address, // IPv4 or IPv6, in figures
+    secret,      // shown masked
+    command,     // for the shell; may hold a password, and is shown masked except to an administrator
+    authorities, // a path, or kSystemAuthorities
+    path,        // a relative one starts from the configuration file's directory
+    host,        // name, address, or (absolute path) directory of the server's Unix-domain socket
+    machine,     // name or address
+    address,     // IPv4 or IPv6, in figures
 };
 
 struct TextType {

@@ -201,7 +201,9 @@ struct Assign {
         if (Complaint complaint = text.empty() ? std::nullopt : check_text(type.kind, text)) {
             return complaint;
         }
-        type.field.in(part) = type.kind == TextKind::path ? absolute_path(text, base_directory) : std::string(text);
+        const bool is_path =
+            type.kind == TextKind::path || (type.kind == TextKind::authorities && text != kSystemAuthorities);
+        type.field.in(part) = is_path ? absolute_path(text, base_directory) : std::string(text);
         return std::nullopt;
     }
 

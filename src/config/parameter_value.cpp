@@ -1,5 +1,6 @@
 #include "config/parameter_value.h"
 
+#include "common/masking.h"
 #include "common/words.h"
 #include "config/duration_text.h"
 #include "config/list_text.h"
@@ -12,8 +13,6 @@
 namespace pgbalancer {
 
 namespace {
-
-constexpr std::string_view kMask = "********";
 
 template <class... Fs> struct Overloaded : Fs... { using Fs::operator()...; };
 template <class... Fs> Overloaded(Fs...) -> Overloaded<Fs...>; // clang 14 does not deduce it
@@ -80,8 +79,9 @@ struct Show {
     std::string operator()(const ChoiceType &type) const { return std::string(word_of(type.words, type.get(part))); }
     std::string operator()(const TextType &type) const {
         const std::string &text = type.field.in(part);
-        const bool mask = type.kind == TextKind::secret && secrets == Secrets::masked && !text.empty();
-        return mask ? std::string(kMask) : text;
+        const bool mask = (type.kind == TextKind::secret && secrets != Secrets::plain) ||
+                          (type.kind == TextKind::command && secrets == Secrets::masked);
+        return mask && !text.empty() ? std::string(kMask) : text;
     }
     std::string operator()(const PoolModesType &type) const {
         NamedWords pairs;
@@ -175,6 +175,8 @@ std::string type_text(const Parameter &parameter) {
                 switch (type.kind) {
                 case TextKind::plain: return "text";
                 case TextKind::secret: return "text (secret)";
+                case TextKind::command: return "command";
+                case TextKind::authorities: return "path, or system";
                 case TextKind::path: return "path";
                 case TextKind::host:
                 case TextKind::machine: return "host";

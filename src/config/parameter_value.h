@@ -9,7 +9,11 @@
 
 namespace pgbalancer {
 
-enum class Secrets : uint8_t { masked, plain };
+enum class Secrets : uint8_t {
+    masked,         // passwords, keys and commands
+    commands_plain, // passwords and keys only
+    plain,
+};
 // The value as assign_parameter() reads it. A masked secret that is set is "********".
 std::string parameter_text(const Parameter &parameter, const ConstPart &part, Secrets secrets);
 

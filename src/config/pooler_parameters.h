@@ -150,7 +150,7 @@ inline constexpr Parameter kPooler[] = {
     {"backend_sslmode", backends, choice<&BackendConfig::sslmode>(kSslModes), "allow", kGuardedReload,
      "How connections to server N are encrypted.",
      "This and the next four are as the parameters without a number say, unless set."},
-    {"backend_ssl_ca_cert", backends, TextType{&BackendConfig::ssl_ca_cert, TextKind::path}, "", kGuardedReload,
+    {"backend_ssl_ca_cert", backends, TextType{&BackendConfig::ssl_ca_cert, TextKind::authorities}, "", kGuardedReload,
      "File with the certificates that vouch for server N's."},
     {"backend_ssl_crl_file", backends, TextType{&BackendConfig::ssl_crl_file, TextKind::path}, "", kGuardedReload,
      "File with certificates that are revoked, one of which server N may have."},
@@ -296,7 +296,7 @@ inline constexpr Parameter kPooler[] = {
      "double quote, or is 'all', is written in double quotes. The server user's password is the one in pool_passwd. A change "
      "applies to new clients. See 'Another user at the servers' in LOGINS.md."},
 
-    {"password_command", authentication, TextType{&Config::password_command, TextKind::plain}, "", kGuardedReload,
+    {"password_command", authentication, TextType{&Config::password_command, TextKind::command}, "", kGuardedReload,
      "Command that prints the password for logins at the servers, such as a token of a cloud's identity service.",
      "%u, %h, %p and %d stand for the user, the server's host and port, and the database; write %% for a percent sign. It may take "
      "as long as connect_timeout. Empty: none is run. See 'Passwords that expire' in LOGINS.md."},

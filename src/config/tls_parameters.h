@@ -38,11 +38,12 @@ inline constexpr Parameter kTls[] = {
      "doc/TLS.md has more."},
     {"ssl_cert", encryption, TextType{&Config::ssl_cert, TextKind::path}, "", kGuardedReload,
      "Certificate that clients are shown, followed by its chain (PEM).",
-     "This and the next files are read again on each reload. A file that cannot be used leaves the former ones in force."},
+     "This and the next files are read again on each reload. A file that cannot be used keeps what it had before, and the "
+     "others are taken over."},
     {"ssl_key", encryption, TextType{&Config::ssl_key, TextKind::path}, "", kGuardedReload,
      "Private key of ssl_cert (PEM).",
      "Only its owner may have access, or root's group if it is root's, as with PostgreSQL."},
-    {"ssl_passphrase_command", encryption, TextType{&Config::ssl_passphrase_command, TextKind::plain}, "", kGuardedRestart,
+    {"ssl_passphrase_command", encryption, TextType{&Config::ssl_passphrase_command, TextKind::command}, "", kGuardedRestart,
      "Command that writes the passphrase of ssl_key to its standard output.",
      "It is run once, at the start, and only if the key is encrypted. %p stands for a question to whoever is asked."},
     {"ssl_ca_cert", encryption, TextType{&Config::ssl_ca_cert, TextKind::path}, "", kGuardedReload,
@@ -74,9 +75,10 @@ inline constexpr Parameter kTls[] = {
      "allow: only where the server insists on it. prefer: where it can. require: always, without looking whom the certificate "
      "names. verify-ca: only if backend_ssl_ca_cert vouches for the certificate; verify-full: and if it names backend_hostnameN. "
      "Sessions, health checks and operations all connect like this; a Unix-domain socket is never encrypted."},
-    {"backend_ssl_ca_cert", encryption, TextType{&Config::backend_ssl_ca_cert, TextKind::path}, "", kGuardedReload,
+    {"backend_ssl_ca_cert", encryption, TextType{&Config::backend_ssl_ca_cert, TextKind::authorities}, "", kGuardedReload,
      "File with the certificates that vouch for the servers', in PEM format.",
-     "If set, a certificate is also looked at with sslmode require, as libpq does."},
+     "If set, a certificate is also looked at with sslmode require, as libpq does. The word system stands for the "
+     "authorities that the operating system trusts, and takes verify-full."},
     {"backend_ssl_crl_file", encryption, TextType{&Config::backend_ssl_crl_file, TextKind::path}, "", kGuardedReload,
      "File with certificates that are revoked, in PEM format."},
     {"backend_ssl_cert", encryption, TextType{&Config::backend_ssl_cert, TextKind::path}, "", kGuardedReload,

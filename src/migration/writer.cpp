@@ -1,5 +1,6 @@
 #include "migration/writer.h"
 
+#include "common/masking.h"
 #include "common/words.h"
 #include "config/config_loader.h"
 #include "config/config_text.h"
@@ -10,7 +11,6 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr std::string_view kMasked = "********";
 constexpr size_t kWidth = 100;
 constexpr std::string_view kBehind = "    # ";
 
@@ -80,14 +80,14 @@ bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
 
 std::string arranged(const std::vector<DraftLine> &lines, const Config &config) {
     std::string text;
-    for (const ParameterStatus &parameter : describe_parameters(config)) {
+    for (const ParameterStatus &parameter : describe_parameters(config, Viewer::administrator)) {
         const auto line =
             std::ranges::find_if(lines, [&](const DraftLine &one) { return same_word(one.name, parameter.name); });
         if (line == lines.end() ||
             ((line->why.empty() || line->is_renamed) && parameter.value == parameter.default_value)) {
             continue;
         }
-        std::string written = line_of(parameter.name, parameter.value == kMasked ? line->value : parameter.value);
+        std::string written = line_of(parameter.name, parameter.value == kMask ? line->value : parameter.value);
         const bool fits_behind = written.size() + line->why.size() < kWidth - kBehind.size();
         if (fits_behind && !line->why.empty()) {
             written.insert(written.size() - 1, std::string(kBehind) + line->why);

@@ -2,7 +2,26 @@
 
 #include "common/private_keys.h"
 
+#include <cstdlib>
+#include <openssl/x509.h>
+#include <unistd.h>
+
 namespace pgbalancer {
+
+namespace {
+
+// libpq knows the word `system` only from version 16 on, so it is given the file, and so are sessions.
+std::string file_of_system_authorities() {
+    if (const char *named = getenv(X509_get_default_cert_file_env()); named != nullptr && *named != '\0') {
+        return named;
+    }
+    // Where OpenSSL has no file of its own, Debian's bundle is in its directory.
+    const std::string bundle = std::string(X509_get_default_cert_dir()) + "/ca-certificates.crt";
+    const char *file = X509_get_default_cert_file();
+    return access(file, F_OK) != 0 && access(bundle.c_str(), F_OK) == 0 ? bundle : file;
+}
+
+} // namespace
 
 const char *ServerTls::mode_name() const {
     switch (mode) {
@@ -20,7 +39,7 @@ std::string ServerTls::key_name() const { return private_key_name(key); }
 
 ServerTls tls_to(const BackendConfig &server) {
     return {.mode = server.sslmode,
-            .ca_cert = server.ssl_ca_cert,
+            .ca_cert = server.ssl_ca_cert == kSystemAuthorities ? file_of_system_authorities() : server.ssl_ca_cert,
             .crl_file = server.ssl_crl_file,
             .cert = server.ssl_cert,
             .key = server.ssl_key};

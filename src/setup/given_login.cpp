@@ -99,6 +99,10 @@ GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
             tls_.push_back({.keyword = keyword, .value = std::move(value)});
         }
     }
+    // With the system's authorities, verify-full is libpq's default.
+    if (value_of(said, "sslrootcert") == kSystemAuthorities && value_of(said, "sslmode").empty()) {
+        tls_.push_back({.keyword = "sslmode", .value = "verify-full"});
+    }
 }
 
 LoginAttempt GivenLogin::attempt(const ServerAddress &server, const std::string &database) const {

@@ -284,7 +284,11 @@ struct CheckRow {
     void operator()(const TextType &type) const {
         switch (type.kind) {
         case TextKind::plain:
+        case TextKind::command:
         case TextKind::secret: assert_string_equal(becomes(parameter.name, "it's 1, x").c_str(), "it's 1, x"); break;
+        case TextKind::authorities:
+            assert_string_equal(becomes(parameter.name, "system").c_str(), "system");
+            [[fallthrough]];
         case TextKind::path:
             assert_string_equal(becomes(parameter.name, "a/../b").c_str(), "/base/b");
             assert_string_equal(becomes(parameter.name, "/abs/x").c_str(), "/abs/x");

@@ -18,8 +18,9 @@ struct Asker {
     const ParameterSet &settings;
     const LexRules &lex_rules;
     std::string_view client_encoding;
-    RouteSession route; // as decide_route() takes it, for a statement that would come now
-    int node;           // to which it has a server connection; -1: it has none
+    RouteSession route;           // as decide_route() takes it, for a statement that would come now
+    int node;                     // to which it has a server connection; -1: it has none
+    const ParameterSet &reported; // by the server, in ParameterStatus messages
 };
 
 } // namespace pgbalancer

@@ -13,8 +13,10 @@ namespace {
 constexpr std::string_view kStatusColumns[] = {"item", "value", "description"};
 
 PoolerRows status_rows(const Asker &asker, std::string_view) {
+    const std::string *superuser = asker.reported.find("is_superuser");
+    const Viewer viewer = superuser != nullptr && *superuser == "on" ? Viewer::administrator : Viewer::anybody;
     PoolerRows rows;
-    for (ParameterStatus &parameter : describe_parameters(asker.worker.config())) {
+    for (ParameterStatus &parameter : describe_parameters(asker.worker.config(), viewer)) {
         rows.push_back({std::move(parameter.name), std::move(parameter.value), std::string(parameter.help)});
     }
     return rows;

@@ -9,6 +9,7 @@
 #include "child/state/statement_counts.h"
 #include "common/clock.h"
 #include "common/log.h"
+#include "common/masking.h"
 
 #include <utility>
 
@@ -138,7 +139,7 @@ void Session::tell_route(std::string_view text) {
     const std::string what(text.substr(0, kLongestShown));
     if (worker_.config().log_per_node_statement) {
         log_at(LogLevel::log, "%s backend pid: %u reason: %.*s statement: %s", where.c_str(), server_->server_pid(),
-               static_cast<int>(reason.size()), reason.data(), what.c_str());
+               static_cast<int>(reason.size()), reason.data(), masked_statement(text, kLongestShown).c_str());
     }
     // In the middle of a reply there is no place for it.
     if (worker_.config().notice_per_node_statement && !server_->mid_reply()) {
@@ -181,7 +182,8 @@ Asker Session::asker() {
             .lex_rules = settings_.lex_rules(),
             .client_encoding = settings_.client_encoding(),
             .route = state,
-            .node = server_ != nullptr ? server_->node() : -1};
+            .node = server_ != nullptr ? server_->node() : -1,
+            .reported = *settings_.told()};
 }
 
 // The router is to know what the client has now: which settings, which ticket, and what its transaction is, or the next

@@ -86,6 +86,9 @@ struct BackendConfig {
     std::string health_check_database = "postgres";
 };
 
+// As backend_ssl_ca_cert, in place of a path: the certificate authorities that the operating system trusts.
+inline constexpr const char *kSystemAuthorities = "system";
+
 inline constexpr int kMostNodes = 128; // numbers, from 0
 
 // A node that backend_discovery has told of, see members.h.

@@ -63,7 +63,7 @@ Result<std::string> configuration_line(std::string_view name, const std::optiona
 
 struct ParameterChange {
     std::string name;
-    std::string from; // as parameter_value() shows it, so secrets are masked; empty for a node that is new
+    std::string from; // as parameter_value() shows it, so secrets and commands are masked; empty for a node that is new
     std::string to;   // empty for a node that is gone
     bool reloadable = false;
 };
@@ -80,9 +80,13 @@ Config reloadable_part(const Config &running, const Config &next);
 
 // --- The table about itself ---
 
-// The value as it could stand in the file, without quotes; secrets as "********". Nothing for an unknown name or a
-// node that is not configured.
-std::optional<std::string> parameter_value(const Config &config, std::string_view name);
+// A command may hold a password, so only an administrator sees its text.
+enum class Viewer : uint8_t { anybody, administrator };
+
+// The value as it could stand in the file, without quotes; secrets and hidden commands as "********". Nothing for an
+// unknown name or a node that is not configured.
+std::optional<std::string> parameter_value(const Config &config, std::string_view name,
+                                           Viewer viewer = Viewer::anybody);
 
 // Whether changing this parameter gives power over this machine or the servers, so that nobody may who has not shown
 // who he is. Names as in a file.
@@ -99,7 +103,7 @@ struct ParameterStatus {
 };
 
 // Every parameter of this configuration, in the order of the manual (SHOW POOL_STATUS, GET config).
-std::vector<ParameterStatus> describe_parameters(const Config &config);
+std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer viewer = Viewer::anybody);
 
 void print_sample(std::FILE *out);   // conf/pgbalancer.conf.sample
 void print_manual(std::FILE *out);   // doc/CONFIGURATION.md

@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 struct ServerTls {
     SslMode mode = SslMode::allow;
-    std::string ca_cert = {};
+    std::string ca_cert = {}; // a path, also where the configuration says `system`
     std::string crl_file = {};
     std::string cert = {};
     std::string key = {};

@@ -56,7 +56,8 @@ void Initialisation::look_for_unreadable() {
     for (const std::string *path :
          {&config_.backend_ssl_ca_cert, &config_.backend_ssl_crl_file, &config_.backend_ssl_cert}) {
         const BorrowedAccount borrowed(owner_.user, owner_.group);
-        if (borrowed && !path->empty() && faccessat(AT_FDCWD, path->c_str(), R_OK, AT_EACCESS) != 0) {
+        if (borrowed && !path->empty() && *path != kSystemAuthorities &&
+            faccessat(AT_FDCWD, path->c_str(), R_OK, AT_EACCESS) != 0) {
             report_.left("the service runs as " + owner_.name + ", who cannot read " + *path);
         }
     }

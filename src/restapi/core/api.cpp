@@ -224,20 +224,31 @@ Reply Api::refuse_caller(ApiCall &call) {
     if (needed == Access::anyone || (needed == Access::viewer && call.face->is_open_to_readers)) {
         return std::nullopt;
     }
-    const auto shown = call.face->takes_passwords ? password_shown(call.request) : std::nullopt;
-    if (shown) {
-        if (Reply refusal = refuse_password(call, *shown)) {
-            return refusal;
-        }
-    } else if (auto caller = authenticator_.identify(call.request, wall_now_us() / 1000000)) {
-        call.caller = std::move(*caller);
-    } else {
-        return refuse_unknown(call);
+    if (Reply refusal = refuse_credentials(call)) {
+        return refusal;
     }
     if (call.caller.access < needed) {
         return call.face->refuse(403, "forbidden", "this takes the role " + std::string(access_name(needed)));
     }
     return std::nullopt;
+}
+
+// Sets call.caller if the credentials are right.
+Reply Api::refuse_credentials(ApiCall &call) {
+    if (const auto shown = call.face->takes_passwords ? password_shown(call.request) : std::nullopt) {
+        return refuse_password(call, *shown);
+    }
+    auto caller = authenticator_.identify(call.request, wall_now_us() / 1000000);
+    if (!caller) {
+        return refuse_unknown(call);
+    }
+    call.caller = std::move(*caller);
+    return std::nullopt;
+}
+
+bool Api::is_administrator(ApiCall &call) {
+    const bool logged_in = config_.rest_api_auth && (!call.caller.name.empty() || !refuse_credentials(call));
+    return logged_in && call.caller.access == Access::admin;
 }
 
 HttpResponse Api::refuse_unknown(const ApiCall &call) const {

@@ -60,6 +60,9 @@ class Api final : public HttpServer::Owner,
     LoadRates rates() const { return total_rates_.rates(); }
     LoadRates rates_of(int node) const { return node_rates_[static_cast<size_t>(node)].rates(); }
 
+    // Whether the caller has logged in as an administrator. Checks its credentials also where the route needs none.
+    bool is_administrator(ApiCall &call);
+
     // Whether one more wrong password may be tried from there.
     bool allows_login(const ApiCall &call) { return login_limiter_.allow(call.peer, call.began_us); }
     void forgive_login(const ApiCall &call) { login_limiter_.forgive(call.peer); }
@@ -88,6 +91,7 @@ class Api final : public HttpServer::Owner,
     Reply refuse_address(const ApiCall &call) const;
     Reply refuse_haste(const ApiCall &call);
     Reply refuse_caller(ApiCall &call);
+    Reply refuse_credentials(ApiCall &call);
     Reply refuse_without_certificate(const ApiCall &call) const;
     Reply refuse_stranger(ApiCall &call) const;
     Reply refuse_password(ApiCall &call, const PasswordShown &shown);

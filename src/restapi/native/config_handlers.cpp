@@ -78,14 +78,15 @@ Config with_weights_in_force(const SharedState &shared, Config config) {
 
 // Values as they could stand in the file; secrets are masked where they are read. The value is the one in force: where
 // another waits for a restart, or an operator's weight has taken its place, that one stands beside it.
-Reply get_config(Api &api, ApiCall &) {
+Reply get_config(Api &api, ApiCall &call) {
+    const Viewer viewer = api.is_administrator(call) ? Viewer::administrator : Viewer::anybody;
     Json parameters = Json::array();
     const ConfigLoad &file = api.config_file();
     const std::vector<std::string> pending = changes_needing_restart(api.config(), *file.config);
     const std::vector<ParameterStatus> statuses =
-        describe_parameters(with_weights_in_force(api.shared(), api.config()));
+        describe_parameters(with_weights_in_force(api.shared(), api.config()), viewer);
     for (const ParameterStatus &status : statuses) {
-        const std::optional<std::string> configured = parameter_value(api.config(), status.name);
+        const std::optional<std::string> configured = parameter_value(api.config(), status.name, viewer);
         const bool overruled = configured && *configured != status.value;
         const bool waits = std::ranges::find(pending, status.name) != pending.end();
         const auto source = file.sources.find(status.name);
@@ -100,7 +101,7 @@ Reply get_config(Api &api, ApiCall &) {
                                        {"pending_restart", waits},
                                        {"description", status.help}});
         if (waits) {
-            parameter.set("pending_value", parameter_value(*file.config, status.name));
+            parameter.set("pending_value", parameter_value(*file.config, status.name, viewer));
         }
         if (overruled) {
             parameter.set("configured_value", configured);

@@ -1,12 +1,14 @@
 #include "restapi/patroni/dynamic_config.h"
 
 #include "common/file_text.h"
-#include "config/config_loader.h"
+#include "common/masking.h"
+#include "common/words.h"
 #include "config/size_text.h"
 #include "restapi/patroni/patroni_text.h"
 
 #include <algorithm>
 #include <array>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -70,6 +72,72 @@ const json_t *member_of(const Json &document, const Counterpart &counterpart) {
 }
 
 bool is_paused(const Json &document) { return BodyReader(document).flag("pause"); }
+
+// The document has no fixed keys, so the end of a key says what its value is.
+bool is_hidden_key(std::string_view key, Viewer viewer) {
+    constexpr std::array<std::string_view, 7> kSecrets{"password", "passwd",     "passphrase", "secret",
+                                                       "token",    "secret_key", "access_key"};
+    constexpr std::array<std::string_view, 4> kCommands{"command", "callbacks", "pre_promote", "before_stop"};
+    const auto ends_key = [lower = lower_case(key)](std::string_view end) { return lower.ends_with(end); };
+    return std::ranges::any_of(kSecrets, ends_key) ||
+           (viewer != Viewer::administrator && std::ranges::any_of(kCommands, ends_key));
+}
+
+// `hidden`: the value lies below a key that hides it.
+Json masked_value(const json_t *value, bool hidden, Viewer viewer) {
+    if (json_is_object(value)) {
+        Json result = Json::object();
+        for (const char *key : Json::share(value).names()) {
+            result.set(key, masked_value(json_object_get(value, key), hidden || is_hidden_key(key, viewer), viewer));
+        }
+        return result;
+    }
+    if (json_is_array(value)) {
+        Json result = Json::array();
+        for (size_t i = 0; i < json_array_size(value); i++) {
+            result.add(masked_value(json_array_get(value, i), hidden, viewer));
+        }
+        return result;
+    }
+    const bool is_secret = json_is_string(value)
+                               ? json_string_length(value) > 0 && (hidden || holds_password(json_string_value(value)))
+                               : hidden && json_is_number(value);
+    return is_secret ? Json(kMask) : Json::share(value);
+}
+
+// `kept`: what the stored document has in the same place, or null.
+Json unmasked_value(const json_t *value, const json_t *kept) {
+    if (json_is_object(value)) {
+        Json result = Json::object();
+        for (const char *key : Json::share(value).names()) {
+            result.set(key, unmasked_value(json_object_get(value, key), json_object_get(kept, key)));
+        }
+        return result;
+    }
+    const auto is_mask = [](const json_t *one) { return json_is_string(one) && json_string_value(one) == kMask; };
+    if (!json_is_array(value)) {
+        return Json::share(is_mask(value) && kept != nullptr ? kept : value);
+    }
+    // Lines may have been added to a list such as pg_hba, so its masks take the lines with passwords in order.
+    std::vector<const json_t *> with_password;
+    for (size_t i = json_array_size(kept); i > 0; i--) {
+        const json_t *line = json_array_get(kept, i - 1);
+        if (json_is_string(line) && holds_password(json_string_value(line))) {
+            with_password.push_back(line);
+        }
+    }
+    Json result = Json::array();
+    for (size_t i = 0; i < json_array_size(value); i++) {
+        const json_t *item = json_array_get(value, i);
+        if (is_mask(item) && !with_password.empty()) {
+            result.add(Json::share(with_password.back()));
+            with_password.pop_back();
+        } else {
+            result.add(unmasked_value(item, json_array_get(kept, i)));
+        }
+    }
+    return result;
+}
 
 } // namespace
 
@@ -137,6 +205,10 @@ Json with_values_in_force(const Json &document, const Config &config, bool in_ma
     }
     return result;
 }
+
+Json with_masks(const Json &document, Viewer viewer) { return masked_value(document.raw(), false, viewer); }
+
+Json without_masks(const Json &document, const Json &kept) { return unmasked_value(document.raw(), kept.raw()); }
 
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance) {
     DynamicChanges changes;

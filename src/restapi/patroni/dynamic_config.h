@@ -7,6 +7,7 @@
 
 #include "common/result.h"
 #include "config/config.h"
+#include "config/config_loader.h"
 #include "restapi/http/json.h"
 
 #include <optional>
@@ -25,6 +26,11 @@ Json patched(const Json &document, const Json &patch);
 
 // With what is in force in place of what was kept.
 Json with_values_in_force(const Json &document, const Config &config, bool in_maintenance);
+
+// As a caller is shown it: with a mask in place of passwords, and of commands unless the caller is an administrator.
+Json with_masks(const Json &document, Viewer viewer);
+// A client that reads the document and writes it back sends masks. They stand for what `kept` has in their place.
+Json without_masks(const Json &document, const Json &kept);
 
 // What the supervisor must be asked for so that this document is in force.
 struct DynamicChanges {

@@ -20,14 +20,19 @@ Json document_in_force(const Api &api, const Json &document) {
 struct Change {
     Json json;
     bool is_patch;
+    Viewer viewer; // of the answer
 };
 
+Viewer viewer_of(Api &api, ApiCall &call) {
+    return api.is_administrator(call) ? Viewer::administrator : Viewer::anybody;
+}
+
 Result<Json> document_with(const Api &api, const Change &change) {
+    const auto kept = load_dynamic_config(api.config());
     if (!change.is_patch) {
-        return patched(Json::object(), change.json);
+        return without_masks(patched(Json::object(), change.json), kept ? *kept : Json::object());
     }
-    const auto document = load_dynamic_config(api.config());
-    return document ? patched(document_in_force(api, *document), change.json) : document;
+    return kept ? without_masks(patched(document_in_force(api, *kept), change.json), *kept) : kept;
 }
 
 // Last of all, so that nothing is kept that was refused. Somebody else may have changed the document meanwhile.
@@ -38,7 +43,7 @@ HttpResponse keep(const Api &api, const Change &change) {
         log_at(LogLevel::error, "%s", saved.error().message.c_str());
         return text_response(503, saved.error().message);
     }
-    return json_response(document_in_force(api, *document));
+    return json_response(with_masks(document_in_force(api, *document), change.viewer));
 }
 
 Reply turn_maintenance(Api &api, ApiCall &call, const Change &change, std::optional<bool> on) {
@@ -56,7 +61,7 @@ Reply bring_into_force(Api &api, ApiCall &call, bool is_patch) {
     if (!body) {
         return body.error();
     }
-    const Change change{.json = *body, .is_patch = is_patch};
+    const Change change{.json = *body, .is_patch = is_patch, .viewer = viewer_of(api, call)};
     const auto document = document_with(api, change);
     if (!document) {
         return text_response(503, document.error().message);
@@ -82,9 +87,10 @@ Reply bring_into_force(Api &api, ApiCall &call, bool is_patch) {
 
 } // namespace
 
-Reply get_patroni_config(Api &api, ApiCall &) {
+Reply get_patroni_config(Api &api, ApiCall &call) {
     const auto document = load_dynamic_config(api.config());
-    return document ? json_response(document_in_force(api, *document)) : text_response(502, document.error().message);
+    return document ? json_response(with_masks(document_in_force(api, *document), viewer_of(api, call)))
+                    : text_response(502, document.error().message);
 }
 
 Reply patch_patroni_config(Api &api, ApiCall &call) { return bring_into_force(api, call, true); }
