@@ -3,6 +3,7 @@
 #include "common/edited_file.h"
 #include "common/private_keys.h"
 
+#include <cstdlib>
 #include <cstring>
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -123,27 +124,62 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
     return Ok{};
 }
 
-Status add_revocations(SSL_CTX &context, const std::string &path) {
+// All objects of one kind in a file, or an error: half of a file is of no use. `read` is one of OpenSSL's
+// PEM_read_bio_….
+template <class Handle, class Read>
+Result<std::vector<Handle>> read_all(const std::string &path, Read read, const std::string &kind) {
     const auto file = read_pem(path);
     if (!file) {
         return file.error();
     }
     const Bio reader = reader_of(*file);
-    X509_STORE *store = SSL_CTX_get_cert_store(&context);
-    bool any = false;
-    for (;;) {
-        const RevocationList list(PEM_read_bio_X509_CRL(reader.get(), nullptr, nullptr, nullptr));
-        if (!list || X509_STORE_add_crl(store, list.get()) != 1) {
-            break;
-        }
-        any = true;
+    std::vector<Handle> all;
+    while (Handle next{read(reader.get(), nullptr, nullptr, nullptr)}) {
+        all.push_back(std::move(next));
     }
-    if (!any || !at_end()) {
-        return file_error(path, "no revocation lists to use (" + tls_problem() + ")");
+    if (all.empty() || !at_end()) {
+        return file_error(path, "no " + kind + " to use (" + tls_problem() + ")");
     }
     ERR_clear_error();
+    return all;
+}
+
+void add_to_store(SSL_CTX &context, X509 *authority) {
+    if (X509_STORE_add_cert(SSL_CTX_get_cert_store(&context), authority) != 1 ||
+        SSL_CTX_add_client_CA(&context, authority) != 1) {
+        abort(); // out of memory
+    }
+}
+
+void add_to_store(SSL_CTX &context, X509_CRL *list) {
+    X509_STORE *store = SSL_CTX_get_cert_store(&context);
+    if (X509_STORE_add_crl(store, list) != 1) {
+        abort(); // out of memory
+    }
     X509_STORE_set_flags(store, X509_V_FLAG_CRL_CHECK | X509_V_FLAG_CRL_CHECK_ALL);
-    return Ok{};
+}
+
+// Adds what was read; after an error, the objects of that kind that `former` has. `of_kind` is one of OpenSSL's
+// X509_OBJECT_get0_…. False: nothing was added.
+template <class Handle, class OfKind>
+bool add_or_keep(SSL_CTX &context, const Result<std::vector<Handle>> &read, SSL_CTX *former, OfKind of_kind,
+                 std::vector<std::string> &errors) {
+    if (read) {
+        for (const Handle &object : *read) {
+            add_to_store(context, object.get());
+        }
+        return true;
+    }
+    errors.push_back(read.error().message);
+    const auto *objects = former != nullptr ? X509_STORE_get0_objects(SSL_CTX_get_cert_store(former)) : nullptr;
+    bool any = false;
+    for (int i = 0; i < sk_X509_OBJECT_num(objects); i++) {
+        if (auto *object = of_kind(sk_X509_OBJECT_value(objects, i))) {
+            add_to_store(context, object);
+            any = true;
+        }
+    }
+    return any;
 }
 
 } // namespace
@@ -170,26 +206,34 @@ Status use_identity(SSL_CTX &context, const TlsIdentity &identity) {
     return chain ? use_key(context, identity) : chain;
 }
 
-Status trust_authorities(SSL_CTX &context, const std::string &authorities, const std::string &revoked) {
-    const auto file = read_pem(authorities);
-    if (!file) {
-        return file.error();
+bool copy_identity(SSL_CTX &context, SSL_CTX &from) {
+    X509 *certificate = SSL_CTX_get0_certificate(&from);
+    STACK_OF(X509) *chain = nullptr;
+    return certificate != nullptr && SSL_CTX_get0_chain_certs(&from, &chain) == 1 &&
+           SSL_CTX_use_cert_and_key(&context, certificate, SSL_CTX_get0_privatekey(&from), chain, 1) == 1;
+}
+
+bool use_identity_or_former(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
+                            std::vector<std::string> &errors) {
+    // A context cannot forget a certificate whose key turns out to be bad, so the files are tried on another one.
+    const auto trial = make_tls_context();
+    const Status loaded = trial ? use_identity(**trial, identity) : Status(trial.error());
+    if (!loaded) {
+        errors.push_back(loaded.error().message);
     }
-    const Bio reader = reader_of(*file);
-    bool any = false;
-    for (;;) {
-        const Certificate authority(PEM_read_bio_X509_AUX(reader.get(), nullptr, nullptr, nullptr));
-        if (!authority || X509_STORE_add_cert(SSL_CTX_get_cert_store(&context), authority.get()) != 1 ||
-            SSL_CTX_add_client_CA(&context, authority.get()) != 1) {
-            break;
-        }
-        any = true;
+    SSL_CTX *from = loaded ? trial->get() : former;
+    return from != nullptr && copy_identity(context, *from);
+}
+
+bool trust_authorities(SSL_CTX &context, const std::string &authorities, const std::string &revoked, SSL_CTX *former,
+                       std::vector<std::string> &errors) {
+    const bool any = add_or_keep(context, read_all<Certificate>(authorities, PEM_read_bio_X509_AUX, "certificates"),
+                                 former, X509_OBJECT_get0_X509, errors);
+    if (!revoked.empty()) {
+        add_or_keep(context, read_all<RevocationList>(revoked, PEM_read_bio_X509_CRL, "revocation lists"), former,
+                    X509_OBJECT_get0_X509_CRL, errors);
     }
-    if (!any || !at_end()) {
-        return file_error(authorities, "no certificates to use (" + tls_problem() + ")");
-    }
-    ERR_clear_error();
-    return revoked.empty() ? Ok{} : add_revocations(context, revoked);
+    return any;
 }
 
 } // namespace pgbalancer

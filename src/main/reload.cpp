@@ -33,6 +33,15 @@ Error first_error(const ConfigLoad &load) {
                  .sqlstate = {}};
 }
 
+// Names the first file that cannot be used, and counts the other problems: an answer has little room.
+std::string unusable_text(const CredentialProblems &files) {
+    if (files.errors.empty()) {
+        return files.expired;
+    }
+    const size_t others = files.errors.size() - (files.expired.empty() ? 1 : 0);
+    return files.errors.front() + (others == 0 ? "" : " (and " + std::to_string(others) + " more, see the log)");
+}
+
 // What every process is handed of a configuration that makes sense.
 Result<Reloaded> hand_out(const Config &running, const ConfigLoad &load) {
     Config next = reloadable_part(running, *load.config);
@@ -114,7 +123,7 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
         reloaded->changes += (reloaded->changes.empty() ? "" : ", ") + change_text(change);
     }
     log_at(LogLevel::notice, "reload: the configuration is read, and handed to every process");
-    reloaded->unusable = files.errors.empty() ? files.expired : files.errors.front();
+    reloaded->unusable = unusable_text(files);
     return reloaded;
 }
 

@@ -49,11 +49,11 @@ class Authority:
         self._configuration = directory / f"{name}.cnf"
         self._configuration.write_text(_CONFIGURATION.format(directory=directory, name=name))
         if signed_by:
-            signed_by._sign(self.certificate, self.key, name, "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign,cRLSign")
+            signed_by.sign_key(self.certificate, self.key, name, "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign,cRLSign")
         else:
             openssl("req", "-x509", "-new", "-key", self.key, "-days", "2", "-subj", f"/CN={name}", "-out", self.certificate)
 
-    def _sign(self, certificate: Path, key: Path, name: str, extensions: str, days: tuple[str, str] | None = None) -> None:
+    def sign_key(self, certificate: Path, key: Path, name: str, extensions: str, days: tuple[str, str] | None = None) -> None:
         request, extra = certificate.with_suffix(".csr"), certificate.with_suffix(".ext")
         openssl("req", "-new", "-key", key, "-subj", f"/CN={name}", "-out", request)
         extra.write_text(extensions + "\n")
@@ -69,7 +69,7 @@ class Authority:
         """Paths of a certificate and its key, for a server at that address or for a client. `days`: from and to, as 20200101000000Z."""
         certificate, key = self.directory / f"{file or name}.crt", self.directory / f"{file or name}.key"
         new_key(key, kind)
-        self._sign(certificate, key, name, f"subjectAltName=IP:{address}", days)
+        self.sign_key(certificate, key, name, f"subjectAltName=IP:{address}", days)
         return certificate, key
 
     def revoke(self, certificate: Path) -> Path:

@@ -65,7 +65,8 @@ HbaMatch match_host(const std::string &wanted, const std::string *name) {
     return !name->empty() && strcasecmp(compared, wanted.c_str()) == 0 ? HbaMatch::yes : HbaMatch::no;
 }
 
-std::optional<IdentMaps> load_maps(const Config &config, AuthFiles &files, FileProblems &problems) {
+std::optional<IdentMaps> load_maps(const Config &config, FileProblems &problems) {
+    AuthFilesOnDisk files;
     const bool is_default = config.pool_ident_file.empty();
     const std::string path =
         is_default ? (std::filesystem::path(config.pool_hba_file).parent_path() / "pool_ident.conf").string()
@@ -104,6 +105,22 @@ HbaMatch HbaRule::match(const HbaRequest &request) const {
 }
 
 std::optional<HbaRules> HbaRules::load(const Config &config, FileProblems &problems) {
+    const size_t errors = problems.errors.size();
+    HbaRules rules;
+    rules.reload(config, problems);
+    return problems.errors.size() == errors ? std::optional(std::move(rules)) : std::nullopt;
+}
+
+void HbaRules::reload(const Config &config, FileProblems &problems) {
+    if (auto loaded = load_rules(config, problems)) {
+        rules_ = std::move(loaded->rules_);
+    }
+    if (auto maps = names_map() ? load_maps(config, problems) : IdentMaps()) {
+        maps_ = std::move(*maps);
+    }
+}
+
+std::optional<HbaRules> HbaRules::load_rules(const Config &config, FileProblems &problems) {
     const std::string &path = config.pool_hba_file;
     unsigned mode = 0;
     const auto text = read_auth_file(path, mode, problems);
@@ -132,13 +149,6 @@ std::optional<HbaRules> HbaRules::load(const Config &config, FileProblems &probl
                                             "certificates are judged");
             }
         }
-    }
-    if (rules && rules->names_map()) {
-        auto maps = load_maps(config, files, problems);
-        if (!maps) {
-            return std::nullopt;
-        }
-        rules->maps_ = std::move(*maps);
     }
     return rules;
 }

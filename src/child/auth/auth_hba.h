@@ -84,6 +84,9 @@ class HbaRules {
 
     // Also what the rules name: included files, and pool_ident if there is a map=.
     static std::optional<HbaRules> load(const Config &config, FileProblems &problems);
+    // Reads the same files. An error in the rules leaves the former rules in force, and an error in pool_ident the
+    // former maps; the other file is taken over.
+    void reload(const Config &config, FileProblems &problems);
     // `name`, which `files` are found beside, stands for the path in the messages. `interfaces`: this host's addresses
     // with their masks, for samehost and samenet.
     static std::optional<HbaRules> parse(std::string_view text, const std::string &name, AuthFiles &files,
@@ -97,6 +100,7 @@ class HbaRules {
     const IdentMaps &maps() const { return maps_; }
 
   private:
+    static std::optional<HbaRules> load_rules(const Config &config, FileProblems &problems);
     bool names_map() const;
 
     std::vector<HbaRule> rules_;

@@ -35,9 +35,8 @@ CredentialProblems check_credentials(const Config &config) {
         (void)HbaRules::load(config, problems);
     }
     std::string expired;
-    if (const auto tls = TlsAcceptor::load(config, problems.warnings); !tls) {
-        problems.errors.push_back(tls.error().message);
-    } else if (*tls && (*tls)->expires_s() <= time(nullptr)) {
+    const TlsAcceptorRef tls = TlsAcceptor::reload(config, nullptr, problems.warnings, problems.errors);
+    if (tls && tls->expires_s() <= time(nullptr)) {
         expired = config.ssl_cert + ": the certificate has expired";
     }
     if (std::string obstacle = kernel_tls_obstacle(config); !obstacle.empty()) {

@@ -51,9 +51,7 @@ bool Worker::load_credentials() {
         passwords_ = {};
     }
     if (config.enable_pool_hba) {
-        if (auto loaded = HbaRules::load(config, problems)) {
-            hba_ = std::move(*loaded);
-        }
+        hba_.reload(config, problems);
     }
     load_certificate(problems);
     std::ranges::move(connectors_.load(config), std::back_inserter(problems.errors));
@@ -67,18 +65,7 @@ bool Worker::load_credentials() {
 }
 
 void Worker::load_certificate(FileProblems &problems) {
-    auto loaded = TlsAcceptor::load(context_.config, problems.warnings);
-    if (!loaded) {
-        problems.errors.push_back(loaded.error().message);
-        return;
-    }
-    const int64_t now_s = now_us_ / 1000000;
-    if (*loaded && tls_ && (*loaded)->expires_s() <= now_s && tls_->expires_s() > now_s) {
-        problems.errors.push_back(context_.config.ssl_cert + ": an expired certificate does not take the place of one "
-                                                             "that is still valid");
-        return;
-    }
-    tls_ = std::move(*loaded);
+    tls_ = TlsAcceptor::reload(context_.config, tls_, problems.warnings, problems.errors);
     counters_.certificate_expires.store(tls_ ? static_cast<uint64_t>(tls_->expires_s()) : 0, std::memory_order_relaxed);
 }
 

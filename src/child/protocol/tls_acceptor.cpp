@@ -17,9 +17,49 @@ constexpr unsigned char kAlpnProtocols[] = "\x0apostgresql";
 constexpr size_t kMostDhFileBytes = 65536;
 constexpr int kSlowRsaBits = 3072;
 
-Error refused_value(const char *name, const std::string &value) {
-    return Error{.message = std::string(name) + ": \"" + value + "\" is of no use (" + tls_problem() + ")",
-                 .sqlstate = {}};
+using SetList = int (*)(SSL_CTX *, const char *);
+int set_groups(SSL_CTX *context, const char *list) { return static_cast<int>(SSL_CTX_set1_groups_list(context, list)); }
+
+// Sets a list of algorithms, or the former list if OpenSSL refuses the new one; an empty list is not set. Returns the
+// list in force.
+std::string set_list(SSL_CTX *context, SetList set, const char *name, const std::string &list,
+                     const std::string &former, std::vector<std::string> &errors) {
+    // A list that is refused leaves a context without algorithms, so it is tried on another one.
+    const auto trial = make_tls_context();
+    const bool usable = list.empty() || (trial && set(trial->get(), list.c_str()) == 1);
+    if (!usable) {
+        errors.push_back(std::string(name) + ": \"" + list + "\" is of no use (" + tls_problem() + ")");
+    }
+    const std::string &chosen = usable ? list : former;
+    if (!chosen.empty()) {
+        set(context, chosen.c_str());
+    }
+    return chosen;
+}
+
+Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &path) {
+    const auto file = read_edited_file(path, kMostDhFileBytes);
+    if (!file) {
+        return Error{.message = path + ": " + file.error().message, .sqlstate = {}};
+    }
+    const std::string_view text = file->text.view();
+    ERR_clear_error();
+    const CHandle<BIO, BIO_free_all> reader(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
+    CHandle<EVP_PKEY, EVP_PKEY_free> parameters(PEM_read_bio_Parameters(reader.get(), nullptr));
+    if (!parameters) {
+        return Error{.message = path + ": no DH parameters to use (" + tls_problem() + ")", .sqlstate = {}};
+    }
+    return parameters;
+}
+
+// False: OpenSSL refuses them.
+bool use_dh_parameters(SSL_CTX *context, EVP_PKEY *parameters) {
+    EVP_PKEY_up_ref(parameters);
+    const bool taken = SSL_CTX_set0_tmp_dh_pkey(context, parameters) == 1;
+    if (!taken) {
+        EVP_PKEY_free(parameters); // else that reference is the context's
+    }
+    return taken;
 }
 
 // As PostgreSQL: a client that asks for other protocols only has got to the wrong server.
@@ -67,34 +107,62 @@ std::string curve_of(const EVP_PKEY *key) {
                : std::string();
 }
 
+// Null: neither the files nor `former` have a certificate that can be used.
+TlsContext context_with_certificate(const Config &config, const TlsAcceptor &former, std::vector<std::string> &errors) {
+    auto context = make_tls_context();
+    if (!context) {
+        errors.push_back(context.error().message);
+        return nullptr;
+    }
+    const TlsIdentity identity{
+        .certificate = config.ssl_cert, .key = config.ssl_key, .passphrase = config.ssl_passphrase, .secret_key = true};
+    if (!use_identity_or_former(**context, identity, former.context(), errors)) {
+        return nullptr;
+    }
+    const int64_t now_s = time(nullptr);
+    const int64_t expires_s = seconds_of(X509_get0_notAfter(SSL_CTX_get0_certificate(context->get())));
+    if (expires_s > now_s || former.expires_s() <= now_s) {
+        return std::move(*context);
+    }
+    errors.push_back(config.ssl_cert + ": an expired certificate does not take the place of one that is still valid");
+    auto kept = make_tls_context();
+    return kept && copy_identity(**kept, *former.context()) ? std::move(*kept) : nullptr;
+}
+
 } // namespace
 
 Result<TlsAcceptorRef> TlsAcceptor::load(const Config &config, std::vector<std::string> &warnings) {
+    std::vector<std::string> errors;
+    TlsAcceptorRef made = reload(config, nullptr, warnings, errors);
+    if (!errors.empty()) {
+        return Error{.message = std::move(errors.front()), .sqlstate = {}};
+    }
+    return made;
+}
+
+TlsAcceptorRef TlsAcceptor::reload(const Config &config, const TlsAcceptorRef &former,
+                                   std::vector<std::string> &warnings, std::vector<std::string> &errors) {
     if (config.ssl == ClientEncryption::off) {
-        return TlsAcceptorRef();
+        return nullptr;
     }
-    auto context = make_tls_context();
-    if (!context) {
-        return context.error();
-    }
+    const TlsAcceptor none;
+    const TlsAcceptor &before = former ? *former : none;
     const std::shared_ptr<TlsAcceptor> made(new TlsAcceptor());
-    made->context_ = std::move(*context);
-    Status status = use_identity(*made->context_, {.certificate = config.ssl_cert,
-                                                   .key = config.ssl_key,
-                                                   .passphrase = config.ssl_passphrase,
-                                                   .secret_key = true});
-    if (status && !config.ssl_ca_cert.empty()) {
-        status = trust_authorities(*made->context_, config.ssl_ca_cert, config.ssl_crl_file);
+    made->context_ = context_with_certificate(config, before, errors);
+    if (!made->context_) {
+        return former;
+    }
+    if (!config.ssl_ca_cert.empty()) {
+        trust_authorities(*made->context_, config.ssl_ca_cert, config.ssl_crl_file, before.context(), errors);
         made->set_client_certificates(config.ssl == ClientEncryption::verified);
     }
-    if (status) {
-        status = made->set_rules(config);
-    }
-    if (!status) {
-        return status.error();
+    made->set_options(config);
+    made->set_algorithms(config, before, errors);
+    if (!config.ssl_dh_params_file.empty()) {
+        made->set_dh_parameters(config.ssl_dh_params_file, before, errors);
     }
     made->judge_certificate(config.ssl_cert, warnings);
-    return TlsAcceptorRef(made);
+    return made;
 }
 
 void TlsAcceptor::set_client_certificates(bool required) {
@@ -111,7 +179,7 @@ void TlsAcceptor::set_client_certificates(bool required) {
     }
 }
 
-Status TlsAcceptor::set_rules(const Config &config) {
+void TlsAcceptor::set_options(const Config &config) {
     SSL_CTX *context = context_.get();
     // What is read ahead saves a system call for each record, but the kernel would miss it. Buffers are given back
     // while a client is idle. Nobody resumes a session: drivers begin with nothing each time.
@@ -125,43 +193,35 @@ Status TlsAcceptor::set_rules(const Config &config) {
     SSL_CTX_set_num_tickets(context, 0);
     SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_alpn_select_cb(context, choose_protocol, nullptr);
-    if (config.ssl_min_protocol_version == TlsVersion::v1_3 &&
-        SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) != 1) {
-        return refused_value("ssl_min_protocol_version", "TLSv1.3");
+    if (config.ssl_min_protocol_version == TlsVersion::v1_3) {
+        SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION); // fails only for a version that OpenSSL does not know
     }
-    if (!config.ssl_ciphers.empty() && SSL_CTX_set_cipher_list(context, config.ssl_ciphers.c_str()) != 1) {
-        return refused_value("ssl_ciphers", config.ssl_ciphers);
-    }
-    if (!config.ssl_tls13_ciphers.empty() && SSL_CTX_set_ciphersuites(context, config.ssl_tls13_ciphers.c_str()) != 1) {
-        return refused_value("ssl_tls13_ciphers", config.ssl_tls13_ciphers);
-    }
-    if (!config.ssl_ecdh_curve.empty()) {
-        if (SSL_CTX_set1_groups_list(context, config.ssl_ecdh_curve.c_str()) != 1) {
-            return refused_value("ssl_ecdh_curve", config.ssl_ecdh_curve);
-        }
-        if (const std::string own = curve_of(SSL_CTX_get0_privatekey(context)); !own.empty()) {
-            // Refused if it is in there already: then there is nothing to add.
-            (void)SSL_CTX_set1_groups_list(context, (config.ssl_ecdh_curve + ":" + own).c_str());
-            ERR_clear_error();
-        }
-    }
-    return config.ssl_dh_params_file.empty() ? Ok{} : set_dh_parameters(config.ssl_dh_params_file);
 }
 
-Status TlsAcceptor::set_dh_parameters(const std::string &path) {
-    const auto file = read_edited_file(path, kMostDhFileBytes);
-    if (!file) {
-        return Error{.message = path + ": " + file.error().message, .sqlstate = {}};
+void TlsAcceptor::set_algorithms(const Config &config, const TlsAcceptor &former, std::vector<std::string> &errors) {
+    SSL_CTX *context = context_.get();
+    ciphers_ = set_list(context, SSL_CTX_set_cipher_list, "ssl_ciphers", config.ssl_ciphers, former.ciphers_, errors);
+    tls13_ciphers_ = set_list(context, SSL_CTX_set_ciphersuites, "ssl_tls13_ciphers", config.ssl_tls13_ciphers,
+                              former.tls13_ciphers_, errors);
+    groups_ = set_list(context, set_groups, "ssl_ecdh_curve", config.ssl_ecdh_curve, former.groups_, errors);
+    if (const std::string own = curve_of(SSL_CTX_get0_privatekey(context)); !groups_.empty() && !own.empty()) {
+        // Refused if it is in there already: then there is nothing to add.
+        (void)set_groups(context, (groups_ + ":" + own).c_str());
+        ERR_clear_error();
     }
-    const std::string_view text = file->text.view();
-    ERR_clear_error();
-    const CHandle<BIO, BIO_free_all> reader(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
-    EVP_PKEY *parameters = PEM_read_bio_Parameters(reader.get(), nullptr);
-    if (parameters == nullptr || SSL_CTX_set0_tmp_dh_pkey(context_.get(), parameters) != 1) {
-        EVP_PKEY_free(parameters); // else they are the context's
-        return Error{.message = path + ": no DH parameters to use (" + tls_problem() + ")", .sqlstate = {}};
+}
+
+void TlsAcceptor::set_dh_parameters(const std::string &path, const TlsAcceptor &former,
+                                    std::vector<std::string> &errors) {
+    auto read = read_dh_parameters(path);
+    if (read && use_dh_parameters(context_.get(), read->get())) {
+        dh_parameters_ = std::move(*read);
+        return;
     }
-    return Ok{};
+    errors.push_back(read ? path + ": no DH parameters to use (" + tls_problem() + ")" : read.error().message);
+    if (former.dh_parameters_ && use_dh_parameters(context_.get(), former.dh_parameters_.get())) {
+        dh_parameters_.reset(EVP_PKEY_dup(former.dh_parameters_.get()));
+    }
 }
 
 void TlsAcceptor::judge_certificate(const std::string &path, std::vector<std::string> &warnings) {

@@ -1,18 +1,47 @@
 #include "child/protocol/tls_connector.h"
 
+#include "child/protocol/certificate_names.h"
+
 #include <algorithm>
 #include <utility>
 
 namespace pgbalancer {
 
+namespace {
+
+// Takes the place of OpenSSL's own check of a server's certificate, whose rules for names are not libpq's.
+int verify_chain_and_name(X509_STORE_CTX *chain, void *host) noexcept {
+    if (X509_verify_cert(chain) != 1) {
+        return 0;
+    }
+    if (!certificate_names_host(*X509_STORE_CTX_get0_cert(chain), *static_cast<const std::string *>(host))) {
+        X509_STORE_CTX_set_error(chain, X509_V_ERR_HOSTNAME_MISMATCH);
+        return 0;
+    }
+    return 1;
+}
+
+} // namespace
+
 Result<TlsConnectorRef> TlsConnector::load(const ServerTls &how, const std::string &host) {
+    std::vector<std::string> errors;
+    TlsConnectorRef made = reload(how, host, nullptr, errors);
+    if (!errors.empty()) {
+        return Error{.message = std::move(errors.front()), .sqlstate = {}};
+    }
+    return made;
+}
+
+TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
+                                     std::vector<std::string> &errors) {
     const std::shared_ptr<TlsConnector> made(new TlsConnector(how, host));
     if (how.mode == SslMode::disable) {
-        return TlsConnectorRef(made);
+        return made;
     }
     auto context = make_tls_context();
     if (!context) {
-        return context.error();
+        errors.push_back(context.error().message);
+        return former;
     }
     made->context_ = std::move(*context);
     SSL_CTX &ctx = *made->context_;
@@ -20,34 +49,37 @@ Result<TlsConnectorRef> TlsConnector::load(const ServerTls &how, const std::stri
     SSL_CTX_set_mode(&ctx,
                      SSL_MODE_RELEASE_BUFFERS | SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
     SSL_CTX_set_options(&ctx, SSL_OP_IGNORE_UNEXPECTED_EOF); // a server that is killed says no goodbye
-    if (!how.ca_cert.empty()) {
-        if (Status trusted = trust_authorities(ctx, how.ca_cert, how.crl_file); !trusted) {
-            return trusted.error();
-        }
-    }
+    const size_t known_errors = errors.size();
+    SSL_CTX *before = former ? former->context() : nullptr;
+    const bool has_authorities =
+        !how.ca_cert.empty() && trust_authorities(ctx, how.ca_cert, how.crl_file, before, errors);
     // As libpq: who names authorities has them looked at, whatever the mode.
-    if (!how.ca_cert.empty() || how.mode == SslMode::verify_ca || how.mode == SslMode::verify_full) {
+    if (has_authorities || how.mode == SslMode::verify_ca || how.mode == SslMode::verify_full) {
         SSL_CTX_set_verify(&ctx, SSL_VERIFY_PEER, nullptr);
     }
-    if (!how.cert.empty()) {
-        if (Status own = use_identity(ctx, {.certificate = how.cert, .key = how.key, .secret_key = true}); !own) {
-            return own.error();
-        }
+    if (how.mode == SslMode::verify_full) {
+        SSL_CTX_set_cert_verify_callback(&ctx, verify_chain_and_name, &made->host_);
     }
-    return TlsConnectorRef(made);
+    if (!how.cert.empty()) {
+        use_identity_or_former(ctx, {.certificate = how.cert, .key = how.key, .secret_key = true}, before, errors);
+    }
+    return former || errors.size() == known_errors ? made : nullptr;
 }
 
 std::vector<std::string> TlsConnectors::load(const Config &config) {
     std::vector<std::string> problems;
     connectors_.resize(std::max(connectors_.size(), config.backends.size()));
     for (size_t i = 0; i < config.backends.size(); i++) {
-        if (config.backends[i].removed) {
+        const BackendConfig &backend = config.backends[i];
+        if (backend.removed) {
             continue;
         }
-        if (auto made = TlsConnector::load(tls_to(config.backends[i]), config.backends[i].hostname)) {
-            connectors_[i] = std::move(*made);
-        } else if (std::ranges::find(problems, made.error().message) == problems.end()) {
-            problems.push_back(made.error().message); // once for all nodes that share a file
+        std::vector<std::string> errors;
+        connectors_[i] = TlsConnector::reload(tls_to(backend), backend.hostname, connectors_[i], errors);
+        for (std::string &error : errors) {
+            if (std::ranges::find(problems, error) == problems.end()) {
+                problems.push_back(std::move(error)); // once for all nodes that share a file
+            }
         }
     }
     return problems;

@@ -21,6 +21,10 @@ class TlsConnector {
   public:
     // `host`: as the server's certificate has to name it, with sslmode verify-full.
     static Result<TlsConnectorRef> load(const ServerTls &how, const std::string &host);
+    // Each file that cannot be used is named in `errors` and keeps what it was in `former` (null: there is none); all
+    // else is taken over.
+    static TlsConnectorRef reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
+                                  std::vector<std::string> &errors);
 
     SslMode mode() const { return how_.mode; }
     SSL_CTX *context() const { return context_.get(); }
@@ -44,7 +48,7 @@ class TlsConnector {
 // Those to all nodes, by their index.
 class TlsConnectors {
   public:
-    // Of what cannot be loaded the one before stays. Returns what is wrong.
+    // A file that cannot be used keeps what it had before. Returns what is wrong.
     std::vector<std::string> load(const Config &config);
     // Null: there is none, as what the configuration names cannot be used.
     TlsConnectorRef to(int node) const {

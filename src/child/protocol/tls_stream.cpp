@@ -55,20 +55,8 @@ TlsStream::TlsStream(const TlsConnector &connector, int fd) {
     }
     SSL_set_connect_state(ssl_.get());
     const char *host = connector.host().c_str();
-    X509_VERIFY_PARAM *expected = SSL_get0_param(ssl_.get());
-    const bool verified = connector.mode() == SslMode::verify_full;
-    if (in6_addr address{}; inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1) {
-        if (verified && X509_VERIFY_PARAM_set1_ip_asc(expected, host) != 1) {
-            abort();
-        }
-        return;
-    }
-    SSL_set_tlsext_host_name(ssl_.get(), host);
-    if (verified) {
-        X509_VERIFY_PARAM_set_hostflags(expected, X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
-        if (X509_VERIFY_PARAM_set1_host(expected, host, 0) != 1) {
-            abort();
-        }
+    if (in6_addr address{}; inet_pton(AF_INET, host, &address) != 1 && inet_pton(AF_INET6, host, &address) != 1) {
+        SSL_set_tlsext_host_name(ssl_.get(), host);
     }
 }
 

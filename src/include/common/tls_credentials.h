@@ -11,6 +11,7 @@
 #include <openssl/ssl.h>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -30,8 +31,20 @@ struct TlsIdentity {
 };
 Status use_identity(SSL_CTX &context, const TlsIdentity &identity);
 
-// Asks clients for certificates that these authorities have signed, and that no list of `revoked` names (a path, or
-// empty). What follows from their answers is for the caller to say, by SSL_CTX_set_verify().
-Status trust_authorities(SSL_CTX &context, const std::string &authorities, const std::string &revoked = {});
+// The next two are for a reload, where one bad file must not keep the others from being taken over. If a file cannot be
+// used, they add the reason to `errors` and take that file's part from `former`, the context in force (null: none).
+
+// Certificate and key count as one. False: `context` has none.
+bool use_identity_or_former(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
+                            std::vector<std::string> &errors);
+
+// Trusts the certificates that these authorities have signed, and that no list of `revoked` names (a path, or empty).
+// The caller decides what follows from a peer's certificate, by SSL_CTX_set_verify(). False: `context` has no
+// authority.
+bool trust_authorities(SSL_CTX &context, const std::string &authorities, const std::string &revoked, SSL_CTX *former,
+                       std::vector<std::string> &errors);
+
+// Gives `context` the certificate, chain and key of `from`. False: `from` has none.
+bool copy_identity(SSL_CTX &context, SSL_CTX &from);
 
 } // namespace pgbalancer

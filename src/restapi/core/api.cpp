@@ -80,10 +80,8 @@ std::vector<std::string> Api::configure(const Config &config) {
     const double rate = config_.rest_api_rate_limit;
     limiter_ = RequestLimiter(rate, 2 * rate);
     std::vector<std::string> problems = authenticator_.configure(config_);
-    if (auto tls = make_tls_context(config_)) {
+    if (auto tls = remake_tls_context(config_, server_.tls(), problems)) {
         server_.use_tls(std::move(*tls));
-    } else {
-        problems.push_back(tls.error().message);
     }
     return problems;
 }

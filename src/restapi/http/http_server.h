@@ -73,6 +73,7 @@ class HttpServer {
         tls_ = std::move(context);
         open_ = true;
     }
+    SSL_CTX *tls() const { return tls_.get(); }
 
     // A connection that has been accepted already, by whomever.
     void serve(UniqueFd fd, const HttpPeer &peer);
