@@ -18,7 +18,7 @@ def use_yaml(balancer, blocks: str) -> None:
 
 
 def test_blocks_of_yaml(make_balancer, dbname):
-    balancer = make_balancer(start=False, client_auth_method="scram-sha-256", auth_user="postgres")
+    balancer = make_balancer(start=False, client_auth_method="scram-sha-256", auth_user="postgres", secrets=["postgres:TEXTany"])
     use_yaml(
         balancer,
         """
@@ -37,8 +37,8 @@ def test_blocks_of_yaml(make_balancer, dbname):
         """,
     )
     balancer.start()
-    with balancer.connect(dbname=dbname, password=USERS["app"]) as connection:
-        values = {row[0]: row[1] for row in connection.execute("SHOW POOL_STATUS")}
+    assert balancer.query("SELECT 1", dbname=dbname, password=USERS["app"]) == [(1,)]
+    values = {row[0]: row[1] for row in balancer.query("SHOW POOL_STATUS", dbname=dbname, user="postgres", password="any")}
     assert values["rest_api_patroni_scope"] == "shop"
     assert values["failover_command"] == "/bin/true %d %h"
     assert values["recovery_command"] == "cd /\n/bin/true"
