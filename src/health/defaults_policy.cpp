@@ -9,8 +9,12 @@ std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, cons
     for (const auto &[name, defaults] : now) {
         const auto known = before.find(name);
         if (known == before.end()) {
-            changed.push_back({.name = name, .is_new = true});
-        } else if (!(known->second == defaults)) {
+            // The first connections to a new database are as they should be, unless it has been given settings.
+            if (defaults.digest != 0) {
+                changed.push_back({.name = name, .is_new = true});
+            }
+        } else if (known->second.role != defaults.role || known->second.digest != defaults.digest ||
+                   known->second.database != defaults.database) {
             const uint32_t former = known->second.role;
             changed.push_back({.name = name, .other_role = former != 0 && former != defaults.role});
         }
@@ -23,10 +27,19 @@ std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, cons
     return changed;
 }
 
+bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName &now) {
+    const auto of = [](const DefaultsByName &all) {
+        const auto everybody = all.find(std::string());
+        return everybody == all.end() ? 0 : everybody->second.memberships;
+    };
+    return of(before) != of(now);
+}
+
 uint64_t digest_of(const DefaultsByName &defaults) {
     uint64_t sum = 0; // they come in any order
     for (const auto &[name, of_name] : defaults) {
-        const std::string one = name + '\0' + std::to_string(of_name.role) + ' ' + std::to_string(of_name.digest);
+        const std::string one = name + '\0' + std::to_string(of_name.role) + ' ' + std::to_string(of_name.digest) +
+                                ' ' + std::to_string(of_name.database) + ' ' + std::to_string(of_name.memberships);
         sum += std::hash<std::string>{}(one);
     }
     return sum | 1;

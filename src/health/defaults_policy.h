@@ -19,6 +19,8 @@ struct ChangedDefaults {
 };
 
 std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, const DefaultsByName &now);
+// A role has been granted or revoked, whichever and to whomever.
+bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName &now);
 
 // Of all of them, never 0. Good within one build of the program.
 uint64_t digest_of(const DefaultsByName &defaults);

@@ -16,10 +16,28 @@ std::string role_hash() {
 std::string setting_hash() {
     return "pg_catalog.hashtextextended(pg_catalog.concat_ws(' ', s.setdatabase, s.setrole, s.setconfig), 0)";
 }
+// The whole row, since its columns differ between versions: PostgreSQL 16 has added the SET option.
+std::string membership_hash() { return "pg_catalog.hashtextextended(m::pg_catalog.text, 0)"; }
+
+// Whether a default for `role` takes effect depends on the grants that lead from the login role to that role, and on
+// its name. Gives (member, role, hash) for every grant that a login role with such a default can reach.
+std::string grants_behind_default_roles() {
+    return "WITH RECURSIVE takers AS (SELECT s.setrole FROM pg_catalog.pg_db_role_setting s, "
+           "pg_catalog.unnest(s.setconfig) c WHERE pg_catalog.starts_with(c, 'role=')), "
+           "reached(member, role, hash) AS (SELECT r.rolname, r.oid, 0::pg_catalog.int8 FROM pg_catalog.pg_roles r "
+           "WHERE r.oid OPERATOR(pg_catalog.=) ANY (SELECT setrole FROM takers) "
+           "OR EXISTS (SELECT FROM takers WHERE setrole OPERATOR(pg_catalog.=) 0) "
+           "UNION SELECT reached.member, m.roleid, " +
+           membership_hash() + " OPERATOR(pg_catalog.#) " + role_hash() +
+           " FROM reached JOIN pg_catalog.pg_auth_members m ON m.member OPERATOR(pg_catalog.=) reached.role "
+           "JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) m.roleid) ";
+}
 
 std::string_view defaults_text(const PGresult &answer, int row, int column) {
     return {PQgetvalue(&answer, row, column), static_cast<size_t>(PQgetlength(&answer, row, column))};
 }
+
+uint64_t digest_of_sum(std::string_view sum) { return sum == "0" ? 0 : std::hash<std::string_view>{}(sum); }
 
 } // namespace
 
@@ -28,10 +46,12 @@ std::string prepare_defaults_look() {
     return "PREPARE pgbalancer_defaults(pg_catalog.text) AS "
            "SELECT n.snapshot, pg_catalog.pg_conf_load_time(), d.digest, d.rows "
            "FROM (SELECT pg_catalog.txid_current_snapshot()::pg_catalog.text AS snapshot) n "
-           "LEFT JOIN LATERAL (SELECT pg_catalog.sum(h.hash) AS digest, pg_catalog.count(*) AS rows FROM (SELECT " +
-           role_hash() + " AS hash FROM pg_catalog.pg_roles r UNION ALL SELECT " + setting_hash() +
-           " FROM pg_catalog.pg_db_role_setting s UNION ALL SELECT pg_catalog.hashtextextended("
-           "pg_catalog.concat_ws(' ', 'member', m.roleid, m.member), 0) FROM pg_catalog.pg_auth_members m) h WHERE "
+           "LEFT JOIN LATERAL (SELECT pg_catalog.sum(h.hash) AS digest, pg_catalog.count(*) AS rows FROM (SELECT "
+           "pg_catalog.hashint8extended(" +
+           role_hash() + ", r.rolconnlimit) AS hash FROM pg_catalog.pg_roles r UNION ALL SELECT " + setting_hash() +
+           " FROM pg_catalog.pg_db_role_setting s UNION ALL SELECT " + membership_hash() +
+           " FROM pg_catalog.pg_auth_members m UNION ALL SELECT pg_catalog.hashtextextended("
+           "pg_catalog.concat_ws(' ', b.oid, b.datname, b.datconnlimit), 0) FROM pg_catalog.pg_database b) h WHERE "
            "n.snapshot OPERATOR(pg_catalog.<>) $1) d ON true";
 }
 
@@ -43,16 +63,26 @@ std::string defaults_look(const std::string &snapshot) {
 
 // What a role has set in one database counts as the role's.
 std::string defaults_rows() {
-    return "SELECT d.name, pg_catalog.max(d.role), pg_catalog.sum(d.hash) FROM ("
-           "SELECT r.rolname AS name, r.oid AS role, " +
+    return grants_behind_default_roles() +
+           "SELECT d.name, pg_catalog.max(d.role), pg_catalog.sum(d.hash), pg_catalog.max(d.base), "
+           "pg_catalog.sum(d.membership), pg_catalog.bool_or(d.role_closed), pg_catalog.bool_or(d.base_closed) FROM ("
+           "SELECT r.rolname, r.oid, " +
            role_hash() +
-           " AS hash FROM pg_catalog.pg_roles r "
-           "UNION ALL SELECT b.datname, 0, 0 FROM pg_catalog.pg_database b UNION ALL SELECT '', 0, 0 "
+           ", 0::pg_catalog.oid, 0::pg_catalog.int8, r.rolconnlimit OPERATOR(pg_catalog.=) 0, false "
+           "FROM pg_catalog.pg_roles r "
+           "UNION ALL SELECT b.datname, 0, 0, b.oid, 0, false, b.datconnlimit OPERATOR(pg_catalog.=) 0 "
+           "FROM pg_catalog.pg_database b UNION ALL SELECT '', 0, 0, 0, 0, false, false "
+           "UNION ALL SELECT member, 0, hash, 0, 0, false, false FROM reached "
+           "UNION ALL SELECT '', 0, 0, 0, " +
+           membership_hash() +
+           ", false, false FROM pg_catalog.pg_auth_members m "
            "UNION ALL SELECT COALESCE(r.rolname, b.datname, ''), 0, " +
            setting_hash() +
+           ", 0, 0, false, false"
            " FROM pg_catalog.pg_db_role_setting s "
            "LEFT JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) s.setrole "
-           "LEFT JOIN pg_catalog.pg_database b ON b.oid OPERATOR(pg_catalog.=) s.setdatabase) d GROUP BY d.name";
+           "LEFT JOIN pg_catalog.pg_database b ON b.oid OPERATOR(pg_catalog.=) s.setdatabase) "
+           "d(name, role, hash, base, membership, role_closed, base_closed) GROUP BY d.name";
 }
 
 std::optional<DefaultsLook> read_defaults_look(const PGresult &answer) {
@@ -68,7 +98,7 @@ std::optional<DefaultsLook> read_defaults_look(const PGresult &answer) {
 }
 
 std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer) {
-    constexpr int kColumns = 3;
+    constexpr int kColumns = 7;
     if (PQnfields(&answer) != kColumns) {
         return std::nullopt;
     }
@@ -76,7 +106,11 @@ std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer) {
     for (int row = 0; row < PQntuples(&answer); row++) {
         Defaults &of_name = defaults[std::string(defaults_text(answer, row, 0))];
         of_name.role = number_or_zero<uint32_t>(defaults_text(answer, row, 1));
-        of_name.digest = std::hash<std::string_view>{}(defaults_text(answer, row, 2));
+        of_name.digest = digest_of_sum(defaults_text(answer, row, 2));
+        of_name.database = number_or_zero<uint32_t>(defaults_text(answer, row, 3));
+        of_name.memberships = digest_of_sum(defaults_text(answer, row, 4));
+        of_name.role_is_closed = defaults_text(answer, row, 5) == "t";
+        of_name.database_is_closed = defaults_text(answer, row, 6) == "t";
     }
     return defaults;
 }

@@ -38,6 +38,18 @@ bool is_pooled(const SharedState &shared, const std::string &name) {
     return false;
 }
 
+void publish_closed(const DefaultsByName &all, bool Defaults::*is_closed, NameKeysShm &keys) {
+    size_t used = 0;
+    for (const auto &[name, defaults] : all) {
+        if (defaults.*is_closed && used < keys.size()) {
+            keys[used++].store(SharedState::name_key(name), std::memory_order_relaxed);
+        }
+    }
+    for (; used < keys.size(); used++) {
+        keys[used].store(0, std::memory_order_relaxed);
+    }
+}
+
 } // namespace
 
 DefaultsWatch::DefaultsWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config)
@@ -168,7 +180,13 @@ void DefaultsWatch::take(DefaultsByName now) {
             shared_.renew(one.other_role ? Renewal::role : Renewal::defaults,
                           one.name.empty() ? SharedState::kEverybody : SharedState::name_key(one.name));
         }
+        if (have_memberships_changed(*known_, now)) {
+            // No role has the empty name: this concerns only connections on which a client has set a role.
+            shared_.renew(Renewal::role, SharedState::name_key(""));
+        }
     }
+    publish_closed(now, &Defaults::role_is_closed, shared_.closed_roles());
+    publish_closed(now, &Defaults::database_is_closed, shared_.closed_databases());
     known_ = std::move(now);
     shared_.note_defaults_digest(digest);
     ask(Asked::members);

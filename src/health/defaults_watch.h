@@ -1,6 +1,6 @@
 // defaults_watch.h: tells workers when pooled connections have become outdated by what somebody changed at the server
-// itself: ALTER ROLE or DATABASE … SET, a role that was made anew or renamed, a configuration that was read again. And
-// who is a member of which role.
+// itself: ALTER ROLE or DATABASE … SET, a role or database that was made anew or renamed, a role that was granted or
+// revoked, a configuration that was read again. And who is a member of which role.
 //
 // Asks the primary alone, twice a second, over a connection of its own: positions are never late for it. Where there
 // are very many roles it asks less often (defaults_policy.h). What was changed while nobody could be asked, or in the

@@ -29,6 +29,18 @@ void whose_defaults_have_changed(void **) {
     assert_true(changed_defaults(before, {{"", {0, 2}}}).size() == before.size());
 }
 
+void databases_and_memberships(void **) {
+    const DefaultsByName before{{"", {.memberships = 1}}, {"app", {.database = 20}}, {"restored", {.database = 21}}};
+    const DefaultsByName swapped{{"", {.memberships = 1}}, {"app", {.database = 21}}, {"old", {.database = 20}}};
+    assert_true(sorted(changed_defaults(before, swapped)) == (Changed{{.name = "app"}, {.name = "restored"}}));
+    assert_false(have_memberships_changed(before, swapped));
+    DefaultsByName granted = before;
+    granted[""].memberships = 2;
+    assert_true(changed_defaults(before, granted).empty());
+    assert_true(have_memberships_changed(before, granted));
+    assert_true(digest_of(before) != digest_of(granted));
+}
+
 void a_digest_does_not_depend_on_the_order(void **) {
     DefaultsByName one, other;
     for (int i = 0; i < 100; i++) {
@@ -46,6 +58,7 @@ void a_digest_does_not_depend_on_the_order(void **) {
 int main() {
     const CMUnitTest tests[] = {
         cmocka_unit_test(whose_defaults_have_changed),
+        cmocka_unit_test(databases_and_memberships),
         cmocka_unit_test(a_digest_does_not_depend_on_the_order),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);

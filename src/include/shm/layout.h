@@ -364,6 +364,9 @@ struct RenewalShm {
 };
 inline constexpr uint64_t kRenewals = 64;
 
+// Names, as SharedState::name_key(); 0 = an unused place.
+using NameKeysShm = std::array<std::atomic<uint64_t>, 64>;
+
 // ---- The segment ----------------------------------------------------------------------------------
 
 struct alignas(kCacheLineBytes) SegmentShm {
@@ -400,6 +403,9 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::array<RenewalShm, kRenewals> last_renewals;
     // Written by the health process: of what roles and databases begin with, as last told to workers; 0 = not known.
     std::atomic<uint64_t> defaults_digest;
+    // Written by the health process: the first roles and databases with CONNECTION LIMIT 0.
+    NameKeysShm closed_roles;
+    NameKeysShm closed_databases;
     // Grows when a server has no connection left for a pool that has none there.
     std::atomic<uint64_t> room_wanted;
     std::atomic<bool> ddl_prepared; // COMMIT PREPARED may change the catalog

@@ -225,6 +225,8 @@ class SharedState {
     // Health process: see SegmentShm.
     uint64_t defaults_digest() const { return segment().defaults_digest.load(std::memory_order_relaxed); }
     void note_defaults_digest(uint64_t digest) { segment().defaults_digest.store(digest, std::memory_order_relaxed); }
+    NameKeysShm &closed_roles() const { return segment().closed_roles; }
+    NameKeysShm &closed_databases() const { return segment().closed_databases; }
 
     // -- Who is a member of which role.
     RoleMembersShm &role_members() const { return *table<RoleMembersShm>(layout_.role_members); }
