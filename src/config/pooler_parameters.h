@@ -249,7 +249,7 @@ inline constexpr Parameter kPooler[] = {
     {"connection_max_age", timeouts, seconds(&Config::connection_max_age, 0ms, kLongest), "0", kReload,
      "A server connection that was opened longer ago is closed as soon as no client uses it.",
      "0 means never. Each has an age of its own, between three quarters of this and all of it, so that those that were opened "
-     "together do not end together."},
+     "together do not end together. While the primary refuses new connections for a role, those that its open sessions need stay."},
 
     // --- Authentication ---
     {"enable_pool_hba", authentication, BoolType{&Config::enable_pool_hba}, "off", kGuardedReload,

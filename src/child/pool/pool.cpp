@@ -13,9 +13,6 @@ namespace pgbalancer {
 
 namespace {
 
-// A login that takes longer makes the node suspicious, long before connect_timeout.
-constexpr int64_t kSlowLoginMs = 1000;
-
 void erase_one(std::vector<ServerConnection *> &from, ServerConnection *server) {
     const auto at = std::find(from.begin(), from.end(), server);
     if (at != from.end()) {
@@ -36,8 +33,9 @@ Pool::Pool(std::string database, std::string user, Database &known, int nodes)
 }
 
 bool Pool::unused() const {
-    return sessions_ == 0 &&
-           std::ranges::all_of(lanes_, [](const Lane &lane) { return lane.open == 0 && lane.waiters.empty(); });
+    return sessions_ == 0 && std::ranges::all_of(lanes_, [](const Lane &lane) {
+               return lane.open == 0 && lane.waiters.empty() && lane.check.stage == LoginCheck::Stage::none;
+           });
 }
 
 Pools::Pools(Worker &worker, int slots, int bell)
@@ -161,6 +159,10 @@ void Pools::give_back(ServerConnection &server) {
         }
         return;
     }
+    if (lane.check.stage == LoginCheck::Stage::awaits_connection) {
+        read_login_rights(server);
+        return;
+    }
     if (ask_for_defaults(server)) {
         return;
     }
@@ -268,6 +270,9 @@ bool Pools::serve(Lane &hungry, Lane &released) {
 }
 
 void Pools::on_closed(ServerConnection &server) {
+    if (server.is_login_check()) {
+        return;
+    }
     Lane &lane = lane_of(server);
     erase_one(lane.idle, &server);
     server.account().forget(server);
@@ -341,6 +346,7 @@ void Pools::tick(int64_t now_ms) {
             fail_late_waiters(lane, now_ms);
         }
     });
+    watch_checks(now_ms);
     expire_aged(now_ms);
     expire_unwanted();
     count_held();
@@ -413,6 +419,10 @@ void Pools::forget_unused() {
 }
 
 void Pools::close_all() {
+    for (Lane *lane : std::exchange(checking_, {})) {
+        close_check_connection(*lane);
+        lane->check.stage = LoginCheck::Stage::none;
+    }
     for (size_t i = 0; i < slots_.size(); i++) {
         if (slots_[i] != nullptr) {
             slots_[i]->close();

@@ -9,6 +9,7 @@
 // Single-threaded; nothing blocks.
 #pragma once
 
+#include "child/pool/login_check.h"
 #include "child/pool/slot_policy.h"
 #include "child/pool/waiter.h"
 #include "child/server/account.h"
@@ -36,6 +37,8 @@ class Worker;
 // After a connection could not be made, or was lost: the next attempt.
 inline constexpr int64_t kRetryConnectMs = 100;
 inline constexpr int64_t kRetryRefusedMs = 2000; // a server that has said no writes each time to its log
+// A login that takes longer makes the node suspicious, long before connect_timeout.
+inline constexpr int64_t kSlowLoginMs = 1000;
 
 class Pool;
 
@@ -52,7 +55,9 @@ struct Lane {
     int64_t room_wanted_ms = 0;   // others were asked for room last: see want_room()
     bool yields = false;          // until retry_ms: see yield_busy_connections()
     std::string last_error;
+    LoginCheck check;
 
+    bool is_connected() const { return open > opening; }
     bool served() const { return static_cast<size_t>(opening) >= waiters.size(); }
 };
 
@@ -63,6 +68,9 @@ class Pool final : public Account {
     // Sessions that belong to it: it lives as long as there is one.
     void session_added() { sessions_++; }
     void session_removed() { sessions_--; }
+
+    // Notes the digest of the secret with which a client has logged in. True: it differs from the last one.
+    bool note_secret(size_t digest) { return std::exchange(secret_digest_, digest) != digest; }
 
     // Whether server connections can be told what their sessions have drawn elsewhere (restored_numbers.h).
     enum class Restores : uint8_t { unknown, yes, no };
@@ -75,6 +83,7 @@ class Pool final : public Account {
 
     std::vector<Lane> lanes_; // by node, and one more for node -1
     int sessions_ = 0;
+    size_t secret_digest_ = 0;
     Restores restores_numbers_ = Restores::unknown;
 };
 
@@ -85,6 +94,7 @@ class Pools final : public Lender {
     ~Pools();
 
     Pool &find_or_make(const std::string &database, const std::string &user);
+    bool has_pool_of(const std::string &user) const;
 
     // A connection to that node (-1: no primary has been known yet) at once, or null: the session is queued and
     // will hear on_lease, on_lease_failed or, when nodes have changed or a standby cannot be reached, look_again.
@@ -93,6 +103,20 @@ class Pools final : public Lender {
     ServerConnection *open_replication(Waiter &waiter, std::string startup_packet);
     void withdraw(Waiter &waiter);
 
+    // -- Whether the servers still accept the logins of a pool (pool_login_checks.cpp).
+    enum class Entry : uint8_t {
+        admitted,
+        by_lease, // admitted once it has leased a server connection
+        waits,    // it will hear look_again()
+        refused,  // see refusal_of()
+    };
+    // For a client that has been logging in since its waiting_since_ms(). `leases`: it needs a connection anyway.
+    Entry admit(Waiter &waiter, bool leases);
+    const std::string &refusal_of(Pool &pool) const; // body of the primary's ErrorResponse
+    // For a session that another worker has admitted. Reads avoid a standby while it is checked.
+    void check_standbys(Pool &pool);
+    void on_login_rights(ServerConnection &server, bool may_log_in) override;
+
     // -- Sequences (pool_sequences.cpp).
     // No server connection but `own` is kept for the numbers that the session has drawn.
     void disown(const Waiter &waiter, const ServerConnection *own = nullptr);
@@ -100,7 +124,7 @@ class Pools final : public Lender {
     bool fetch_numbers(const Waiter &waiter);
     void restore_numbers(ServerConnection &server, const Waiter &owner, Asked asked);
 
-    // The last attempt to connect there failed a moment ago, and nothing that is open is free.
+    // The last attempt to connect there failed a moment ago, and nothing that is open is free. Or see check_standbys().
     bool out_of_reach(Pool &pool, int node) const;
     // Whoever needs a connection to the primary must wait for others to end their transactions, and one that this pool
     // has there has the statement.
@@ -195,6 +219,7 @@ class Pools final : public Lender {
     template <class MayGo> ServerConnection *oldest_idle(MayGo may_go) const;
     ServerConnection *idle_elsewhere(const Lane &needy) const;
     void close_unsuitable(const Lane &lane);
+    bool has_limit_of_zero(const Pool &pool, const ServerReport &said) const;
     void want_room(Lane &lane, const ServerReport &said) const;
     bool make_room(const Lane &for_whom, bool at_any_price);
     bool serve(Lane &hungry, Lane &released);
@@ -212,7 +237,20 @@ class Pools final : public Lender {
     void make_room_at_server(uint64_t whose);
     void expire(ServerConnection &server);
     void expire_aged(int64_t now_ms);
+    bool can_be_replaced(const ServerConnection &server, int64_t since_ms);
     bool lacks_defaults(const Lane &lane) const;
+    Entry decide_entry(Pool &pool, int64_t came_ms, bool leases);
+    Entry decide_at_primary(Lane &lane, int64_t came_ms, bool leases);
+    bool has_recent_result(Lane &lane, int64_t came_ms);
+    void wake_unchecked();
+    bool may_check(int node) const;
+    void begin_check(Lane &lane);
+    void close_check_connection(Lane &lane);
+    void on_check_failed(Lane &lane, std::string_view report_body, bool unreachable);
+    void find_connection_for_check(Lane &lane);
+    void read_login_rights(ServerConnection &server);
+    void end_check(Lane &lane, LoginCheck::Result result);
+    void watch_checks(int64_t now_ms);
     void leave_primary();
     void freeze_primary();
     void lose_undelivered();
@@ -295,6 +333,10 @@ class Pools final : public Lender {
     bool any_unwanted_ = false;       // ServerConnection::unwanted()
     std::vector<Waiter *> newcomers_; // who began to wait for that in this turn
     TimerEvent doubt_;
+
+    std::vector<Lane *> checking_;                         // their login checks are under way
+    std::vector<std::pair<uint32_t, uint64_t>> unchecked_; // sessions that wait for one: index and identity
+    TimerEvent checked_;
 };
 
 } // namespace pgbalancer

@@ -123,7 +123,8 @@ void Pools::believe_again() {
 
 bool Pools::out_of_reach(Pool &pool, int node) const {
     const Lane &lane = pool.lane(node);
-    return lane.failing_since_ms != 0 && worker_.now_ms() < lane.retry_ms && lane.idle.empty();
+    return lane.check.bars_reads ||
+           (lane.failing_since_ms != 0 && worker_.now_ms() < lane.retry_ms && lane.idle.empty());
 }
 
 // They are in no queue any more.

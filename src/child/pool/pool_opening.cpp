@@ -20,6 +20,9 @@ constexpr int kFirstOpenings = 8;
 // A server is asked again and again for those who wait.
 constexpr int64_t kRefusedMs = 1000;
 constexpr int64_t kRoomWantedMs = 500; // between two requests
+// The functions of PostgreSQL that enforce CONNECTION LIMIT, as its errors name them.
+constexpr std::string_view kChecksRole = "InitializeSessionUserId";
+constexpr std::string_view kChecksDatabase = "CheckMyDatabase";
 
 } // namespace
 
@@ -98,6 +101,10 @@ void Pools::open_ahead(const std::string &database, const std::string &user) {
     }
 }
 
+bool Pools::has_pool_of(const std::string &user) const {
+    return std::ranges::any_of(pools_, [&user](const auto &pool) { return pool.second->user() == user; });
+}
+
 bool Pools::is_refused() const { return refused_ms_ != 0 && worker_.now_ms() - refused_ms_ < kRefusedMs; }
 
 ServerConnection *Pools::open_replication(Waiter &waiter, std::string startup_packet) {
@@ -115,13 +122,25 @@ ServerConnection *Pools::open_replication(Waiter &waiter, std::string startup_pa
     return &server;
 }
 
+// "Too many connections" by CONNECTION LIMIT 0 is a refusal: neither waiting nor closing other connections helps. The
+// server's error does not tell the limit; the health process does.
+bool Pools::has_limit_of_zero(const Pool &pool, const ServerReport &said) const {
+    const auto lists = [](const NameKeysShm &keys, const std::string &name) {
+        const uint64_t wanted = SharedState::name_key(name);
+        return std::ranges::any_of(keys,
+                                   [wanted](const auto &key) { return key.load(std::memory_order_relaxed) == wanted; });
+    };
+    return (said.routine == kChecksRole && lists(worker_.shared().closed_roles(), pool.user())) ||
+           (said.routine == kChecksDatabase && lists(worker_.shared().closed_databases(), pool.database()));
+}
+
 // The server has no room for the first connection of this lane: what is idle, in any worker, gives way.
 void Pools::want_room(Lane &lane, const ServerReport &said) const {
     const SharedState &shared = worker_.shared();
     // Where the role or the database has a limit of its own, only theirs is in the way; what is in use
     // now may be idle the next time.
-    const bool limited_role = said.routine == "InitializeSessionUserId";
-    const bool limited_database = said.routine == "CheckMyDatabase";
+    const bool limited_role = said.routine == kChecksRole;
+    const bool limited_database = said.routine == kChecksDatabase;
     if (!limited_role && !limited_database) {
         shared.room_wanted().fetch_add(1, std::memory_order_acq_rel);
     } else if (worker_.now_ms() - lane.room_wanted_ms >= kRoomWantedMs) {
@@ -191,6 +210,11 @@ bool Pools::make_room(const Lane &for_whom, bool at_any_price) {
 
 void Pools::on_opened(ServerConnection &server) {
     Lane &lane = lane_of(server);
+    if (server.is_login_check()) {
+        lane.failing_since_ms = 0;
+        end_check(lane, LoginCheck::Result::accepted);
+        return;
+    }
     lane.opening--;
     lane.failing_since_ms = 0;
     bump(worker_.counters().openings);
@@ -199,6 +223,7 @@ void Pools::on_opened(ServerConnection &server) {
         waiter->on_lease(server);
         return;
     }
+    lane.check.note(LoginCheck::Result::accepted, server.opened_ms());
     give_back(server);
     open_for(lane);
     count();
@@ -206,6 +231,10 @@ void Pools::on_opened(ServerConnection &server) {
 
 void Pools::on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable) {
     Lane &lane = lane_of(server);
+    if (server.is_login_check()) {
+        on_check_failed(lane, report_body, unreachable);
+        return;
+    }
     const std::string report(report_body);
     const ServerReport said = read_report(report);
     Waiter *own = waiter_of(server);
@@ -214,13 +243,14 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     server.close_unopened();
     // Starting up, shutting down or out of connections: passes. Anything else the server says (no such database, wrong
     // password) will not get better by asking again.
-    const bool passing = unreachable || said.goes_down() || said.sqlstate == "53300";
+    const bool full = said.sqlstate == "53300" && !has_limit_of_zero(*lane.pool, said);
+    const bool passing = unreachable || said.goes_down() || full;
     if (own == nullptr && lane.node == primary_ && !passing && !birth->empty()) {
         fail_waiters(lane, report, birth); // it may well be about the settings, which are theirs alone
         open_for(lane);
         return;
     }
-    if (said.sqlstate == "53300" && own == nullptr && lane.open == lane.opening) {
+    if (full && own == nullptr && lane.open == lane.opening) {
         want_room(lane, said);
     }
     if (passing && lane.node == primary_) {
@@ -234,6 +264,9 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
         own->on_lease_failed(report);
         return;
     }
+    if (!passing && lane.check.result == LoginCheck::Result::accepted) {
+        lane.check.result = LoginCheck::Result::none; // the next client waits for a check
+    }
     if (lane.node != primary_) { // reads, which the primary can run as well
         lane.retry_ms = worker_.now_ms() + kRetryStandbyMs;
         std::vector<Waiter *> waiters(lane.waiters.begin(), lane.waiters.end());
@@ -245,7 +278,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     if (passing || lane.open > lane.opening) {
         lane.retry_ms = worker_.now_ms() + (passing ? kRetryConnectMs : kRetryRefusedMs);
         serve_from_idle(lane);
-        if (said.sqlstate == "53300" && !lane.waiters.empty()) {
+        if (full && !lane.waiters.empty()) {
             close_unsuitable(lane);
         }
         return; // the other waiters wait on, for as long as connect_timeout lets them (tick)

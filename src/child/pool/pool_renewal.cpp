@@ -14,6 +14,8 @@ namespace {
 
 constexpr int64_t kAssumedBehindMs = 10000;
 constexpr int64_t kSpareMs = 500; // who has been idle so long may make room for somebody else
+// A login that the primary has accepted so shortly before a connection reaches its age shows that it can be replaced.
+constexpr int64_t kCheckedAheadMs = 1000;
 
 } // namespace
 
@@ -60,6 +62,12 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
                 if (defaults) {
                     pool->note_defaults_changed(renewal.time_us);
                 }
+            } else if (role) {
+                pool->forget_told_with("role"); // the server must say again whether a new client may take that role
+            }
+            if (defaults && renewal.whose == SharedState::name_key(pool->database())) {
+                pool->known().facts_generation = UINT64_MAX; // another database may have the name now
+                pool->known().facts_wanted = true;
             }
         }
         if (renewal.why == Renewal::configuration) {
@@ -124,13 +132,36 @@ void Pools::expire_aged(int64_t now_ms) {
     if (most_ms == 0) {
         return;
     }
+    const int64_t ahead_ms = std::min(kCheckedAheadMs, most_ms / 2);
     for (const auto &server : slots_) {
-        if (server != nullptr && !server->stale() && server->state() >= ServerConnection::State::idle &&
-            now_ms - server->opened_ms() >= server->share_of(most_ms) && lane_of(*server).failing_since_ms == 0 &&
-            !bars(server->node())) {
+        if (server == nullptr || server->stale() || server->state() < ServerConnection::State::idle ||
+            bars(server->node())) {
+            continue;
+        }
+        const int64_t due_ms = server->opened_ms() + server->share_of(most_ms);
+        if (now_ms >= due_ms - ahead_ms && can_be_replaced(*server, due_ms - ahead_ms) && now_ms >= due_ms) {
             expire(*server);
         }
     }
+}
+
+// Open sessions are disconnected if the primary refuses their pool and the pool has no connection left. After a change
+// of the password it does so until a client has logged in with the new one. Begins a login check where one is needed.
+bool Pools::can_be_replaced(const ServerConnection &server, int64_t since_ms) {
+    Lane &lane = lane_of(server);
+    const bool needed = lane.node == primary_ && lane.pool->sessions_ > 0;
+    if (!needed) {
+        return lane.failing_since_ms == 0 || lane.pool->sessions_ == 0;
+    }
+    const LoginCheck &check = lane.check;
+    const int64_t recent_ms = worker_.now_ms() - kLoginRecheckMs;
+    if (check.result == LoginCheck::Result::accepted && check.is_newer_than(std::max(since_ms, recent_ms))) {
+        return lane.failing_since_ms == 0;
+    }
+    if (check.result != LoginCheck::Result::refused || !check.is_newer_than(recent_ms)) {
+        begin_check(lane);
+    }
+    return false;
 }
 
 } // namespace pgbalancer

@@ -44,6 +44,7 @@ enum class Purpose : uint8_t {
     discard,  // DISCARD ALL: likewise
     facts,    // reading catalog facts
     defaults, // reading what the pool's sessions start with
+    rights,   // reading whether the pool's role may still log in
     numbers,  // reading what currval() and lastval() would answer
     ticket,   // reading how far the primary has written
     check,    // asking whether the session may do something to other clients

@@ -26,6 +26,10 @@ void Account::remember_told(const ParameterSetRef &startup, const ParameterSetRe
     told_.push_back({startup, told});
 }
 
+void Account::forget_told_with(std::string_view startup_setting) {
+    std::erase_if(told_, [&](const Told &known) { return known.startup->find(startup_setting) != nullptr; });
+}
+
 void Account::take_default_isolation(const ServerConnection &from, std::string_view value) {
     if (asked_ == &from) {
         asked_ = nullptr;

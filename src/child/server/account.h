@@ -28,6 +28,7 @@ class Account {
     // What a server reported for a session that started with these settings; null if not seen yet.
     ParameterSetRef told_for(const ParameterSetRef &startup) const;
     void remember_told(const ParameterSetRef &startup, const ParameterSetRef &told);
+    void forget_told_with(std::string_view startup_setting);
 
     // No connection differs from another: no custom settings, no sequences moved, none born with settings or wanted so.
     bool plain() const { return plain_; }

@@ -51,6 +51,8 @@ class Lender {
     // is asked again.
     virtual bool on_numbers(ServerConnection &server, const std::string *numbers) = 0;
     virtual void on_numbers_lost() = 0;
+    // The answer to the question with Purpose::rights.
+    virtual void on_login_rights(ServerConnection &server, bool may_log_in) = 0;
 
   protected:
     Lender(Worker &worker, int bell);

@@ -23,7 +23,7 @@ void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known)
         for (; columns > 0 && fields.ok(); columns--) {
             value_.append(fields.bytes(fields.u32())).push_back(kNextColumn);
         }
-    } else if (purpose == Purpose::defaults) {
+    } else if (purpose == Purpose::defaults || purpose == Purpose::rights) {
         value_ = fields.bytes(fields.u32());
     } else if (purpose == Purpose::facts) {
         const std::string_view kind = fields.bytes(fields.u32());

@@ -316,7 +316,7 @@ void ServerConnection::close_after(const Lessee *last, std::string_view why) {
     const bool polite = state_ == State::idle && !broken();
     const bool works = (state_ == State::leased || state_ == State::internal) && !broken() && end_ == End::none;
     const bool finishes = works && last != nullptr && last->is_worth_finishing(*this);
-    if (state_ >= State::idle) {
+    if (state_ >= State::idle && !is_login_check()) {
         bump(worker_.shared().node_counters(worker_.index(), node_).closings);
     }
     state_ = State::closed;

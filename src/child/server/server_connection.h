@@ -43,6 +43,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
   public:
     enum class State : uint8_t { resolving, connecting, encrypting, authenticating, idle, leased, internal, closed };
 
+    // The slot of a connection that only shows whether the server accepts a login. It is neither lent nor shown.
+    static constexpr int kNoSlot = -1;
+
     ServerConnection(Lender &lender, Account &account, int slot, int node);
     ~ServerConnection();
 
@@ -78,6 +81,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     State state() const { return state_; }
     Account &account() const { return account_; }
     int slot() const { return slot_; }
+    bool is_login_check() const { return slot_ == kNoSlot; }
     int node() const { return node_; }
     // As people know it: its place may be another after a change.
     int node_number() const;

@@ -20,6 +20,10 @@ void ServerConnection::on_own_answer(Purpose purpose) {
         account_.take_default_isolation(*this, failed ? std::string() : own_answer_.take_value());
         return_to_lender();
         return;
+    case Purpose::rights: // a role that may not read the catalog is not locked out for that
+        lender_.on_login_rights(*this, own_answer_.take_value() != "f");
+        return_to_lender();
+        return;
     case Purpose::facts: on_facts(failed); return;
     case Purpose::numbers: on_numbers(failed); return;
     case Purpose::ticket: {

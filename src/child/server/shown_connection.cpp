@@ -9,7 +9,9 @@
 namespace pgbalancer {
 
 ShownConnection::ShownConnection(Worker &worker, int slot)
-    : worker_(worker), slot_(worker.shared().connection(worker.index(), slot)), created_us_(wall_now_us()) {}
+    : worker_(worker), unseen_(slot == ServerConnection::kNoSlot ? std::make_unique<ConnectionSlotShm>() : nullptr),
+      slot_(unseen_ != nullptr ? *unseen_ : worker.shared().connection(worker.index(), slot)),
+      created_us_(wall_now_us()) {}
 
 void ShownConnection::show(const ServerConnection &server, std::string_view pinned_reason) {
     const Lessee *lessee = server.lessee();

@@ -5,6 +5,7 @@
 #include "shm/layout.h"
 
 #include <cstdint>
+#include <memory>
 #include <string_view>
 
 namespace pgbalancer {
@@ -29,6 +30,7 @@ class ShownConnection {
 
   private:
     Worker &worker_;
+    std::unique_ptr<ConnectionSlotShm> unseen_; // written instead by a connection that has no slot
     ConnectionSlotShm &slot_;
     const int64_t created_us_;
     uint64_t lessee_ = 0;

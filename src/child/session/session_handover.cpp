@@ -263,6 +263,7 @@ bool Session::arrive(std::string_view state) {
     publish_client(worker_.now_ms() * 1000);
     registration_.show();
     pool_->session_added();
+    worker_.pools().check_standbys(*pool_);
     if (plain.asks_sequences) {
         pool_->known().sequence_askers.note_question(settings_.at_start());
     }

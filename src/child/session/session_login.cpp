@@ -337,10 +337,23 @@ ParameterSetRef Session::startup_settings() {
 }
 
 // The parameters to report are the server's. For a pool and startup settings seen before they are known; otherwise
-// a server connection is brought in line with the settings, which also tells whether they are valid.
+// a server connection is brought in line with the settings, which also tells whether they are valid. Before
+// either, the servers must have accepted a login of the pool lately (login_check.h).
 void Session::login_with_server() {
     const ParameterSetRef told = pins_ == kNotPinned ? told_to_others() : ParameterSetRef();
-    if (told) {
+    if (!asks_again_) {
+        waiting_since_ms_ = worker_.now_ms();
+    }
+    const Pools::Entry entry = worker_.pools().admit(*this, !told);
+    if (entry == Pools::Entry::waits) {
+        intake_.await(Wait::lease);
+        return;
+    }
+    if (entry == Pools::Entry::refused) {
+        on_lease_failed(worker_.pools().refusal_of(*pool_));
+        return;
+    }
+    if (told && entry == Pools::Entry::admitted) {
         settings_.note_told(told);
         complete_login();
         return;
