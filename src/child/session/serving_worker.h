@@ -79,6 +79,9 @@ class ServingWorker : public Worker {
     // Who has just connected, to another worker.
     void take_client(UniqueFd fd);
 
+    // A client has logged in to this pool. If its password is new, the other workers need it for their open sessions.
+    virtual void share_secret(Pool &pool) = 0;
+
     // -- Cancel requests (cancel_routing.cpp).
     // Takes the request to the session with this key. Session::on_cancel_done() of the sender follows, perhaps at once.
     void route_cancel(const Session &sender, uint64_t key, bool terminates = false);

@@ -301,6 +301,7 @@ void Session::authenticated() {
     }
     pool_ = &worker_.pools().find_or_make(startup.database, server_user);
     pool_->session_added();
+    worker_.share_secret(*pool_);
     phase_ = Phase::login;
     if (startup.replication) {
         start_replication(server_user);

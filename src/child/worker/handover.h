@@ -42,6 +42,7 @@ class Handover {
     void send_offered();
     void place_tls_clients();
     void receive();
+    void share_secret(Pool &pool) { accounts_.share_secret(pool, outboxes_); }
 
     // Who has just connected: true if it has gone to another worker, since there are too many here.
     [[nodiscard]] bool pass_on(const UniqueFd &client);

@@ -4,13 +4,41 @@
 
 #include <algorithm>
 #include <cstring>
+#include <functional>
 #include <utility>
 #include <variant>
 
 namespace pgbalancer {
 
 namespace {
+
 constexpr int64_t kAskAgainMs = 5000;
+
+size_t digest_of_secret(const Secret &secret) {
+    const auto *verifier = std::get_if<ScramVerifier>(&secret);
+    return verifier != nullptr ? std::hash<std::string_view>{}(verifier->stored_key.view())
+                               : std::hash<std::string_view>{}(format_secret(secret).view());
+}
+
+void take_secret(ServingWorker &worker, const std::string &database, const std::string &user, const AccountBody &body) {
+    auto secret = parse_secret({body.secret, strnlen(body.secret, sizeof body.secret)});
+    if (body.secret[0] == '\0' || !secret) {
+        return;
+    }
+    const auto *verifier = std::get_if<ScramVerifier>(&*secret);
+    if (verifier != nullptr && body.has_client_key) {
+        Key key;
+        std::ranges::copy(body.client_key, key.bytes.begin());
+        worker.keys().remember_client_key(*verifier, key);
+    }
+    // Servers tell hashes. Whose password is known has proven it.
+    if (std::holds_alternative<PlainSecret>(*secret)) {
+        worker.proven().learn(database, user, std::move(*secret));
+    } else if (worker.auth_query().is_on() && worker.passwords().find(user) == nullptr) {
+        worker.auth_query().learn(database, user, std::move(*secret));
+    }
+}
+
 } // namespace
 
 void ServedAccounts::look(int worker) {
@@ -35,28 +63,52 @@ bool ServedAccounts::can_serve(const Session &session, ControlChannel &inbox) {
     }
     const bool asked =
         std::ranges::any_of(asked_, [&](const Question &q) { return q.worker == there_ && q.account == account; });
-    if (!asked && ask(account, inbox)) {
+    if (!asked && send(account, false, inbox)) {
         asked_.push_back({there_, account, worker_.now_ms()});
     }
     return false;
 }
 
-bool ServedAccounts::ask(const Account &account, ControlChannel &inbox) {
+void ServedAccounts::share_secret(Pool &pool, std::vector<ControlChannel> &inboxes) {
+    const Secret *secret = inboxes.empty() ? nullptr : worker_.secret_of(pool.database(), pool.user());
+    if (secret == nullptr) {
+        return;
+    }
+    const auto *verifier = std::get_if<ScramVerifier>(secret);
+    const bool known_to_all = verifier == nullptr && worker_.passwords().find(pool.user()) != nullptr;
+    if (known_to_all || !pool.note_secret(digest_of_secret(*secret))) {
+        return;
+    }
+    if (verifier != nullptr && worker_.keys().client_key(*verifier) == nullptr) {
+        (void)pool.note_secret(0); // the client has given no password; a later one may
+        return;
+    }
+    for (size_t other = 0; other < inboxes.size(); other++) {
+        if (static_cast<int>(other) != worker_.index()) {
+            // A worker whose inbox is full keeps the connections that it has.
+            (void)send({pool.database(), pool.user()}, true, inboxes[other]);
+        }
+    }
+}
+
+bool ServedAccounts::send(const Account &account, bool only_secret, ControlChannel &inbox) {
     AccountBody body{};
+    body.only_secret = only_secret;
     if (account.database.size() >= sizeof body.database || account.user.size() >= sizeof body.user) {
         return false;
     }
     account.database.copy(body.database, account.database.size());
     account.user.copy(body.user, account.user.size());
     const Secret *secret = worker_.secret_of(account.database, account.user);
-    if (secret != nullptr && worker_.passwords().find(account.user) == nullptr) {
+    const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
+    // A verifier of pool_passwd goes along: the receiver may not have reloaded the file yet.
+    if (verifier != nullptr || (secret != nullptr && worker_.passwords().find(account.user) == nullptr)) {
         const SecretText text = format_secret(*secret);
         if (text.view().size() >= sizeof body.secret) {
             return false;
         }
         text.view().copy(body.secret, text.view().size());
     }
-    const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
     const Key *key = verifier == nullptr ? nullptr : worker_.keys().client_key(*verifier);
     if (key != nullptr) {
         body.has_client_key = true;
@@ -74,25 +126,14 @@ void open_connection(ServingWorker &worker, const ControlMessage &message) {
     }
     const std::string database(body->database, strnlen(body->database, sizeof body->database));
     const std::string user(body->user, strnlen(body->user, sizeof body->user));
-    if (body->secret[0] != '\0') {
-        if (auto fetched = parse_secret({body->secret, strnlen(body->secret, sizeof body->secret)})) {
-            // Servers tell hashes. Whose password is known has proven it.
-            if (std::holds_alternative<PlainSecret>(*fetched)) {
-                worker.proven().learn(database, user, std::move(*fetched));
-            } else {
-                worker.auth_query().learn(database, user, std::move(*fetched));
-            }
-        }
-    }
-    const Secret *secret = worker.secret_of(database, user);
-    const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
-    if (verifier != nullptr && body->has_client_key) {
-        Key key;
-        std::ranges::copy(body->client_key, key.bytes.begin());
-        worker.keys().remember_client_key(*verifier, key);
+    const bool only_secret = body->only_secret;
+    if (!only_secret || worker.pools().has_pool_of(user)) {
+        take_secret(worker, database, user, *body);
     }
     wipe(&*body, sizeof *body);
-    worker.pools().open_ahead(database, user);
+    if (!only_secret) {
+        worker.pools().open_ahead(database, user);
+    }
 }
 
 } // namespace pgbalancer

@@ -3,6 +3,9 @@
 //
 // A server may refuse whom it let in before: the password or the rules have changed, a limit is reached, or the worker
 // lacks the key for SCRAM. That must not become known by a client that is handed over. Part of Handover.
+//
+// After a change of a password, only the worker where a client logs in with the new one learns it. That worker tells
+// the others, whose open sessions need it for new server connections.
 #pragma once
 
 #include <cstdint>
@@ -12,6 +15,7 @@
 namespace pgbalancer {
 
 class ControlChannel;
+class Pool;
 class Session;
 class ServingWorker;
 struct ControlMessage;
@@ -24,6 +28,8 @@ class ServedAccounts {
     void look(int worker);
     // If it has no connection for it yet, it is asked to open one, once in a while.
     bool can_serve(const Session &session, ControlChannel &inbox);
+    // A client has logged in to that pool. `inboxes`: by worker.
+    void share_secret(Pool &pool, std::vector<ControlChannel> &inboxes);
 
   private:
     struct Account {
@@ -36,7 +42,7 @@ class ServedAccounts {
         Account account;
         int64_t asked_ms;
     };
-    bool ask(const Account &account, ControlChannel &inbox);
+    bool send(const Account &account, bool only_secret, ControlChannel &inbox);
 
     ServingWorker &worker_;
     int there_ = -1;

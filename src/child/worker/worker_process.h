@@ -27,6 +27,8 @@ class WorkerProcess final : public ServingWorker {
     // Waits for events and handles them. False: the worker has come to its end.
     bool turn();
 
+    void share_secret(Pool &pool) override { handover_.share_secret(pool); }
+
   private:
     void on_control(short what);
     void handle(const ControlMessage &message);

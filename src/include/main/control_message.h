@@ -92,9 +92,10 @@ struct CancelBody {
 struct AccountBody {
     char database[64];
     char user[64];
+    bool only_secret;    // no session is to come: the receiver takes the secret and opens no connection
     bool has_client_key; // SCRAM's (RFC 5802, section 3): who has only a verifier needs it to log in
     unsigned char client_key[32];
-    char secret[512]; // as in pool_passwd; empty: that lists the user
+    char secret[512]; // as in pool_passwd; empty: that has it in clear text or as md5
 };
 
 struct TlsClientBody {
