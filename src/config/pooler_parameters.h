@@ -332,7 +332,8 @@ inline constexpr Parameter kPooler[] = {
     {"relcache_expire", behaviour, seconds(&Config::relcache_expire, 0ms, kLongest), "60s", kReload,
      "What was read from the system catalogs is read again after this time, if the database is in use.",
      "After DDL that is seen to pass through pgbalancer it is read again at once. This is for all other: made by who is "
-     "connected to PostgreSQL directly, or by a function whose text does not show it. 0 means never."},
+     "connected to PostgreSQL directly, or by a function whose text does not show it. 0 means never. A changed function, trigger, view or policy is "
+     "noticed within ten seconds, whatever this value is."},
 };
 // clang-format on
 

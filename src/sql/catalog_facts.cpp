@@ -82,6 +82,8 @@ void CatalogFacts::add_row(std::string_view kind, std::string_view name) {
         }
     } else if (space == "reset_setting") {
         loading_.reset_settings.emplace_back(name == "time" ? "timezone" : name); // RESET TIME ZONE
+    } else if (space == "functions") {
+        loading_.function_digest = name;
     } else if (space == "rules") {
         loading_.rules = true;
     } else if (space == "asks_sequences") {

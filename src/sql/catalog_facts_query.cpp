@@ -17,8 +17,7 @@
 //   reset_setting:    a setting that some function's text resets; "all" for any
 //   asks_sequences:   something that is kept in the catalog asks for currval() or lastval()
 //   event_trigger:    DDL runs an event trigger
-//   custom_setting:   a setting with a dot in its name that some function's text sets: for the probe, not for
-//   CatalogFacts
+//   functions         the digest of the function check, which tells later whether these rows are outdated
 //   anything:         an opaque function is in a cast, an operator class, or an operator with a builtin's name
 //
 // How it finds them: a set of (catalog, object, mode) grows from the opaque functions along pg_depend (to operators,
@@ -33,6 +32,7 @@
 // 5,000 tables; to compile it would take longer, and the client whose connection it uses may have a time-out set.
 
 #include "sql/catalog_facts.h"
+#include "sql/function_check_query.h"
 
 namespace pgbalancer {
 
@@ -358,11 +358,6 @@ SELECT f.kind, f.name FROM found f
 UNION
 SELECT f.kind, f.schema OPERATOR(pg_catalog.||) '.' OPERATOR(pg_catalog.||) f.name FROM found f
 UNION
-SELECT 'custom_setting:', pg_catalog.lower(m.match[1])
-  FROM pg_catalog.pg_proc p
- CROSS JOIN LATERAL pg_catalog.regexp_matches(p.prosrc, E'(?:set_config\\s*\\(\\s*''+|\\mset\\s+(?:session\\s+)?)([[:alpha:]_][[:alnum:]_$]*(?:\\.[[:alpha:]_][[:alnum:]_$]*)+)', 'gi') m(match)
- WHERE p.oid OPERATOR(pg_catalog.>=) 16384
-UNION
 SELECT 'reset_setting:', CASE WHEN r.setting OPERATOR(pg_catalog.~*) '^[a-z_][a-z0-9_.]*$' THEN pg_catalog.lower(r.setting) ELSE 'all' END
   FROM reset r
 UNION
@@ -391,7 +386,8 @@ SELECT 'anything:', ''
 } // namespace
 
 std::string_view catalog_facts_query() {
-    static const std::string query = std::string(kBegin).append(kStateKeeping).append(kRest);
+    static const std::string query =
+        std::string(function_digest_query()).append(kBegin).append(kStateKeeping).append(kRest);
     return query;
 }
 

@@ -153,7 +153,7 @@ class ModelServer final : public Conversation {
             end_query();
             return;
         }
-        const bool ours = text == catalog_facts_query() || ModelSession::is_probe(text);
+        const bool ours = ModelSession::is_catalog_query(text) || ModelSession::is_probe(text);
         if (!ours && ModelSession::classify(text)->what().kind == StatementKind::multiple) {
             size_t at = 0;
             while (at < text.size() && !skipping_ && !copying_) {

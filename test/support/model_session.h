@@ -6,7 +6,7 @@
 #pragma once
 
 #include "child/state/probe.h"
-#include "sql/catalog_facts.h"
+#include "sql/function_check_query.h"
 #include "sql/statement_cache.h"
 
 #include <algorithm>
@@ -61,6 +61,8 @@ class ModelSession {
         }
         return words;
     }
+    // The catalog facts, or a function check.
+    static bool is_catalog_query(std::string_view text) { return text.starts_with(function_digest_query()); }
     static bool is_probe(std::string_view text) {
         static const std::vector<std::string> none;
         static const std::string plain = probe_query({.custom_settings = none});
@@ -162,7 +164,7 @@ class ModelSession {
     }
 
     Outcome execute(std::string_view text, int depth) {
-        if (text == catalog_facts_query()) {
+        if (is_catalog_query(text)) {
             Outcome none = done("SELECT 0");
             none.has_rows = true;
             return none;

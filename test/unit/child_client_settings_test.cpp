@@ -27,7 +27,9 @@ ParameterSet::Entries settings(std::string_view text) {
 std::string shown(const ParameterSet &set) {
     std::string text;
     for (const auto &entry : set.entries()) {
-        text += (text.empty() ? "" : " ") + entry.name + "=" + setting_in_statement(entry.value).value;
+        const bool is_reset = entry.value == reset_statement(entry.name);
+        text +=
+            (text.empty() ? "" : " ") + entry.name + "=" + (is_reset ? "" : setting_in_statement(entry.value).value);
     }
     return text;
 }

@@ -40,9 +40,9 @@ void facts_belong_to_the_database(void **) {
     Database known(1);
     OwnAnswer answer;
     answer.begin(Purpose::facts);
-    answer.add_row(Purpose::facts, row({"custom_setting:", "app.user"}), known);
-    assert_int_equal(known.custom_settings.size(), 1);
-    assert_string_equal(known.custom_settings[0].c_str(), "app.user");
+    answer.add_row(Purpose::facts, row({"function:h", "harmless"}), known);
+    known.facts.finish();
+    assert_true(known.facts.knows_function("harmless"));
     assert_false(answer.take_failed());
     answer.add_row(Purpose::facts, row({"a column is missing"}), known);
     assert_true(answer.take_failed());

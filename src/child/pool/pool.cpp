@@ -163,7 +163,7 @@ void Pools::give_back(ServerConnection &server) {
         read_login_rights(server);
         return;
     }
-    if (ask_for_defaults(server)) {
+    if ((worker_.now_ms() >= server.inspection().next_ms && inspect(server)) || ask_for_defaults(server)) {
         return;
     }
     use_idle_for_facts(server);
@@ -276,6 +276,7 @@ void Pools::on_closed(ServerConnection &server) {
     Lane &lane = lane_of(server);
     erase_one(lane.idle, &server);
     server.account().forget(server);
+    end_inspection(server);
     const auto slot = static_cast<size_t>(server.slot());
     if (slots_[slot].get() == &server) {
         graveyard_.push_back(std::move(slots_[slot]));
@@ -350,6 +351,7 @@ void Pools::tick(int64_t now_ms) {
     expire_aged(now_ms);
     expire_unwanted();
     count_held();
+    inspect_idle(now_ms);
     want_outdated_facts();
     forget_unused();
     count();

@@ -50,6 +50,7 @@ struct Lane {
     std::deque<Waiter *> waiters;
     int open = 0; // opening ones included
     int opening = 0;
+    int inspecting = 0;           // free again in a moment: see pool_inspection.cpp
     int64_t retry_ms = 0;         // no attempt to connect before
     int64_t failing_since_ms = 0; // 0: the last attempt to connect succeeded
     int64_t room_wanted_ms = 0;   // others were asked for room last: see want_room()
@@ -58,7 +59,7 @@ struct Lane {
     LoginCheck check;
 
     bool is_connected() const { return open > opening; }
-    bool served() const { return static_cast<size_t>(opening) >= waiters.size(); }
+    bool served() const { return static_cast<size_t>(opening) + static_cast<size_t>(inspecting) >= waiters.size(); }
 };
 
 class Pool final : public Account {
@@ -172,6 +173,10 @@ class Pools final : public Lender {
     void doubt() override;
     bool on_numbers(ServerConnection &server, const std::string *numbers) override;
     void on_numbers_lost() override { saving_--; }
+    void on_inspected(ServerConnection &server, const Error *error) override;
+
+    // Takes the answer to the function check that was sent on this connection (pool_inspection.cpp).
+    void take_function_answer(ServerConnection &server, FunctionAnswer answer);
 
     // Between two turns of the loop.
     void reap();
@@ -268,6 +273,11 @@ class Pools final : public Lender {
     bool ask_for_defaults(ServerConnection &server);
     void use_idle_for_facts(ServerConnection &server);
     void want_outdated_facts();
+    bool inspect(ServerConnection &server);
+    void begin_inspection(ServerConnection &server, const std::string &sql);
+    void end_inspection(ServerConnection &server);
+    void inspect_idle(int64_t now_ms);
+    void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
     size_t choose_idle(const Lane &lane, const Waiter &waiter) const;
     size_t choose_waiter(const Lane &lane, const ServerConnection &server) const;
     bool awaits_own(const Lane &lane, const Waiter &waiter) const { return saving_ > 0 && own_is_busy(lane, waiter); }

@@ -43,6 +43,10 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     if (save_numbers(server, nullptr)) {
         return; // it takes long, and its owner may draw elsewhere meanwhile
     }
+    if (known.facts_generation != generation) {
+        known.facts.forget(); // sessions must not rely on the old facts while the new ones are read
+        known.sequence_sources.forget();
+    }
     known.facts_loading = true;
     known.facts_wanted = false;
     known.used = false;

@@ -104,6 +104,7 @@ bool Pools::fetch_numbers(const Waiter &waiter) {
             std::erase(lane_of(*server).idle, server.get());
             ask_for_numbers(*server, waiter, waiter.drawn()->from);
         }
+        server->inspection().numbers_wanted = server->inspection().under_way;
         return server->state() == ServerConnection::State::internal;
     }
     return false;

@@ -32,22 +32,23 @@ inline bool ends_with_ready(Reply reply) {
 // For whom a reply is. All but `client` stay inside pgbalancer.
 enum class Purpose : uint8_t {
     client,
-    reading,  // bringing settings in line: those by which the others are read
-    settings, // the others
-    begin,    // the deferred BEGIN
-    fail,     // a transaction that is to be a failed one
-    prepare,  // a virtual statement prepared lazily
-    compare,  // the same, and what it returns compared with what the client was shown
-    evict,    // a statement closed to make room
-    probe,    // looking for session state after an opaque statement
-    cleanup,  // ROLLBACK: no session any more
-    discard,  // DISCARD ALL: likewise
-    facts,    // reading catalog facts
-    defaults, // reading what the pool's sessions start with
-    rights,   // reading whether the pool's role may still log in
-    numbers,  // reading what currval() and lastval() would answer
-    ticket,   // reading how far the primary has written
-    check,    // asking whether the session may do something to other clients
+    reading,    // bringing settings in line: those by which the others are read
+    settings,   // the others
+    begin,      // the deferred BEGIN
+    fail,       // a transaction that is to be a failed one
+    prepare,    // a virtual statement prepared lazily
+    compare,    // the same, and what it returns compared with what the client was shown
+    evict,      // a statement closed to make room
+    probe,      // looking for session state after an opaque statement
+    cleanup,    // ROLLBACK: no session any more
+    discard,    // DISCARD ALL: likewise
+    facts,      // reading catalog facts
+    defaults,   // reading what the pool's sessions start with
+    rights,     // reading whether the pool's role may still log in
+    numbers,    // reading what currval() and lastval() would answer
+    ticket,     // reading how far the primary has written
+    inspection, // the pool's function check, or its probe of a new connection
+    check,      // asking whether the session may do something to other clients
 };
 
 struct Expectation {

@@ -14,11 +14,33 @@ bool Established::set(ParameterSetRef settings) {
 }
 
 bool Established::note_custom(const std::string &name) {
-    if (name.find('.') == std::string::npos || std::ranges::find(custom_, name) != custom_.end()) {
+    const bool leaves_trace =
+        name.find('.') != std::string::npos ||
+        std::ranges::find(login_settings_, name, &ParameterSet::Entry::name) != login_settings_.end();
+    if (!leaves_trace || std::ranges::find(custom_, name) != custom_.end()) {
         return false;
     }
     custom_.push_back(name);
     return true;
+}
+
+ParameterSet::Entries Established::settings_of_session(ParameterSet::Entries found,
+                                                       const std::vector<std::string> &asked) const {
+    for (const ParameterSet::Entry &at_login : login_settings_) {
+        const auto is_it = [&at_login](const ParameterSet::Entry &entry) { return entry.name == at_login.name; };
+        const auto now = std::ranges::find_if(found, is_it);
+        if (now == found.end()) {
+            found.push_back({at_login.name, reset_statement(at_login.name)});
+        } else if (now->value == at_login.value && now_->find(at_login.name) == nullptr) {
+            std::erase_if(found, is_it);
+        }
+    }
+    for (size_t i = trusted_settings_; i < asked.size(); i++) {
+        if (std::ranges::find(custom_, asked[i]) == custom_.end()) {
+            std::erase_if(found, [&](const ParameterSet::Entry &entry) { return entry.name == asked[i]; });
+        }
+    }
+    return found;
 }
 
 bool Established::fits(const Needs &needs) const {

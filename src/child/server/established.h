@@ -9,7 +9,9 @@
 
 #include "child/state/parameter_set.h"
 
+#include <algorithm>
 #include <cstddef>
+#include <cstdint>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -31,6 +33,21 @@ class Established {
     void note_temp_schema() { has_temp_schema_ = true; }
     bool has_temp_schema() const { return has_temp_schema_; }
     void discard_all() { now_ = born_with_; }
+
+    // -- What a login trigger has set (PostgreSQL 17). Every session starts with these values, so they are not among
+    // now(). A session that changes or resets one has it among its own settings from then on, and the connection fits
+    // only such sessions.
+    void note_login_settings(ParameterSet::Entries found) { login_settings_ = std::move(found); }
+    bool has_login_settings() const { return !login_settings_.empty(); }
+
+    // A function was changed past pgbalancer, and an earlier session may have called it here. Only the first `count`
+    // of the database's custom settings were probed then: the value of a later one may be that session's.
+    void distrust_settings_after(size_t count) { trusted_settings_ = std::min(trusted_settings_, count); }
+    bool distrusts_settings() const { return trusted_settings_ != SIZE_MAX; }
+
+    // Turns the settings that a probe has found into those that belong to the session. `asked`: the database's custom
+    // settings.
+    ParameterSet::Entries settings_of_session(ParameterSet::Entries found, const std::vector<std::string> &asked) const;
 
     struct Needs {
         const ParameterSetRef &birth;    // what it must have been born with; empty: any that fits otherwise will do
@@ -60,6 +77,8 @@ class Established {
     ParameterSetRef reported_first_;
     std::vector<std::string> custom_;
     std::vector<std::pair<ParameterSetRef, std::string>> digests_; // oldest first
+    ParameterSet::Entries login_settings_;
+    size_t trusted_settings_ = SIZE_MAX;
     bool has_temp_schema_ = false;
 };
 

@@ -7,6 +7,7 @@
 #include "child/server/resolver.h"
 #include "child/server/survival.h"
 #include "child/server/unannounced.h"
+#include "common/result.h"
 #include "common/unique_fd.h"
 
 #include <cstdint>
@@ -53,6 +54,8 @@ class Lender {
     virtual void on_numbers_lost() = 0;
     // The answer to the question with Purpose::rights.
     virtual void on_login_rights(ServerConnection &server, bool may_log_in) = 0;
+    // The answer to Purpose::inspection is complete, or `error` says why there is none.
+    virtual void on_inspected(ServerConnection &server, const Error *error) = 0;
 
   protected:
     Lender(Worker &worker, int bell);

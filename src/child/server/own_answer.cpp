@@ -7,13 +7,13 @@ namespace pgbalancer {
 
 void OwnAnswer::begin(Purpose purpose) {
     failed_ = false;
-    if (purpose == Purpose::probe) {
+    if (purpose == Purpose::probe || purpose == Purpose::inspection) {
         probe_ = {};
     }
 }
 
 void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known) {
-    if (purpose == Purpose::probe) {
+    if (purpose == Purpose::probe || purpose == Purpose::inspection) {
         failed_ = !read_probe_row(body, probe_) || failed_;
         return;
     }
@@ -30,8 +30,6 @@ void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known)
         const std::string_view name = fields.bytes(fields.u32());
         if (!fields.ok()) {
             failed_ = true;
-        } else if (kind == "custom_setting:") {
-            (void)known.add_custom_setting(std::string(name));
         } else {
             known.facts.add_row(kind, name);
         }

@@ -409,6 +409,12 @@ void ServerConnection::end_lease() {
     publish_lease();
 }
 
+void ServerConnection::end_inspection() {
+    state_ = State::idle;
+    end_account();
+    publish_lease();
+}
+
 void ServerConnection::return_to_lender() {
     end_lease();
     lender_.give_back(*this);
@@ -428,14 +434,15 @@ void ServerConnection::abandon() {
     state_ = State::internal;
     publish_lease();
     resume_reading();
-    if (lessee->leaves_unknown_state()) {
+    const bool discards = lessee->pins() != 0 || lessee->unsettled() || !(settings() == lessee->settings());
+    if (lessee->leaves_unknown_state() || (discards && established_.has_login_settings())) {
         close(); // nothing can be sent that takes it back
         return;
     }
     if (transaction_status() != 'I') {
         send_internal_query("ROLLBACK", Purpose::cleanup);
     }
-    if (lessee->pins() != 0 || lessee->unsettled() || !(settings() == lessee->settings())) {
+    if (discards) {
         send_internal_query("DISCARD ALL", Purpose::discard);
     }
     if (quiet()) {

@@ -39,6 +39,16 @@ class Lender;
 class Lessee;
 class Worker;
 
+// The function checks and the login probe of one connection (pool_inspection.cpp).
+struct Inspection {
+    int64_t next_ms = 0;         // until then the connection is lent without a look at what is due
+    FunctionQuestion question;   // the function check under way, alone or with a probe
+    bool under_way = false;      // the pool waits for an answer
+    bool numbers_wanted = false; // meanwhile, a session has asked for the sequence values that the connection holds
+    bool login_probed = false;
+    bool login_left_state = false; // a login trigger has left more than settings: only one session may use it
+};
+
 class ServerConnection final : public Endpoint, public OwedReplies {
   public:
     enum class State : uint8_t { resolving, connecting, encrypting, authenticating, idle, leased, internal, closed };
@@ -109,6 +119,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void lease_to(Lessee &lessee);
     // The session is done and nothing ties it: idle again, and to be given back to the lender.
     void end_lease();
+    // Idle again after an inspection, which does not count as use for connection_life_time.
+    void end_inspection();
     // The session has gone, whatever the state: clean up and become idle, or close.
     void abandon();
 
@@ -173,6 +185,12 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const std::string *reported_at_login(std::string_view name) const {
         return established_.reported_first()->find(name);
     }
+
+    Established &established() { return established_; }
+    Inspection &inspection() { return inspection_; }
+    bool was_leased() const { return shown_.was_leased(); }
+    // The client user of the last lease if server_user_map gave it another server user; else empty.
+    std::string &mapped_user() { return mapped_user_; }
 
     // Whose numbers of sequences it knows.
     DrawnHere &drawn_here() { return drawn_here_; }
@@ -336,6 +354,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // What is there
     Established established_;
+    Inspection inspection_;
+    std::string mapped_user_;
     DrawnHere drawn_here_;
     OwnAnswer own_answer_;
     ShownConnection shown_;

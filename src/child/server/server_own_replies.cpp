@@ -25,6 +25,7 @@ void ServerConnection::on_own_answer(Purpose purpose) {
         return_to_lender();
         return;
     case Purpose::facts: on_facts(failed); return;
+    case Purpose::inspection: lender_.on_inspected(*this, failed ? &own_answer_.error() : nullptr); return;
     case Purpose::numbers: on_numbers(failed); return;
     case Purpose::ticket: {
         const std::string answer = own_answer_.take_value();

@@ -27,6 +27,7 @@ class ShownConnection {
 
     // How often it was lent before.
     uint64_t count_lease() { return leases_++; }
+    bool was_leased() const { return leases_ > 0; }
 
   private:
     Worker &worker_;

@@ -442,7 +442,8 @@ class Session final : public Waiter {
     // session_lease.cpp: from the pool, with the session's settings
     bool lease();
     void attach(ServerConnection &server);
-    void bring_in_line();
+    bool inherits_statements();
+    void bring_in_line(bool deallocate = false);
 
     // session_resets.cpp: one that was started with them, where a statement resets some
     enum class Birth : uint8_t {
@@ -513,6 +514,7 @@ class Session final : public Waiter {
     void note_custom_settings(const Classification &what, std::string_view text);
     void note_setting(const Classification &what, uint32_t effects, std::string_view text);
     void note_unread_calls(const Classification &what);
+    void note_code(const Classification &what, uint32_t effects, std::string_view text);
     void note_unknown_statement(SentKinds kinds);
     void note_meaning(const Classification &what, uint32_t effects, std::string_view text);
     void note_settings_in_large(std::string_view text, bool more);
@@ -528,6 +530,9 @@ class Session final : public Waiter {
     void begin_probe(ProbedSettings settings);
     void send_probe();
     void apply_probe();
+    bool take_function_answer(FunctionAnswer answer);
+    uint16_t pins_for_code(const FunctionAnswer &details);
+    void publish_ddl();
     void release_ready();
     void deliver_cancel();
     void report_changes();

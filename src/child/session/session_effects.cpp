@@ -62,6 +62,8 @@ void Session::note_unknown_statement(SentKinds kinds) {
     lease_.statements.mean_something_else();
     note_kind(Classification{});
     lease_.footprint.note_unread(kinds);
+    lease_.to_settle().unread_code = true;
+    lease_.unsettled->defines_function = true;
     note_hidden_draw();
 }
 
@@ -96,6 +98,9 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
         known.facts_wanted = true;
     }
     note_unread_calls(what);
+    if ((effects & (kOpaque | kDdl)) != 0) {
+        note_code(what, effects, text);
+    }
     note_sequence_moves(statement, effects, text);
     lease_.footprint.note(what, effects, known.facts.loaded());
     constexpr uint32_t kOfSession = kSetsSetting | kResets | kDeallocatesAll | kNamesPrepared;
@@ -111,6 +116,7 @@ inline void Session::note_two_phases(StatementKind kind) {
     }
     if (kind == StatementKind::commit_prepared && worker_.shared().ddl_prepared().load(std::memory_order_relaxed)) {
         lease_.footprint.add(kDdl);
+        lease_.to_settle().defines_function = true;
     }
 }
 
@@ -162,7 +168,7 @@ void Session::name_prepared(const Classification &what) {
 // The server tells of them only if it is asked by name.
 void Session::note_custom_settings(const Classification &what, std::string_view text) {
     for (std::string &name : custom_settings_in(what, text)) {
-        if (pins_ != kNotPinned) {
+        if (pins_ != kNotPinned || server_->established().distrusts_settings()) {
             server_->note_custom_setting(name); // perhaps no probe will
         }
         if (!pool_->known().add_custom_setting(std::move(name))) {
@@ -183,7 +189,8 @@ void Session::note_setting(const Classification &what, uint32_t effects, std::st
         const bool first =
             server_->quiet() && server_->transaction_status() == 'I' && lease_.footprint.effects() == effects;
         setting = std::make_unique<PendingSetting>();
-        setting->alone = first && tells_what_it_sets(what, effects, text, settings_.has_role());
+        setting->alone = first && tells_what_it_sets(what, effects, text, settings_.has_role()) &&
+                         ((effects & kResets) == 0 || !server_->established().has_login_settings());
         if (setting->alone) {
             setting->name = what.name;
             setting->statement = (effects & kResets) == 0 ? text : std::string_view();
@@ -212,6 +219,25 @@ void Session::note_settings_in_large(std::string_view text, bool more) {
         }
     }
     large.erase(0, end);
+}
+
+// Notes which functions a statement defines, and which it may run (function_watch.h).
+void Session::note_code(const Classification &what, uint32_t effects, std::string_view text) {
+    Database &known = pool_->known();
+    Unsettled &unsettled = lease_.to_settle();
+    const bool calls_ddl = (effects & ~what.effects & kDdl) != 0;
+    if (calls_ddl || ((effects & kDdl) != 0 && may_define_function(text))) {
+        unsettled.defines_function = true;
+        // No function check sees a temporary function, or one that is dropped in the same transaction.
+        known.add_settings_of_functions(custom_settings_in_ddl(text));
+    }
+    if ((effects & kOpaque) == 0 || (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty())) {
+        return;
+    }
+    unsettled.opaque_names.add_statement(what, text);
+    if (known.too_many_settings || known.functions.details().keep_state.is_run_by(unsettled.opaque_names)) {
+        lease_.footprint.add(kPinSession);
+    }
 }
 
 // What the catalog facts cannot tell yet, or no more: the server is asked with the probe.

@@ -57,9 +57,25 @@ void Session::attach(ServerConnection &server) {
     server.lease_to(*this);
     bump(worker_.counters().active_connections);
     worker_.topology().lease_begins(server.node());
-    if (!is_replication()) {
-        bring_in_line();
+    if (is_replication()) {
+        return;
     }
+    if (server.inspection().login_left_state) {
+        server.mark_stale();
+        set_pins(pins_ | (destination_.is_read() ? kNotPinned : kPinnedByUnknown));
+    }
+    bring_in_line((client_user_ || !server.mapped_user().empty()) && inherits_statements());
+}
+
+// Whether the server connection has prepared statements of another client user. A view or a function could show their
+// texts, so they are closed.
+bool Session::inherits_statements() {
+    const std::string_view user = client_user_ ? std::string_view(*client_user_) : std::string_view();
+    if (server_->mapped_user() == user) {
+        return false;
+    }
+    server_->mapped_user() = user;
+    return server_->statements().size() > 0;
 }
 
 void Session::on_lease(ServerConnection &server) {
@@ -101,18 +117,22 @@ void Session::on_lease_failed(std::string_view report_body) {
 
 // The server connection is given the session's settings. It waits for the answer: were a setting refused, what follows
 // must not run with the wrong one.
-void Session::bring_in_line() {
+void Session::bring_in_line(bool deallocate) {
     // A login may ask for what the server reports now. In session mode that also starts the server's
     // idle_session_timeout anew: the connection's time in the pool must not count against the client.
     const bool asks = phase_ == Phase::login &&
                       (worker_.pools().may_be_behind(*server_) || (pins_ != kNotPinned && server_->may_time_out()));
-    if (server_->settings() == settings_.now() && !asks) {
+    if (server_->settings() == settings_.now() && !asks && !deallocate) {
         report_changes();
         return;
     }
     // How a text is read depends on encoding and quoting rules: those are established before it is sent.
     const std::string reading = settings_difference(*server_->settings(), *settings_.now(), SettingsPart::reading);
     std::string sql = settings_difference(*server_->settings(), *settings_.now(), SettingsPart::others);
+    if (deallocate) {
+        server_->forget_statements();
+        sql.insert(0, "DEALLOCATE ALL;\n"); // first: it holds even if a setting is refused
+    }
     if (asks && sql.empty()) {
         sql = "SELECT";
     }

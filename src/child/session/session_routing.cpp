@@ -364,7 +364,7 @@ ServerConnection *Session::detach() {
             end_changes();
         }
         if (lease_.footprint.may(kDdl)) { // likewise
-            worker_.shared().facts_generation().fetch_add(1, std::memory_order_acq_rel);
+            publish_ddl();
         }
         publish_altered_defaults(); // likewise
     }

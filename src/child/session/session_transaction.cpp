@@ -106,7 +106,9 @@ bool Session::settle() {
         lease_.footprint.add(kPinSession); // it was skipped: the client's name is on the server now
     }
     const Footprint::Passed passed = lease_.footprint.pass_boundary();
-    const uint32_t effects = release_doubted(passed.effects);
+    // Behind its own DDL, a statement may have run a function or trigger that the catalog facts do not know.
+    const bool new_code = lease_.unsettled && lease_.unsettled->defines_function && (passed.effects & kDdl) != 0;
+    const uint32_t effects = release_doubted(passed.effects) | (new_code ? kOpaque : kNoEffect);
     const std::unique_ptr<PendingSetting> pending = lease_.unsettled ? std::move(lease_.unsettled->setting) : nullptr;
     const Boundary boundary = decide_boundary({.pins = pins_,
                                                .effects = effects,
@@ -162,10 +164,18 @@ bool Session::settle() {
     return true;
 }
 
+// Tells all workers that the catalog may have changed.
+void Session::publish_ddl() {
+    if (lease_.unsettled && std::exchange(lease_.unsettled->defines_function, false)) {
+        worker_.shared().functions_generation().fetch_add(1, std::memory_order_acq_rel);
+    }
+    worker_.shared().facts_generation().fetch_add(1, std::memory_order_acq_rel);
+}
+
 // What others must know of it: workers, and who leases the connection next.
 void Session::note_left_behind(uint32_t effects) {
     if ((effects & kDdl) != 0) {
-        worker_.shared().facts_generation().fetch_add(1, std::memory_order_acq_rel);
+        publish_ddl();
     }
     publish_altered_defaults();
     if (std::exchange(lease_.drew, false)) {
@@ -183,26 +193,60 @@ void Session::note_left_behind(uint32_t effects) {
 }
 
 void Session::begin_probe(ProbedSettings settings) {
-    lease_.exchange.begin_probe(settings);
+    // The digest does not cover the settings of a library that was loaded after they were listed.
+    const Unsettled *unsettled = lease_.unsettled.get();
+    const bool may_load =
+        unsettled != nullptr && pool_->known().functions.details().load_library.is_run_by(unsettled->opaque_names);
+    lease_.exchange.begin_probe(may_load ? ProbedSettings::all : settings);
     send_probe();
 }
 
 void Session::send_probe() {
-    const Database &known = pool_->known();
-    server_->send_internal_query(
-        probe_query({.custom_settings = known.custom_settings,
-                     .role = settings_.chose_role(),
-                     .calls = lease_.unsettled ? lease_.unsettled->unread_calls.get() : nullptr,
-                     .patience = lease_.exchange.patience(),
-                     .settings = lease_.exchange.settings(),
-                     .watched = known.watched_settings}),
-        Purpose::probe);
+    Database &known = pool_->known();
+    const Unsettled *unsettled = lease_.unsettled.get();
+    FunctionQuestion &check = server_->inspection().question;
+    check = {};
+    if (unsettled != nullptr && (unsettled->unread_code || !unsettled->opaque_names.empty()) &&
+        server_->node() == worker_.pools().primary()) {
+        const uint64_t generation = worker_.shared().functions_generation().load(std::memory_order_acquire);
+        check = known.functions.question_with_probe(server_->node(), worker_.now_ms(), generation);
+    }
+    const std::string probe = probe_query({.custom_settings = known.custom_settings,
+                                           .role = settings_.chose_role(),
+                                           .calls = unsettled != nullptr ? unsettled->unread_calls.get() : nullptr,
+                                           .patience = lease_.exchange.patience(),
+                                           .settings = lease_.exchange.settings(),
+                                           .watched = known.watched_settings});
+    server_->send_internal_query(probe + check.sql(), Purpose::probe);
     worker_.to_servers().flush();
     intake_.await(Wait::exchange);
 }
 
+// True: functions have changed, so the probe that came with the answer may have asked for too little.
+bool Session::take_function_answer(FunctionAnswer answer) {
+    const FunctionQuestion &question = server_->inspection().question;
+    const bool changed = answer.digest != question.known_digest;
+    if (question.asks == FunctionQuestion::Asks::details) {
+        // These details are newer than the session's statements, so further DDL is no reason to ask again.
+        set_pins(pins_ | pins_for_code(answer));
+    }
+    worker_.pools().take_function_answer(*server_, std::move(answer));
+    return changed;
+}
+
+// Ends the record of what has run since the last probe. Pins if some of that leaves state which no probe finds.
+uint16_t Session::pins_for_code(const FunctionAnswer &details) {
+    lease_.unsettled->unread_code = false;
+    return details.keep_state.is_run_by(std::exchange(lease_.unsettled->opaque_names, {})) ? kPinnedByUnknown
+                                                                                           : kNotPinned;
+}
+
 void Session::apply_probe() {
     ProbeResult found = server_->take_probe();
+    if (server_->inspection().question && take_function_answer(std::move(found.functions))) {
+        begin_probe(ProbedSettings::all);
+        return;
+    }
     if (lease_.exchange.settings() == ProbedSettings::digest) {
         const std::string *before = server_->digest();
         if (before == nullptr || *before != found.digest) {
@@ -212,6 +256,7 @@ void Session::apply_probe() {
     }
     if (lease_.unsettled) {
         lease_.unsettled->unread_calls.reset();
+        found.reasons |= pins_for_code(pool_->known().functions.details());
     }
     if (found.temp_schema) {
         server_->note_temp_schema();
@@ -220,8 +265,15 @@ void Session::apply_probe() {
     if (lease_.exchange.settings() == ProbedSettings::digest) {
         return;
     }
-    server_->set_settings(
-        settings_.take_over(std::move(found.settings), pool_->known().custom_settings, resets_by_itself()));
+    for (const ParameterSet::Entry &entry : found.settings) {
+        // A library's setting is a custom setting on the connections that have not loaded the library.
+        if (entry.name.find('.') != std::string::npos) {
+            pool_->known().add_settings_of_functions({entry.name});
+        }
+    }
+    const std::vector<std::string> &asked = pool_->known().custom_settings;
+    ParameterSet::Entries own = server_->established().settings_of_session(std::move(found.settings), asked);
+    server_->set_settings(settings_.take_over(std::move(own), asked, resets_by_itself()));
     if (!found.digest.empty()) {
         server_->note_digest(std::move(found.digest));
     }

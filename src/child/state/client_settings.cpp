@@ -48,12 +48,12 @@ bool ClientSettings::searches_temp_schema() const {
 
 // -- What statements have done.
 
-// A custom setting that has been reset remains, as an empty string, for the session that had set it.
+// A custom setting that has been reset still exists for the session that had set it, with its default or empty.
 ParameterSetRef ClientSettings::keeping_custom(ParameterSet::Entries entries) const {
     for (const auto &before : now_->entries()) {
         if (is_custom(before) &&
             std::none_of(entries.begin(), entries.end(), [&](const auto &now) { return now.name == before.name; })) {
-            entries.push_back({before.name, setting_statement(before.name, "")});
+            entries.push_back({before.name, reset_statement(before.name)});
         }
     }
     return now_->table().intern(std::move(entries));

@@ -14,6 +14,7 @@ namespace {
 constexpr int64_t kFactsTimeShare = 10;
 // Who asks for numbers where there are none would have them read again and again.
 constexpr int64_t kFactsBelievedMs = 1000;
+constexpr size_t kMaxSettingsOfFunctions = 2000;
 
 } // namespace
 
@@ -46,6 +47,19 @@ bool Database::add_custom_setting(std::string name) {
     }
     custom_settings.push_back(std::move(name));
     return true;
+}
+
+void Database::add_settings_of_functions(const std::vector<std::string> &names) {
+    for (const std::string &name : names) {
+        if (std::ranges::find(custom_settings, name) != custom_settings.end()) {
+            continue;
+        }
+        if (custom_settings.size() >= kMaxSettingsOfFunctions) {
+            too_many_settings = true;
+            return;
+        }
+        custom_settings.push_back(name);
+    }
 }
 
 bool Database::asks_sequences(const ParameterSetRef &startup) const {

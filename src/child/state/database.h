@@ -1,6 +1,7 @@
 // database.h: what a worker knows of one database, whoever uses it.
 #pragma once
 
+#include "child/state/function_watch.h"
 #include "child/state/parameter_set.h"
 #include "child/state/sequence_askers.h"
 #include "child/state/sequence_sources.h"
@@ -29,6 +30,10 @@ struct Database {
     void abandon_facts();                      // the rest of them will not come
     void facts_misled(int64_t now_ms);         // something speaks for a change of the catalog that nobody has told of
     bool add_custom_setting(std::string name); // false: there are too many, no probe will ask for it
+    // Adds the names that a function check has found. They may exceed the limit for the names in clients' statements.
+    void add_settings_of_functions(const std::vector<std::string> &names);
+    bool too_many_settings = false; // functions set more than a probe can ask for
+    FunctionWatch functions;
     SequenceAskers sequence_askers;
     SequenceSources sequence_sources;
     // Whether some session that started with these settings, and so is of the same application, has asked for currval()

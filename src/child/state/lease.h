@@ -24,6 +24,9 @@ struct Unsettled {
     // session.
     std::vector<StatementRef> doubted;
     std::unique_ptr<UnreadCalls> unread_calls; // which the next probe asks about
+    CodeNames opaque_names;                    // of the opaque statements since the last probe
+    bool unread_code = false;                  // since the last probe, a statement was too long to be read
+    bool defines_function = false;             // the DDL of this transaction may create or replace one
     std::unique_ptr<std::string> large;        // of a Query passing through, what has not been searched for settings
 };
 

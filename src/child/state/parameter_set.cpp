@@ -202,6 +202,10 @@ std::string setting_statement(std::string_view name, std::string_view value) {
     return std::string(kSetConfig) + quote_literal(name) + ", " + quote_literal(value) + ", false)";
 }
 
+std::string reset_statement(std::string_view name) {
+    return std::string(kSetConfig) + quote_literal(name) + ", NULL, false)";
+}
+
 ParameterSet::Entry setting_in_statement(std::string_view statement) {
     size_t at = kSetConfig.size();
     const auto literal = [&] {

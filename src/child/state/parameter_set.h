@@ -125,7 +125,9 @@ std::string quote_setting_name(std::string_view name);
 bool decides_meaning(std::string_view name);
 // The statement that sets a parameter to a value as PostgreSQL prints or takes it at startup.
 std::string setting_statement(std::string_view name, std::string_view value);
-// The inverse: name and value in a statement that setting_statement() made.
+// The statement that gives a parameter its default. Unlike RESET, it creates a custom setting that does not exist.
+std::string reset_statement(std::string_view name);
+// The inverse of setting_statement(): name and value.
 ParameterSet::Entry setting_in_statement(std::string_view statement);
 // What does the same as a statement that setting_statement() made without being a query, or that itself if nothing
 // does.

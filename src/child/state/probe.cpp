@@ -92,8 +92,8 @@ SELECT 'foreign setting', '', '' FROM s
         sql += R"sql(
 UNION ALL
 SELECT 'watched', '', pg_catalog.string_agg(name, ',') FROM s
- WHERE context OPERATOR(pg_catalog.=) ANY (ARRAY['user', 'superuser']) AND name OPERATOR(pg_catalog.~) '^[A-Za-z0-9_]+$'
-   AND name OPERATOR(pg_catalog.!~) '^transaction_'
+ WHERE context OPERATOR(pg_catalog.=) ANY (ARRAY['user', 'superuser']) AND name OPERATOR(pg_catalog.~) '^[A-Za-z0-9_.]+$'
+   AND name OPERATOR(pg_catalog.!~) '^transaction_(isolation|read_only|deferrable)$'
 HAVING NOT pg_catalog.pg_has_role(current_user, 'pg_read_all_settings', 'USAGE'))sql";
     }
     sql += ";";
@@ -104,14 +104,19 @@ HAVING NOT pg_catalog.pg_has_role(current_user, 'pg_read_all_settings', 'USAGE')
     for (const auto &name : question.custom_settings) {
         names += (names.empty() ? "" : ", ") + quote_literal(name);
     }
-    // Those of a library that is loaded have a value without having been set.
-    sql +=
-        "\nSELECT 'setting', n, pg_catalog.current_setting(n, true) FROM pg_catalog.unnest(ARRAY[" + names + R"sql(]) n
- WHERE pg_catalog.current_setting(n, true) OPERATOR(pg_catalog.<>) ''
-   AND pg_catalog.lower(n) OPERATOR(pg_catalog.<>) ALL (ARRAY(
-         SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings
-          WHERE pg_catalog.strpos(name, '.') OPERATOR(pg_catalog.>) 0
-            AND source OPERATOR(pg_catalog.<>) ALL (ARRAY['session', 'client'])));)sql";
+    // Those of a library that is loaded have a value without having been set; pg_settings has told of them. An empty
+    // value counts only where the default is another. To learn the default, the setting is reset for a moment.
+    sql += "\nSELECT 'setting', n, v FROM pg_catalog.unnest(ARRAY[" + names +
+           R"sql(]) n, pg_catalog.current_setting(n, true) v
+ WHERE CASE WHEN v IS NULL THEN false
+            WHEN pg_catalog.lower(n) OPERATOR(pg_catalog.=) ANY (ARRAY(
+                   SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings
+                    WHERE pg_catalog.strpos(name, '.') OPERATOR(pg_catalog.>) 0
+                      AND (source OPERATOR(pg_catalog.<>) ALL (ARRAY['session', 'client']) OR setting OPERATOR(pg_catalog.=) '')))
+            THEN false
+            WHEN v OPERATOR(pg_catalog.<>) '' THEN true
+            WHEN pg_catalog.set_config(n, NULL, true) OPERATOR(pg_catalog.<>) ''
+            THEN pg_catalog.set_config(n, '', true) IS NOT NULL END;)sql";
 }
 
 void append_digest(std::string &sql, const ProbeQuestion &question) {
@@ -213,7 +218,7 @@ bool read_probe_row(std::string_view data_row, ProbeResult &result) {
     } else if (kind == "digest") {
         result.digest = column[2];
     } else {
-        return false;
+        return read_function_row(kind, column[1], column[2], result.functions);
     }
     return true;
 }

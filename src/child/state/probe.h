@@ -5,6 +5,7 @@
 // reading of its rows (kind, name, value). Names are schema-qualified, because the search_path is the client's.
 #pragma once
 
+#include "child/state/function_watch.h"
 #include "child/state/parameter_set.h"
 #include "sql/classification.h"
 
@@ -47,6 +48,7 @@ struct ProbeResult {
     ParameterSet::Entries settings; // name → statement (setting_statement)
     std::string watched;            // names of the settings that a session may change, with commas between
     std::string digest;             // of their values and the custom ones'
+    FunctionAnswer functions;       // if a function check was sent
 };
 
 // Functions that were called before the catalog facts spoke of them.

@@ -49,8 +49,13 @@ bool has_options(std::string_view text);
 // Names of custom settings (with a dot) that a statement sets, as far as its text says: `SET app.user = …` and
 // set_config('app.user', …). pg_settings does not list them, so the probe must ask by name.
 std::vector<std::string> custom_settings_in(const Classification &what, std::string_view text);
-// The same for a long text that is not parsed and comes in parts: of what begins before `end`. From SET or set_config
-// to the end of the name there are at most kLongestSet bytes. An empty name: one that the text does not show.
+// The same for the function bodies in a DDL statement.
+std::vector<std::string> custom_settings_in_ddl(std::string_view text);
+// Whether a DDL statement may create or replace a function or a trigger. It may say true for others.
+bool may_define_function(std::string_view text);
+// The same as custom_settings_in() for a long text that is not parsed and comes in parts: of what begins before `end`.
+// From SET or set_config to the end of the name there are at most kLongestSet bytes. An empty name: one that the text
+// does not show.
 inline constexpr size_t kLongestSet = 256;
 std::vector<std::string> custom_settings_before(size_t end, std::string_view text);
 // A SET of one setting whose text can be sent again whenever and on whichever connection: it does not build on the

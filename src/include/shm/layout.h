@@ -397,6 +397,8 @@ struct alignas(kCacheLineBytes) SegmentShm {
     SeqlockShm<TimelineHistory> timelines;
     // Bumped by any worker that saw a statement through which catalog facts changed.
     alignas(kCacheLineBytes) std::atomic<uint64_t> facts_generation;
+    // Bumped before facts_generation if the statement may have created or replaced a function or trigger.
+    std::atomic<uint64_t> functions_generation;
     // Renewals so far, and the last of them: number n in n % kRenewals. Written by any process with `mutex` held, the
     // entry first.
     std::atomic<uint64_t> renewals;

@@ -202,6 +202,7 @@ class SharedState {
 
     // -- Grow when a worker saw DDL / found a server full. Compared once per loop turn.
     std::atomic<uint64_t> &facts_generation() const { return segment().facts_generation; }
+    std::atomic<uint64_t> &functions_generation() const { return segment().functions_generation; }
     std::atomic<uint64_t> &room_wanted() const { return segment().room_wanted; }
     std::atomic<bool> &ddl_prepared() const { return segment().ddl_prepared; }
 

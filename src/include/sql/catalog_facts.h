@@ -61,6 +61,8 @@ class CatalogFacts {
     bool knows_function(std::string_view name) const;
     // Whether a default, a view or a function asks for currval() or lastval(). kSerialInsert stands for those, too.
     bool asks_sequences() const { return names_.asks_sequences; }
+    // What function_digest_query() answered when the facts were read.
+    const std::string &function_digest() const { return names_.function_digest; }
     // The settings that functions reset; "all" among them: any.
     const std::vector<std::string> &reset_settings() const { return names_.reset_settings; }
     // Whether a text that was not parsed, such as a block's, names a function that resets settings.
@@ -83,6 +85,7 @@ class CatalogFacts {
         NameMap<uint32_t> types;                 // likewise
         std::unordered_set<uint32_t> attributes; // hashes of opaque functions that can be written like columns
         std::vector<std::string> reset_settings; // lower case
+        std::string function_digest;
         bool asks_sequences = false;
         bool rules = false; // some relation has one that is not a view's own
         bool event_triggers = false;

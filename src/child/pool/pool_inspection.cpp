@@ -1,0 +1,135 @@
+// pool_inspection.cpp: Pools inspecting a server connection between two leases. An inspection is a function check
+// (function_watch.h), or the probe that finds what a login trigger has left on a new connection.
+#include "child/base/worker_state.h"
+#include "child/pool/pool.h"
+#include "child/server/server_connection.h"
+#include "common/log.h"
+
+#include <utility>
+
+namespace pgbalancer {
+
+// For a connection that is free, and in no idle list. True: it cannot be lent now.
+bool Pools::inspect(ServerConnection &server) {
+    Database &known = server.account().known();
+    Inspection &inspection = server.inspection();
+    const uint64_t generation = worker_.shared().functions_generation().load(std::memory_order_acquire);
+    inspection.question =
+        known.functions.question_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
+    if (inspection.question) {
+        begin_inspection(server, inspection.question.sql());
+        return true;
+    }
+    if (known.functions.details().login_trigger && !std::exchange(inspection.login_probed, true)) {
+        if (server.was_leased()) { // what a probe would find now may be a session's
+            server.mark_stale();
+            give_back(server);
+        } else {
+            begin_inspection(server, probe_query({.custom_settings = known.custom_settings}));
+        }
+        return true;
+    }
+    inspection.next_ms = known.functions.due_ms(server.node());
+    return false;
+}
+
+void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
+    server.inspection().under_way = true;
+    lane_of(server).inspecting++;
+    saving_++; // a session whose sequence values the connection holds waits for it
+    server.send_internal_query(sql, Purpose::inspection);
+    worker_.to_servers().flush();
+}
+
+void Pools::end_inspection(ServerConnection &server) {
+    if (std::exchange(server.inspection().under_way, false)) {
+        lane_of(server).inspecting--;
+        saving_--;
+    }
+}
+
+// Functions are checked in a database at rest, too: a client may come at any time.
+void Pools::inspect_idle(int64_t now_ms) {
+    for_each_lane([&](Lane &lane) {
+        if (lane.idle.empty() || lane.inspecting > 0 || bars(lane.node) ||
+            now_ms < lane.pool->known().functions.due_ms(lane.node)) {
+            return;
+        }
+        ServerConnection &server = *lane.idle.back();
+        lane.idle.pop_back();
+        if (!inspect(server)) {
+            lane.idle.push_back(&server);
+        }
+    });
+}
+
+void Pools::on_inspected(ServerConnection &server, const Error *error) {
+    Inspection &inspection = server.inspection();
+    ProbeResult found = server.take_probe();
+    if (error != nullptr) {
+        log_at(LogLevel::warning, "node %d, database %s: could not check %s: %s", server.node_number(),
+               server.account().database().c_str(), inspection.question ? "the functions" : "a new connection",
+               error->message.c_str());
+    }
+    if (!inspection.question) {
+        inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0;
+        server.established().note_login_settings(std::move(found.settings));
+    } else if (error != nullptr) {
+        server.account().known().functions.take_failure(server.node(), inspection.question);
+    } else {
+        take_function_answer(server, std::move(found.functions));
+    }
+    Lane &lane = lane_of(server);
+    end_inspection(server);
+    server.end_inspection();
+    if (!std::exchange(inspection.numbers_wanted, false) || !save_numbers(server, nullptr)) {
+        give_back(server);
+    }
+    open_for(lane);
+}
+
+void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer) {
+    Database &known = server.account().known();
+    const bool primary = server.node() == primary_;
+    const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
+    const std::vector<std::string> names = std::move(answer.custom_settings);
+    const FunctionWatch::Change change =
+        known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));
+    if (facts_differ && !known.facts_loading && (primary || change.any)) {
+        known.facts_generation = UINT64_MAX;
+        known.facts_wanted = true;
+    }
+    if (change.any) {
+        renew_after_change(server, change);
+    }
+    const bool had_too_many = known.too_many_settings;
+    known.add_settings_of_functions(names);
+    if (known.too_many_settings && !had_too_many) {
+        log_at(LogLevel::warning,
+               "database %s: functions set more than %zu custom settings; sessions that call a function are pinned",
+               server.account().database().c_str(), known.custom_settings.size());
+    }
+}
+
+// Since the check before, sessions may have run changed code without the probe that it needs. So the connections to
+// that database and node are in an unknown state. Idle ones are closed now, the others when their lease ends.
+void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
+    const Database &known = checked.account().known();
+    log_at(LogLevel::debug, "node %d, database %s: functions have changed; renewing server connections",
+           checked.node_number(), checked.account().database().c_str());
+    for (const auto &server : slots_) {
+        if (server == nullptr || &server->account().known() != &known || server->node() != checked.node() ||
+            server->state() < ServerConnection::State::idle) {
+            continue;
+        }
+        server->mark_stale();
+        if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
+            server->established().distrust_settings_after(known.custom_settings.size());
+        }
+        if (server->state() == ServerConnection::State::idle && !server->cancel_in_flight()) {
+            retire(*server);
+        }
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,112 @@
+// function_watch.h: what the functions of one database can leave in a session, and when to look at them again.
+//
+// PostgreSQL lists custom settings nowhere, so the probe (probe.h) must ask for each by name. The names come from the
+// texts of the database's functions. A *function check* asks a server for a digest of its functions, triggers, views
+// and policies, and for those details if the digest is new. It runs
+//   - before the first server connection of the database is lent,
+//   - with the next probe after DDL for a function has passed through any worker,
+//   - every five seconds on each node with a connection, because DDL may bypass pgbalancer.
+//
+// One object per database and worker. No I/O: Pools and Session send the questions. Times are monotonic milliseconds.
+#pragma once
+
+#include "sql/classification.h"
+
+#include <cstdint>
+#include <functional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// Names of functions and relations: without schema, in lower case.
+class CodeNames {
+  public:
+    // `written`: a relation that runs code only when it is written, or that a statement may write.
+    void add(std::string_view name, bool written);
+    // The functions and relations that a statement names. Of a DO block, every word counts.
+    void add_statement(const Classification &what, std::string_view text);
+    // Whether the statements whose names are in `used` run one of these.
+    bool is_run_by(const CodeNames &used) const;
+    bool empty() const { return any_use_.empty() && written_.empty() && !overflow_; }
+
+  private:
+    static constexpr size_t kMostNames = 10000; // beyond that, any name may be among them
+
+    std::set<std::string, std::less<>> any_use_;
+    std::set<std::string, std::less<>> written_;
+    bool overflow_ = false;
+};
+
+struct FunctionQuestion {
+    enum class Asks : uint8_t { nothing, digest, details };
+    Asks asks = Asks::nothing;
+    int64_t sent_ms = 0;
+    uint64_t generation = 0;       // SharedState::functions_generation() when it was sent
+    uint64_t number = 0;           // answers on different connections may arrive out of order
+    std::string known_digest = {}; // of the details that were known when it was sent
+
+    explicit operator bool() const { return asks != Asks::nothing; }
+    std::string sql() const;
+};
+
+struct FunctionAnswer {
+    std::string digest;
+    // The details, if they were asked for:
+    bool login_trigger = false;
+    std::vector<std::string> custom_settings;
+    CodeNames keep_state;   // leave state that no probe can find
+    CodeNames load_library; // may change a setting that did not exist when the probe listed the settings
+};
+// False: not a row of a function check.
+bool read_function_row(std::string_view kind, std::string_view name, std::string_view value, FunctionAnswer &answer);
+
+class FunctionWatch {
+  public:
+    static constexpr int64_t kIntervalMs = 5000;
+    // After this long without an answer, no server connection is lent or probed before it has run the check itself.
+    static constexpr int64_t kOverdueMs = 9000;
+
+    // When the next regular check of a node is due.
+    int64_t due_ms(int node) const;
+    // What a connection that is about to be lent must be asked first. `primary`: details come from the primary only,
+    // because a standby's may be older.
+    FunctionQuestion question_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation);
+    // What a probe must ask besides.
+    FunctionQuestion question_with_probe(int node, int64_t now_ms, uint64_t generation);
+
+    // What a regular check has found since the one before on that node.
+    struct Change {
+        bool any = false;
+        bool bypassed = false; // no DDL for a function has passed through pgbalancer meanwhile
+        int64_t after_ms = 0;  // it was made later than this
+    };
+    Change take_answer(int node, bool primary, const FunctionQuestion &question, FunctionAnswer answer);
+    // The server has refused the question. It is asked again at the next regular check.
+    void take_failure(int node, const FunctionQuestion &question);
+
+    const FunctionAnswer &details() const { return details_; }
+
+  private:
+    struct Node {
+        bool checked = false;
+        bool failed = false; // the last check
+        std::string digest;
+        uint64_t generation = 0;
+        int64_t checked_ms = 0;
+        int64_t due_ms = 0;
+    };
+    Node &node_at(int node);
+    FunctionQuestion ask(bool primary, int64_t now_ms, uint64_t generation);
+
+    std::vector<Node> nodes_;
+    FunctionAnswer details_;
+    bool lacks_details_ = true; // for the newest digest of the primary
+    uint64_t generation_ = 0;   // of the newest answer of the primary
+    uint64_t asked_ = 0;        // FunctionQuestion::number
+    uint64_t answered_ = 0;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,107 @@
+// The queries whose rows read_function_row() understands (child/state/function_watch.h). Rows are (kind, name, value):
+//
+//   functions      name is a digest that changes with every function, trigger, view, rule and policy
+//   login trigger  the database has one
+//   sets           a setting with a dot in its name that some function, view or default sets
+//   keeps          a function or relation that leaves state which no probe can find, such as a setting whose name is
+//                  computed; value 'w' if only writing the relation does
+//   loads          likewise, one that may change a setting of a library which it loads
+//
+// The queries take no lock on users' tables: stored expressions are searched as they are stored, not printed as SQL.
+// Patterns are dollar-quoted because the connection may have standard_conforming_strings = off.
+
+#include "sql/function_check_query.h"
+
+namespace pgbalancer {
+
+namespace {
+
+// Temporary objects are left out: only their own session can use them, and some applications make them all the time.
+constexpr std::string_view kDigestQuery = R"sql(
+SET LOCAL statement_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
+SELECT 'functions', concat(count(*), ' ', sum(version::text::bigint)), ''
+  FROM (SELECT xmin FROM pg_proc
+         WHERE oid >= 16384 AND pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace)
+        UNION ALL
+        SELECT o.xmin
+          FROM (SELECT xmin, tgrelid FROM pg_trigger WHERE NOT tgisinternal
+                UNION ALL SELECT xmin, ev_class FROM pg_rewrite WHERE oid >= 16384
+                UNION ALL SELECT xmin, polrelid FROM pg_policy) o(xmin, relation)
+         WHERE (SELECT relpersistence FROM pg_class WHERE oid = o.relation) <> 't'
+        UNION ALL
+        SELECT xmin FROM pg_event_trigger) v(version);)sql";
+
+// Numbers in it: languages 12 and 13 are internal and C, function 2078 is set_config().
+constexpr std::string_view kDetailsQuery = R"sql(
+WITH RECURSIVE
+-- The parts of a relation that run code, and whether they do so only when it is written.
+part(class, object, relation, writes, tree) AS NOT MATERIALIZED (
+  SELECT 'pg_trigger'::regclass::oid, oid, tgrelid, true, tgqual::text FROM pg_trigger WHERE NOT tgisinternal
+  UNION ALL SELECT 'pg_attrdef'::regclass::oid, oid, adrelid, true, adbin::text FROM pg_attrdef
+  UNION ALL SELECT 'pg_constraint'::regclass::oid, oid, conrelid, true, conbin::text FROM pg_constraint WHERE contype = 'c'
+  UNION ALL SELECT 'pg_rewrite'::regclass::oid, oid, ev_class, ev_type <> '1', ev_action::text FROM pg_rewrite WHERE oid >= 16384
+  UNION ALL SELECT 'pg_policy'::regclass::oid, oid, polrelid, false, concat(polqual, polwithcheck) FROM pg_policy
+),
+-- The texts of functions. A call of set_config() in a stored expression gets a text, too: it has the name as bytes.
+code(class, object, name, writes, text) AS MATERIALIZED (
+  SELECT 'pg_proc'::regclass::oid, oid, proname, false, prosrc FROM pg_proc WHERE oid >= 16384 AND prolang > 13
+  UNION ALL
+  SELECT s.class, s.object, s.name, s.writes,
+         concat('set_config(', (SELECT quote_literal(string_agg(chr(greatest(byte::int, 1)), ''))
+                                  FROM unnest((string_to_array(m[1], ' '))[5:]) byte), ',')
+    FROM (SELECT 'pg_class'::regclass::oid, p.relation, (SELECT relname FROM pg_class WHERE oid = p.relation), p.writes, p.tree
+            FROM part p WHERE strpos(p.tree, ':funcid 2078 ') > 0
+          UNION ALL
+          SELECT 'pg_proc'::regclass::oid, oid, proname, false, to_jsonb(f.*) ->> 'prosqlbody'
+            FROM pg_proc f WHERE oid >= 16384 AND prosrc = '') s(class, object, name, writes, tree),
+         regexp_matches(s.tree, $r$:funcid 2078 [^{]*\{(?:CONST [^[}]*\[ ([-0-9 ]*) \])?$r$, 'g') m
+),
+library(object, name) AS MATERIALIZED (
+  SELECT oid, proname FROM pg_proc
+   WHERE oid >= 16384 AND prolang = 13 AND provolatile = 'v' AND 'internal'::regtype <> ALL (proargtypes)
+     AND probin !~ 'pgcrypto|uuid-ossp'
+),
+-- What keeps state or loads a library, and whatever calls that.
+reach(kind, class, object, name, writes) AS (
+  (SELECT 'keeps', class, object, name, writes FROM code
+    WHERE text ~* 'set_config|execute|setseed|dblink_connect'
+      AND (-- The name is no plain literal, and the last argument is not "true".
+           text ~* $r$set_config"?\s*\((?!\s*'+[^'|%]*'+\s*(?:::\s*\w+\s*)?,)(?!(?:[^()]|\((?:[^()]|\([^()]*\))*\))*,\s*true\s*\))$r$
+        OR text ~* $r$\mexecute\s+(?:format\s*\(\s*)?'\s*set\s+(?:session\s+)?[\w."]*(?:%|'\s*\|\|)$r$
+        OR text ~* $r$\msetseed\s*\($r$
+        OR text ~* $r$\mdblink_connect$r$ AND text !~* 'dblink_disconnect')
+   UNION ALL
+   SELECT 'loads', 'pg_proc'::regclass::oid, object, name, false FROM library WHERE name ~* 'set|able|config')
+  UNION
+  SELECT r.kind, caller.*
+    FROM reach r, LATERAL (
+      SELECT c.class, c.object, c.name, c.writes FROM code c
+       WHERE c.text ~* concat($r$\m$r$, regexp_replace(r.name, $r$\W$r$, '.', 'g'),
+                              CASE WHEN r.class = 'pg_proc'::regclass THEN $r$"?\s*\($r$ ELSE $r$\M$r$ END)
+         AND r.name IS NOT NULL AND (NOT r.writes OR c.text ~* 'insert|update|delete|merge|truncate')
+      UNION ALL
+      SELECT d.classid, f.oid, f.proname, false
+        FROM pg_depend d JOIN pg_proc f ON d.classid = 'pg_proc'::regclass AND f.oid = d.objid
+       WHERE d.refclassid = r.class AND d.refobjid = r.object
+      UNION ALL
+      SELECT 'pg_class'::regclass::oid, t.oid, t.relname, p.writes OR r.writes
+        FROM pg_depend d JOIN part p ON p.class = d.classid AND p.object = d.objid JOIN pg_class t ON t.oid = p.relation
+       WHERE d.refclassid = r.class AND d.refobjid = r.object
+      UNION ALL
+      SELECT r.class, t.oid, t.relname, r.writes
+        FROM pg_inherits i JOIN pg_class t ON t.oid = i.inhparent WHERE r.class = 'pg_class'::regclass AND i.inhrelid = r.object
+    ) caller
+)
+SELECT 'login trigger', '', '' FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'
+UNION SELECT kind, name::text, CASE WHEN writes THEN 'w' ELSE '' END FROM reach WHERE name IS NOT NULL
+UNION SELECT 'loads', name::text, '' FROM library
+UNION SELECT 'sets', lower(replace(m[1], '"', '')), ''
+        FROM code, regexp_matches(text, $r$(?:set_config"?\s*\(\s*'+|\mset\s+(?:session\s+)?)("?[[:alpha:]_][\w$]*"?(?:\."?[[:alpha:]_][\w$]*"?)+)$r$, 'gi') m;)sql";
+
+} // namespace
+
+std::string_view function_digest_query() { return kDigestQuery; }
+
+std::string_view function_details_query() { return kDetailsQuery; }
+
+} // namespace pgbalancer

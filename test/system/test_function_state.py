@@ -1,0 +1,283 @@
+"""What a function, a trigger or an extension sets belongs to the session that ran it, and to no other."""
+
+import contextlib
+
+import psycopg
+import pytest
+
+from support.postgres import USERS
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+TENANTS = """
+CREATE TABLE orders (tenant text);
+INSERT INTO orders VALUES ('a'), ('b');
+ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON orders USING (tenant = current_setting('app.tenant', true));
+CREATE TABLE visits (tenant text);
+"""
+
+
+def function(name, body, returns="void"):
+    arguments = "" if returns == "trigger" else "v text"
+    result = "RETURN NEW;" if returns == "trigger" else ""
+    return f"CREATE OR REPLACE FUNCTION {name}({arguments}) RETURNS {returns} LANGUAGE plpgsql AS $f$ BEGIN {body}; {result} END $f$;"
+
+
+ENTER = function("enter", "PERFORM set_config('app.tenant', v, false)")
+COMPUTED = function("put", "PERFORM set_config('app.' || 'tenant', v, false)")
+TRIGGER = "CREATE TRIGGER on_visit BEFORE INSERT ON visits FOR EACH ROW EXECUTE FUNCTION on_visit();"
+CALL = "SELECT enter('a')"
+VISIT = "INSERT INTO visits VALUES ('a')"
+
+# way: (DDL, the statement that sets app.tenant to 'a')
+WAYS = {
+    "set_config": (ENTER, CALL),
+    "quoted SET": (function("enter", """SET "app"."tenant" = 'a'"""), CALL),
+    "SQL body": ("CREATE FUNCTION enter(v text) RETURNS text RETURN set_config('app.tenant', v, false)", CALL),
+    "trigger": (function("on_visit", "PERFORM set_config('app.tenant', NEW.tenant, false)", "trigger") + TRIGGER, VISIT),
+    "view": ("CREATE VIEW entrance AS SELECT set_config('app.tenant', 'a', false)", "TABLE entrance"),
+    "default": ("CREATE TABLE logins (t text DEFAULT set_config('app.tenant', 'a', false))", "INSERT INTO logins DEFAULT VALUES"),
+    "computed name": (COMPUTED, "SELECT put('a')"),
+    "computed SET": (function("enter", "EXECUTE format('SET app.%s = %L', 'tenant', v)"), CALL),
+    "computed name in a callee": (COMPUTED + function("enter", "PERFORM put(v)"), CALL),
+    "computed name in a trigger": (COMPUTED + function("on_visit", "PERFORM put(NEW.tenant)", "trigger") + TRIGGER, VISIT),
+    "computed name from a block": (COMPUTED, "DO $$BEGIN PERFORM put('a'); END$$"),
+}
+
+
+def server_version(cluster):
+    return int(cluster.primary.scalar("SHOW server_version_num")) // 10000
+
+
+def tenants(client):
+    return [tenant for tenant, in client.execute("SELECT tenant FROM orders", prepare=False)]
+
+
+def tenants_of_others(balancer, dbname):
+    """What two new sessions read. Their transactions overlap, so they take two server connections."""
+    with balancer.connect(dbname=dbname, autocommit=False) as one, balancer.connect(dbname=dbname, autocommit=False) as two:
+        return tenants(one) + tenants(two)
+
+
+def await_catalog_facts(cluster, dbname):
+    read = "SELECT 1 FROM pg_stat_activity WHERE datname = %s AND state = 'idle' AND strpos(query, 'keeping(oid)') > 0"
+    await_condition(lambda: cluster.primary.query(read, [dbname]), what="the catalog facts are read")
+
+
+def show(client, name):
+    return client.execute("SELECT current_setting(%s, true)", [name], prepare=False).fetchone()[0]
+
+
+@pytest.fixture(scope="module")
+def small(module_balancer):
+    """Three server connections: one for a pinned session, and two for others."""
+    return module_balancer(num_init_children=1, max_pool=3)
+
+
+@pytest.fixture(scope="module")
+def single(module_balancer):
+    return module_balancer(num_init_children=1, max_pool=1)
+
+
+@pytest.mark.parametrize("made", ["before the first login", "through pgbalancer"])
+@pytest.mark.parametrize("way", WAYS)
+def test_the_first_call_sets_for_its_caller_only(way, made, small, cluster, dbname):
+    ddl, statement = WAYS[way]
+    if way == "SQL body" and server_version(cluster) < 14:
+        pytest.skip("PostgreSQL 13 has no SQL bodies")
+    cluster.primary.query(TENANTS + (ddl if made == "before the first login" else ""), dbname=dbname, user="app")
+    with small.connect(dbname=dbname) as caller:
+        if made == "through pgbalancer":
+            await_catalog_facts(cluster, dbname)
+            small.query(ddl, dbname=dbname)
+        caller.execute(statement)
+        assert (tenants_of_others(small, dbname), tenants(caller)) == ([], ["a"])
+    assert tenants_of_others(small, dbname) == []
+
+
+def test_a_function_made_by_another_worker_during_the_transaction(make_balancer, cluster, dbname):
+    balancer = make_balancer(num_init_children=2, max_pool=2)
+    cluster.primary.query(TENANTS, dbname=dbname, user="app")
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(balancer.connect(dbname=dbname)) for _ in range(24)]  # enough for both workers
+        for number, (caller, maker) in enumerate(zip(clients[:4] + clients[-4:], clients[-4:] + clients[:4])):
+            name = f"app.n{number}"
+            with caller.transaction():
+                caller.execute(VISIT)
+                maker.execute(function("enter", f"PERFORM set_config('{name}', v, false)"))
+                caller.execute(CALL)
+            assert [client for client in clients if show(client, name)] == [caller]
+
+
+def test_a_function_that_lives_for_one_transaction(single, cluster, dbname):
+    cluster.primary.query(TENANTS, dbname=dbname, user="app")
+    with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname) as other:
+        caller.execute(f"{ENTER} {CALL}; DROP FUNCTION enter")
+        assert (tenants(other), tenants(caller)) == ([], ["a"])
+
+
+def test_a_change_at_the_server_is_noticed_within_ten_seconds(make_balancer, cluster):
+    """Each case has a database of its own, so that all wait at once."""
+    harmless = "CREATE FUNCTION enter(v text) RETURNS void LANGUAGE plpgsql STABLE AS 'BEGIN END';"
+    # case: (DDL before, DDL at the server, statement, whether it runs before the change is noticed)
+    cases = {
+        "volatile_called": (function("enter", "NULL"), ENTER, CALL, True),
+        "in_use": (function("enter", "NULL") + function("nothing", "NULL"), ENTER, CALL, True),
+        "stable_called": (harmless, ENTER, CALL, True),
+        "stable_at_rest": (harmless, ENTER, CALL, False),
+        "trigger_fired": (WAYS["trigger"][0].replace(TRIGGER, ""), TRIGGER, VISIT, True),
+    }
+    balancer = make_balancer(num_init_children=1, max_pool=24)
+    backends = "SELECT pid FROM pg_stat_activity WHERE datname = ANY (%s) AND application_name = 'early'"
+    with contextlib.ExitStack() as stack:
+        callers = {}
+        for name, (before, change, statement, early) in cases.items():
+            stack.enter_context(cluster.database(name))
+            cluster.primary.query(TENANTS + before, dbname=name, user="app")
+            callers[name] = caller = stack.enter_context(balancer.connect(dbname=name, application_name="early"))
+            await_catalog_facts(cluster, name)
+            caller.execute(statement)
+            cluster.primary.query(change, dbname=name, user="app")
+            if early:
+                caller.execute(statement)
+        # This session has the connection with the caller's value while the change is noticed. It must not keep the value.
+        next_session = stack.enter_context(balancer.connect(dbname="in_use", application_name="next"))
+        with next_session.transaction():
+            next_session.execute("SELECT nothing('')")
+            balancer.query("SELECT 1", dbname="in_use", application_name="early")
+            old = set(cluster.primary.query(backends, [list(cases)]))
+            await_condition(lambda: not old & set(cluster.primary.query(backends, [list(cases)])), 10, "the connections are closed")
+        assert tenants(next_session) == []
+        for name, (_, _, statement, _) in cases.items():
+            assert tenants_of_others(balancer, name) == [], name
+            callers[name].execute(statement)
+            assert tenants_of_others(balancer, name) == [], name
+            assert tenants(callers[name]) == ["a"], name
+
+
+def await_digests(client, cluster, dbname):
+    """From the third probe of a connection on, it is asked for a digest of its settings only."""
+    cluster.primary.query(function("nothing", "NULL"), dbname=dbname, user="app")
+    for _ in range(4):
+        client.execute("SELECT nothing('')")
+
+
+@pytest.mark.parametrize("statement", ["SELECT set_limit(0.77)", "SELECT limit_to('0.77')"])
+def test_an_extension_sets_for_its_caller_only(statement, single, cluster, dbname):
+    cluster.primary.query("CREATE EXTENSION pg_trgm;" + function("limit_to", "PERFORM set_limit(v::real)"), dbname=dbname)
+    with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname) as other:
+        await_digests(caller, cluster, dbname)
+        caller.execute(statement)
+        limits = [client.execute("SELECT show_limit()::text").fetchone()[0] for client in (other, caller)]
+        assert limits == ["0.3", "0.77"]
+        caller.execute("RESET pg_trgm.similarity_threshold")
+        limits = [client.execute("SELECT show_limit()::text").fetchone()[0] for client in (other, caller, caller)]
+        assert limits == ["0.3"] * 3
+
+
+def test_transaction_timeout_is_its_callers(single, cluster, dbname):
+    if server_version(cluster) < 17:
+        pytest.skip("transaction_timeout came with PostgreSQL 17")
+    cluster.primary.query(function("hurry", "PERFORM set_config('transaction_timeout', v, false)"), dbname=dbname)
+    with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname) as other:
+        await_digests(caller, cluster, dbname)
+        caller.execute("SELECT hurry('1h')")
+        assert [show(client, "transaction_timeout") for client in (other, caller)] == ["0", "1h"]
+
+
+@pytest.mark.parametrize("change, value", [("SELECT enter('')", ""), ("SET app.tenant = 'a'|RESET app.tenant", "b")])
+def test_a_custom_setting_with_a_default(change, value, single, cluster, dbname):
+    cluster.primary.query(f"{ENTER} ALTER DATABASE {dbname} SET app.tenant = 'b'", dbname=dbname)
+    with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname) as other:
+        for statement in change.split("|"):
+            caller.execute(statement)
+        assert [show(client, "app.tenant") for client in (other, caller, other)] == ["b", value, "b"]
+
+
+def test_a_seed_set_by_a_function_is_its_callers(small, cluster, dbname):
+    cluster.primary.query(function("seed", "PERFORM setseed(v::float)"), dbname=dbname)
+    with cluster.primary.connect(dbname=dbname) as direct:
+        direct.execute("SELECT seed('0.5')")
+        first = direct.execute("SELECT random()").fetchone()
+    with small.connect(dbname=dbname) as caller, small.connect(dbname=dbname) as other:
+        await_catalog_facts(cluster, dbname)
+        caller.execute("SELECT seed('0.5')")
+        with other.transaction(), small.connect(dbname=dbname) as third:
+            assert first not in [client.execute("SELECT random()").fetchone() for client in (other, third)]
+        assert caller.execute("SELECT random()").fetchone() == first
+
+
+def test_a_computed_name_that_is_set_locally_does_not_pin(single, cluster, dbname):
+    local = function("put", "PERFORM set_config('app.' || lower(v), upper(v), true)")
+    cluster.primary.query(local + function("enter", "PERFORM put(v)"), dbname=dbname)
+    with single.connect(dbname=dbname) as caller:
+        caller.execute(CALL)
+        assert single.query("SELECT 1", dbname=dbname) == [(1,)]
+
+
+def make_login_trigger(cluster, dbname, body):
+    if server_version(cluster) < 17:
+        pytest.skip("login triggers came with PostgreSQL 17")
+    cluster.primary.query(
+        f"""CREATE FUNCTION on_login() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN {body}; END $$;
+            CREATE EVENT TRIGGER on_login ON login EXECUTE FUNCTION on_login();
+            {ENTER} {function("forget", "RESET ALL")}""",
+        dbname=dbname,
+    )
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        "DISCARD ALL",
+        "RESET ALL",
+        "RESET work_mem",
+        "SELECT forget('')",
+        "SELECT enter('7')",
+        "SET work_mem = '9MB'",
+        "SET work_mem = '9MB'|RESET work_mem",
+        "SELECT enter('42')|DISCARD ALL",
+        "BEGIN|SELECT enter('7')",
+    ],
+)
+def test_every_session_starts_with_what_the_login_trigger_sets(statements, single, cluster, dbname):
+    make_login_trigger(cluster, dbname, "PERFORM set_config('app.tenant', '42', false); SET work_mem = '7MB'")
+
+    def state(client):
+        return show(client, "app.tenant"), show(client, "work_mem")
+
+    def conversation(target):
+        seen = []
+        with target.connect(dbname=dbname, user="app") as first, target.connect(dbname=dbname, user="app") as second:
+            for statement in statements.split("|"):
+                first.execute(statement)
+            if first.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
+                seen += [state(first), state(second), state(first)]
+            first.close()
+            with target.connect(dbname=dbname, user="app") as third:
+                return [*seen, state(second), state(third)]
+
+    assert conversation(single) == conversation(cluster.primary)
+
+
+def test_a_temporary_table_of_a_login_trigger_is_not_shared(small, cluster, dbname):
+    make_login_trigger(cluster, dbname, "CREATE TEMP TABLE notes (text text)")
+    with small.connect(dbname=dbname) as first, small.connect(dbname=dbname) as second:
+        await_catalog_facts(cluster, dbname)  # until then every statement is probed
+        for _ in range(3):
+            first.execute("INSERT INTO notes VALUES ('mine')")
+            assert second.execute("TABLE notes").fetchall() == []
+        assert first.execute("SELECT count(*) FROM notes").fetchone() == (3,)
+
+
+def test_clients_of_one_server_user_do_not_see_each_others_prepared_statements(make_balancer, cluster, dbname):
+    secrets = ["alice:TEXTa", "bob:TEXTb", f"app:TEXT{USERS['app']}"]
+    balancer = make_balancer(num_init_children=1, max_pool=1, secrets=secrets, server_user_map="all:app")
+    cluster.primary.query("CREATE VIEW texts AS SELECT statement FROM pg_prepared_statements", dbname=dbname, user="app")
+    with contextlib.ExitStack() as stack:
+        alice, bob, app = (stack.enter_context(balancer.connect(dbname=dbname, user=user)) for user in ("alice", "bob", "app"))
+        for owner, reader in [(alice, bob), (bob, app), (app, alice), (alice, app)]:
+            assert owner.execute("SELECT 'secret'", prepare=True).fetchone() == ("secret",)
+            assert reader.execute("TABLE texts", prepare=False).fetchall() == []
