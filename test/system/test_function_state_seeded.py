@@ -1,0 +1,230 @@
+"""Many clients on few server connections run random functions, triggers and extensions that set things, while functions
+are created and replaced and pgbalancer is reloaded and restarted. Each client has a twin that is connected directly and
+runs the same statements. After every statement, clients see the same state as their twins.
+
+FUNCTION_STATE_SEED in the environment makes every test run that seed.
+"""
+
+import contextlib
+import os
+import random
+
+import psycopg
+import pytest
+
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+CLIENTS = 12  # with more than eight, both workers get some
+FUNCTIONS = 3
+
+SCHEMA = """
+CREATE EXTENSION pg_trgm;
+CREATE TABLE events (v text);
+GRANT ALL ON events TO app;
+CREATE FUNCTION on_event() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM f0(NEW.v); RETURN NEW; END $$;
+CREATE TRIGGER on_event BEFORE INSERT ON events FOR EACH ROW EXECUTE FUNCTION on_event();
+"""
+
+# {name} is a custom setting. The argument v is a number from 1 to 9.
+BODIES = [
+    "PERFORM set_config('{name}', v, false)",
+    "PERFORM set_config('{name}', v, false)",
+    "PERFORM set_config('{name}', v, true)",
+    "SET {name} = 'constant'",
+    "EXECUTE format('SET {name} = %L', v)",
+    "PERFORM set_config('work_mem', v || 'MB', false)",
+    "PERFORM set_limit((v::real / 10)::real)",
+    "RESET ALL",
+    "NULL",
+]
+PINNING_BODIES = [
+    "PERFORM set_config('app.' || '{suffix}', v, false)",
+    "PERFORM pg_advisory_lock_shared(v::int)",
+    "EXECUTE 'LISTEN c' || v",
+]
+
+
+class Client:
+    """A session through pgbalancer, and its twin."""
+
+    def __init__(self, balancer, server, dbname):
+        self.through = balancer.connect(dbname=dbname)
+        self.direct = server.connect(dbname=dbname, user="app")
+
+    def run(self, sql):
+        """Returns what both have answered."""
+        answers = []
+        for connection in (self.through, self.direct):
+            try:
+                cursor = connection.execute(sql)
+                answers.append(cursor.fetchall() if cursor.description else None)
+            except psycopg.errors.DivisionByZero as error:
+                answers.append(error.sqlstate)
+        return answers
+
+    def close(self):
+        self.through.close()
+        self.direct.close()
+
+
+class Scenario:
+    def __init__(self, seed, balancer, server, dbname):
+        self.random = random.Random(seed)
+        self.balancer, self.server, self.dbname = balancer, server, dbname
+        self.names = ["app.n0"]
+        self.clients = []
+        self.history = []
+
+    def connect(self):
+        return Client(self.balancer, self.server, self.dbname)
+
+    def close(self):
+        while self.clients:
+            self.clients.pop().close()
+
+    def run(self, client, sql):
+        self.history.append(f"{self.clients.index(client)}: {sql}")
+        through, direct = client.run(sql)
+        assert through == direct, "\n".join(self.history)
+
+    def compare(self, client):
+        """A custom setting that another session has set locally may be empty where it would be missing (DIFFERENCES.md)."""
+        customs = "".join(f"coalesce(current_setting('{name}', true), ''), " for name in self.names)
+        through, direct = client.run(
+            f"""SELECT {customs} current_setting('work_mem'),
+                       coalesce(nullif(current_setting('pg_trgm.similarity_threshold', true), ''), '0.3'),
+                       ARRAY(SELECT pg_listening_channels() ORDER BY 1),
+                       ARRAY(SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid() ORDER BY 1)"""
+        )
+        assert through == direct, "\n".join([*self.history, f"state of {self.clients.index(client)}: {self.names}"])
+
+    def definition(self, function, bodies=BODIES):
+        if self.random.random() < 0.6:
+            self.names.append(f"app.n{len(self.names)}")
+        name = self.names[-1]
+        body = self.random.choice(bodies).format(name=name, suffix=name.partition(".")[2])
+        volatility = "STABLE" if body == "NULL" else ""
+        return f"CREATE OR REPLACE FUNCTION {function}(v text) RETURNS void LANGUAGE plpgsql {volatility} AS $$ BEGIN {body}; END $$"
+
+    def any_function(self):
+        return f"f{self.random.randrange(FUNCTIONS)}"
+
+    def define_directly(self, function):
+        sql = self.definition(function)
+        self.history.append(f"at the server: {sql}")
+        self.server.query(sql, dbname=self.dbname, user="app")
+
+    def define(self, client, sql):
+        self.history.append(f"{self.clients.index(client)}: {sql}")
+        client.through.execute(sql)
+
+    def any_call(self):
+        function, value = self.any_function(), self.random.randint(1, 9)
+        return self.random.choice(
+            [
+                f"SELECT {function}('{value}')",
+                f"SELECT {function}('{value}')",
+                f"INSERT INTO events VALUES ('{value}')",
+                f"DO $$BEGIN PERFORM {function}('{value}'); END$$",
+                f"SELECT {function}('{value}'); SELECT 1 / 0",
+                f"SELECT set_limit(0.{value})",
+                f"SET {self.random.choice(self.names)} = 'own{value}'",
+                f"RESET {self.random.choice(self.names)}",
+                "RESET ALL",
+            ]
+        )
+
+    # Steps. Each gets the client that acts.
+
+    def call(self, client):
+        self.run(client, self.any_call())
+
+    def replace(self, client):
+        self.define(client, self.definition(self.any_function()))
+
+    def transaction(self, client):
+        self.run(client, "BEGIN")
+        function = self.any_function()
+        self.run(client, f"SELECT {function}('1')")
+        self.define(self.another(client), self.definition(function))
+        self.run(client, "INSERT INTO events VALUES ('2')")  # taking a lock makes both twins see the new function
+        self.run(client, f"SELECT {function}('3')")
+        end = self.random.choice(["COMMIT", "COMMIT", "ROLLBACK", None])
+        return self.run(client, end) if end else self.reconnect(client)
+
+    def pin(self, client):
+        function = f"pins{len(self.history)}"
+        self.define(self.another(client), self.definition(function, PINNING_BODIES))
+        self.run(client, f"SELECT {function}('{self.random.randint(1, 9)}')")
+        for each in self.clients:
+            self.compare(each)
+        self.reconnect(client)
+
+    def reconnect(self, client):
+        number = self.clients.index(client)
+        self.history.append(f"{number}: reconnects")
+        client.close()
+        self.clients[number] = self.connect()
+
+    def reload(self, _):
+        self.history.append("reload")
+        self.balancer.reload()
+
+    def restart(self, _=None):
+        self.history.append("restart")
+        self.close()
+        self.balancer.stop()
+        self.define_directly(self.any_function())
+        self.balancer.start()
+        self.clients = [self.connect() for _ in range(CLIENTS)]
+
+    def replace_directly(self, _):
+        """No function is called until pgbalancer has noticed, which closes all its connections to the database."""
+        backends = "SELECT pid FROM pg_stat_activity WHERE datname = %s AND usename = 'app'"
+        pooled = {int(row["pool_backendpid"]) for row in self.balancer.show("POOL_POOLS") if row["database"] == self.dbname}
+        self.define_directly(self.any_function())
+        await_condition(lambda: not pooled & {pid for pid, in self.server.query(backends, [self.dbname])}, 10, "it is noticed")
+
+    def another(self, client):
+        return self.random.choice([other for other in self.clients if other is not client])
+
+    def play(self, steps, waits):
+        for number in range(FUNCTIONS):
+            self.define_directly(f"f{number}")
+        self.restart()
+        weights = {self.call: 30, self.replace: 6, self.transaction: 4, self.pin: 1, self.reconnect: 3, self.reload: 1, self.restart: 0.5}
+        plan = self.random.choices(list(weights), list(weights.values()), k=steps)
+        if waits:
+            plan[steps // 2] = self.replace_directly
+        for step in plan:
+            number = self.random.randrange(CLIENTS)
+            step(self.clients[number])
+            for other in [*self.random.sample(range(CLIENTS), 2), number]:
+                self.compare(self.clients[other])
+        for client in self.clients:
+            self.compare(client)
+
+
+@pytest.fixture
+def play(make_balancer, cluster, dbname):
+    def run(seed, waits):
+        cluster.primary.query(SCHEMA, dbname=dbname)
+        balancer = make_balancer(num_init_children=2, max_pool=3, start=False)
+        seed = int(os.environ.get("FUNCTION_STATE_SEED", seed))
+        with contextlib.closing(Scenario(seed, balancer, cluster.primary, dbname)) as scenario:
+            scenario.play(40, waits)
+
+    return run
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_clients_see_what_they_would_directly(play, seed):
+    play(seed, waits=False)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(300))
+def test_clients_see_what_they_would_directly_long(play, seed):
+    play(seed, waits=seed % 10 == 0)
