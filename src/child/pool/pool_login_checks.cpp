@@ -185,6 +185,9 @@ void Pools::find_connection_for_check(Lane &lane) {
 }
 
 void Pools::read_login_rights(ServerConnection &server) {
+    if (save_numbers(server, nullptr)) {
+        return; // their owner may need them meanwhile; give_back() comes here again
+    }
     lane_of(server).check.stage = LoginCheck::Stage::reads_catalog;
     server.send_internal_query(kMayLogIn, Purpose::rights);
     worker_.to_servers().flush();
