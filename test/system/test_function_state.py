@@ -111,6 +111,18 @@ def test_a_function_made_by_another_worker_during_the_transaction(make_balancer,
             assert [client for client in clients if show(client, name)] == [caller]
 
 
+def test_the_callers_settings_do_not_mislead_the_function_check(single, cluster, dbname):
+    decoy = "CREATE SCHEMA decoy; CREATE VIEW decoy.pg_proc AS SELECT 1 AS decoy;"
+    cluster.primary.query(TENANTS + decoy, dbname=dbname, user="app")
+    options = "-c search_path=decoy,public,pg_catalog -c standard_conforming_strings=off"
+    with single.connect(dbname=dbname, options=options) as caller, single.connect(dbname=dbname) as other:
+        caller.execute(ENTER)
+        caller.execute("CREATE VIEW entrance AS SELECT set_config('app.door', 'a', false)")
+        other.execute("SELECT 1")
+        caller.execute(f"{CALL}; TABLE entrance")
+        assert (tenants(other), show(other, "app.door"), tenants(caller), show(caller, "app.door")) == ([], None, ["a"], "a")
+
+
 def test_a_function_that_lives_for_one_transaction(single, cluster, dbname):
     cluster.primary.query(TENANTS, dbname=dbname, user="app")
     with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname) as other:

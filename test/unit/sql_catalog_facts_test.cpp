@@ -2,6 +2,7 @@
 #include "sql/catalog_facts.h"
 
 #include "sql/classifier.h"
+#include "sql/function_check_query.h"
 #include "sql/token_scanner.h"
 
 #include <cstdio>
@@ -309,9 +310,11 @@ struct BareNames {
 
 // The session's search_path is anybody's.
 void the_query_trusts_no_search_path(void **) {
-    const Classification what = classify_text(catalog_facts_query(), {});
+    // The digest at its beginning sets search_path instead.
+    const std::string_view query = catalog_facts_query().substr(function_digest_query().size());
+    const Classification what = classify_text(query, {});
     BareNames names;
-    const bool scanned = scan_tokens(catalog_facts_query(), {}, names);
+    const bool scanned = scan_tokens(query, {}, names);
     int bare = 0;
     for (const std::string &relation : what.relations) {
         const bool own =
