@@ -46,6 +46,17 @@ uint32_t SharedState::count_clients(std::string_view database, uint64_t own_key)
     return count;
 }
 
+std::vector<uint64_t> SharedState::cancel_keys_in(std::string_view database) const {
+    const uint64_t wanted = name_key(database);
+    std::vector<uint64_t> keys;
+    for_each_client([&](const FoundClient &client, int64_t) {
+        if (client.info.database == wanted) {
+            keys.push_back(client.cancel_key);
+        }
+    });
+    return keys;
+}
+
 void SharedState::note_termination(std::string_view database) const {
     termination_us(database).store(monotonic_now_us(), std::memory_order_relaxed);
 }

@@ -6,7 +6,9 @@ import pytest
 
 from support import frontend as fe
 from support.comparison import comparable
+from support.ports import free_port
 from support.raw_client import connected
+from support.rest_client import RestClient
 from support.waiting import await_condition
 
 
@@ -78,4 +80,34 @@ def test_clients_whose_server_processes_were_terminated_do_not_count(balancer, c
         application.rows("SELECT 1")
         for statement in statements:
             admin.rows(statement.format(dbname))
+    assert not exists(cluster, dbname)
+
+
+def test_force_disconnects_the_clients(balancer, cluster, dbname):
+    for target in cluster.primary, balancer:
+        with ExitStack() as stack:
+            applications = [stack.enter_context(connected(target, dbname)) for _ in range(10)]  # more than one worker takes
+            stranger, admin = (stack.enter_context(connected(target, "postgres", user)) for user in ("other", "postgres"))
+            assert errors(stranger.query(f"DROP DATABASE {dbname} WITH (FORCE)")) == ["42501"]
+            assert [application.value("SELECT 1") for application in applications] == ["1"] * 10
+            admin.rows(f"DROP DATABASE {dbname} WITH (FORCE)")
+            admin.rows(f"CREATE DATABASE {dbname} OWNER app")
+            assert [application.receive().sqlstate for application in applications] == ["57P01"] * 10
+
+
+@pytest.mark.long
+def test_ending_one_stuck_session_leaves_the_others_in_the_way(balancer, cluster, dbname):
+    with ExitStack() as stack:
+        _, stuck = (stack.enter_context(connected(balancer, dbname)) for _ in range(2))
+        admin = stack.enter_context(connected(balancer, "postgres", "postgres", timeout=30))
+        stuck.query("BEGIN")
+        admin.rows(f"SELECT pg_terminate_backend({stuck.value('SELECT pg_backend_pid()')})")
+        assert errors(admin.query(f"DROP DATABASE {dbname}")) == ["55006"]
+
+
+@pytest.mark.pooler_only
+def test_the_session_of_the_rest_api_is_not_in_the_way(make_balancer, cluster, dbname):
+    balancer = make_balancer(rest_api_sql_user="app", rest_api_sql_database=dbname, rest_api_helios_port=free_port())
+    assert RestClient(balancer.settings["rest_api_helios_port"]).post("/api/sql", {"query": "SELECT 1"}).status == 200
+    balancer.query(f"DROP DATABASE {dbname}", dbname="postgres")
     assert not exists(cluster, dbname)

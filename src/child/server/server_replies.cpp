@@ -323,7 +323,8 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
     if (timed_out_) {
         account_.note_idle_timeout();
     }
-    if (report.sqlstate == "57P01") {
+    // An administrator who ends an idle connection means all sessions of the database, not one that is stuck.
+    if (report.sqlstate == "57P01" && lessee_ == nullptr) {
         worker_.shared().note_termination(account_.database());
     }
     if (lessee_ == nullptr) {

@@ -37,6 +37,17 @@ void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool termi
     }
 }
 
+void ServingWorker::terminate_clients(std::string_view database) {
+    for (const uint64_t key : shared().cancel_keys_in(database)) {
+        CancelBody request{};
+        request.key_pid = static_cast<uint32_t>(key >> 32);
+        request.key_secret = static_cast<uint32_t>(key);
+        request.terminates = true;
+        late_cancels_.push_back({.request = request});
+    }
+    late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), std::chrono::microseconds(0), this);
+}
+
 // A session whose key no worker has may be on its way from one worker to another. If it is not found later either, it
 // has ended, or belongs to another pgbalancer.
 void ServingWorker::cancel_again(const LateCancel &cancel) {

@@ -86,6 +86,8 @@ class ServingWorker : public Worker {
     // Takes the request to the session with this key. Session::on_cancel_done() of the sender follows, perhaps at once.
     void route_cancel(const Session &sender, uint64_t key, bool terminates = false);
     void on_cancel_done(const CancelSender &sender) override;
+    // Ends the sessions of a database in all workers, after this turn of the loop.
+    void terminate_clients(std::string_view database);
 
     void on_write_lease() override;
     void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) override;

@@ -37,7 +37,11 @@ std::string users_detail(uint32_t count) {
 
 Session::Step Session::intercept_database_command(const LoneStatement &lone, const DatabaseCommand &command) {
     if (command.does == CommandKind::drop_by_force) {
-        worker_.shared().note_termination(command.database);
+        // The server decides whether the session may. See on_command_complete() for the clients.
+        if (awaits_answers() || !ensure_server()) {
+            return Step::wait;
+        }
+        lease_.to_settle().dropped_by_force = command.database;
         return Step::next;
     }
     const uint32_t clients = worker_.shared().count_clients(command.database, registration_.cancel_key());

@@ -7,6 +7,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/random.h"
+#include "common/rest_api_client.h"
 
 #include <algorithm>
 #include <utility>
@@ -382,7 +383,10 @@ void Session::tell_others() {
 // For other workers, which find it when it has a cancel key.
 void Session::publish_client(int64_t active_us) {
     ClientInfo info;
-    info.database = is_replication() ? 0 : SharedState::name_key(pool_->database());
+    // The REST API's sessions are a pool, too: between requests they must not keep a database from being dropped.
+    const std::string *application = application_name();
+    const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
+    info.database = is_replication() || of_api ? 0 : SharedState::name_key(pool_->database());
     info.server_user.set(pool_->user());
     ClientShm &entry = worker_.shared().client(worker_.index(), index_);
     entry.info.write(info);

@@ -392,6 +392,9 @@ void Session::on_command_complete(std::string_view tag) {
         statements_.remove(*lease_.statements.deallocating);
         lease_.statements.deallocating.reset();
     }
+    if (tag == "DROP DATABASE" && lease_.unsettled && !lease_.unsettled->dropped_by_force.empty()) {
+        worker_.terminate_clients(std::exchange(lease_.unsettled->dropped_by_force, {}));
+    }
     lease_.footprint.complete(tag);
     if (lease_.footprint.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
         server_->forget_statements();
@@ -401,6 +404,9 @@ void Session::on_command_complete(std::string_view tag) {
 
 void Session::on_error(const ServerReport &report) {
     lease_.footprint.note_error();
+    if (lease_.unsettled) {
+        lease_.unsettled->dropped_by_force.clear();
+    }
     bump(worker_.counters().errors);
     bump(worker_.shared().node_counters(worker_.index(), server_->node()).errors);
     if (report.sqlstate == "26000" && report.message.find(kServerStatementPrefix) != std::string_view::npos &&

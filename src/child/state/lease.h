@@ -27,6 +27,7 @@ struct Unsettled {
     CodeNames opaque_names;                    // of the opaque statements since the last probe
     bool unread_code = false;                  // since the last probe, a statement was too long to be read
     bool defines_function = false;             // the DDL of this transaction may create or replace one
+    std::string dropped_by_force;              // the database of a DROP DATABASE … WITH (FORCE) under way
     std::unique_ptr<std::string> large;        // of a Query passing through, what has not been searched for settings
 };
 

@@ -179,6 +179,7 @@ class SharedState {
     // last note_termination() for it.
     uint32_t count_clients(std::string_view database, uint64_t own_key) const;
     void note_termination(std::string_view database) const;
+    std::vector<uint64_t> cancel_keys_in(std::string_view database) const; // of all its clients
 
     // -- Limits that hold over all workers. These four take the lock: of two clients that come for the last place,
     // exactly one gets it. The worker itself asks. False: `limit` clients have a place in that slot already.

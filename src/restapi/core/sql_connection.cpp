@@ -1,6 +1,7 @@
 #include "restapi/core/sql_connection.h"
 
 #include "common/auth_address.h"
+#include "common/rest_api_client.h"
 
 #include <algorithm>
 #include <utility>
@@ -67,9 +68,12 @@ void SqlConnection::log_in(const Config &config) {
                               "gssencmode",
                               "options",
                               nullptr};
-    const char *values[] = {address.c_str(),  port.c_str(),          user.c_str(), config.rest_api_sql_password.c_str(),
-                            database.c_str(), "pgbalancer REST API", "UTF8",       "disable",
-                            "disable",        options.c_str(),       nullptr};
+    const char *values[] = {address.c_str(),  port.c_str(),
+                            user.c_str(),     config.rest_api_sql_password.c_str(),
+                            database.c_str(), kRestApiApplicationName,
+                            "UTF8",           "disable",
+                            "disable",        options.c_str(),
+                            nullptr};
     stage_ = Stage::connecting;
     largest_row_ = 0;
     if (address.empty()) {
