@@ -160,6 +160,15 @@ def test_when_every_server_connection_is_taken(single_server_balancer, cluster, 
         assert sqlstates(running.receive_ready()) == ["57014"]
 
 
+@pytest.mark.pooler_only
+def test_a_superuser_does_not_wait_for_a_server_connection(single_server_balancer, cluster, database):
+    with connected(single_server_balancer, database, "postgres") as admin, connected(single_server_balancer, database) as running:
+        running.send(fe.query(BLOCKED))
+        await_blocked(cluster, database, 1)
+        assert admin.value(f"SELECT pg_cancel_backend({running.key[0]})") == "t"
+        assert sqlstates(running.receive_ready()) == ["57014"]
+
+
 @pytest.mark.skipif(not node.available(), reason="node or npm is not installed")
 def test_a_timeout_of_knex(balancer, dbname):
     assert node.run(Path(__file__).parent / "node" / "knex_timeout.js", balancer, dbname) == "KnexTimeoutError 0\n"

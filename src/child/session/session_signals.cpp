@@ -78,9 +78,10 @@ Session::Step Session::intercept_signal(const LoneStatement &lone, const Backend
 }
 
 // An application cancels its statements when they are slow, and then they may hold all server connections. A role may
-// always signal itself, so the check is left out where it would have to wait for them.
+// always signal itself, and a superuser any role, so the check is left out where it would have to wait for them.
 Session::Step Session::check_signal(const BackendSignal &signal, std::string_view role) {
-    if (server_ == nullptr && role == pool_->user() && !settings_.has_role()) {
+    const bool may_anyway = role == pool_->user() || settings_.was_told("is_superuser", "on");
+    if (server_ == nullptr && may_anyway && !settings_.has_role()) {
         const bool all_taken =
             worker_.counters().active_connections.load(std::memory_order_relaxed) >= worker_.shared().sizes().max_pool;
         if (all_taken || worker_.pools().bars(worker_.pools().primary())) {
