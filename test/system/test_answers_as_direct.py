@@ -63,6 +63,18 @@ def test_an_application_name_that_is_not_ascii(target, cluster, name, encoding):
     assert shown(target) == shown(cluster.primary)
 
 
+def test_startup_values_are_not_converted(target, cluster):
+    def shown(where):
+        options = "-c search_path=größe,public -c app.unit=Größe".encode()
+        with connected(where, client_encoding="LATIN1", options=options) as client:
+            values = [client.rows("SHOW search_path"), client.rows("SHOW app.unit")]
+            client.query("BEGIN")
+            client.query("RESET ALL")
+            return [*values, client.rows("SHOW search_path"), client.rows("SHOW app.unit")]
+
+    assert shown(target) == shown(cluster.primary)
+
+
 @pytest.mark.pooler_only
 def test_own_answers_are_in_the_encoding_of_the_client(balancer, cluster):
     with cluster.database("größe_€") as dbname, connected(balancer, dbname) as client:

@@ -141,14 +141,4 @@ void LoneStatement::append_true(std::string &out) const {
     }
 }
 
-std::string unconverted_literal(std::string_view bytes) {
-    constexpr std::string_view kDigits = "0123456789abcdef";
-    std::string out = "E'";
-    for (const char c : bytes) {
-        const auto byte = static_cast<unsigned char>(c);
-        out += {'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 0xfU]};
-    }
-    return out + "'";
-}
-
 } // namespace pgbalancer

@@ -44,7 +44,4 @@ struct LoneStatement {
     uint32_t most_rows = 0;
 };
 
-// A string constant for bytes of a startup packet, which the server takes as they are in any client_encoding.
-std::string unconverted_literal(std::string_view bytes);
-
 } // namespace pgbalancer

@@ -1,5 +1,6 @@
 // session_login.cpp: Session from the first packet to the first ReadyForQuery.
 #include "child/pool/pool.h"
+#include "child/protocol/client_encoding.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
@@ -8,6 +9,8 @@
 #include "common/log.h"
 #include "common/random.h"
 #include "common/rest_api_client.h"
+#include "common/typed_text.h"
+#include "common/words.h"
 
 #include <algorithm>
 #include <utility>
@@ -17,6 +20,10 @@ namespace pgbalancer {
 namespace {
 
 ParameterSet::Entries settings_of(const StartupMessage &startup) {
+    const bool other_encoding = std::ranges::any_of(startup.settings, [](const auto &setting) {
+        const auto &[name, value] = setting;
+        return same_word(name, "client_encoding") && !same_word(value, "UTF8");
+    });
     ParameterSet::Entries entries;
     for (const auto &[name, value] : startup.settings) {
         std::string lower(name);
@@ -25,7 +32,11 @@ ParameterSet::Entries settings_of(const StartupMessage &startup) {
                 c = static_cast<char>(c - 'A' + 'a');
             }
         }
-        entries.push_back({std::move(lower), setting_statement(name, value)});
+        // PostgreSQL does not convert the values in a startup packet, whatever client_encoding is. It would refuse a
+        // literal with bytes that are not valid in the server's encoding, so those are left to be converted.
+        const bool unconverted = other_encoding && !std::ranges::all_of(value, is_ascii) && is_utf8(value);
+        entries.push_back({std::move(lower),
+                           unconverted ? unconverted_setting_statement(name, value) : setting_statement(name, value)});
     }
     return entries;
 }

@@ -1,5 +1,7 @@
 #include "child/state/parameter_set.h"
 
+#include "common/number_text.h"
+
 #include <algorithm>
 #include <cstdlib>
 #include <cstring>
@@ -182,6 +184,16 @@ std::string quote_literal(std::string_view text) {
     return out;
 }
 
+std::string unconverted_literal(std::string_view bytes) {
+    constexpr std::string_view kDigits = "0123456789abcdef";
+    std::string out = "E'";
+    for (const char c : bytes) {
+        const auto byte = static_cast<unsigned char>(c);
+        out += {'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 0xfU]};
+    }
+    return out + "'";
+}
+
 std::string quote_setting_name(std::string_view name) {
     std::string out = "\"";
     for (const char c : name) {
@@ -202,6 +214,10 @@ std::string setting_statement(std::string_view name, std::string_view value) {
     return std::string(kSetConfig) + quote_literal(name) + ", " + quote_literal(value) + ", false)";
 }
 
+std::string unconverted_setting_statement(std::string_view name, std::string_view value) {
+    return std::string(kSetConfig) + quote_literal(name) + ", " + unconverted_literal(value) + ", false)";
+}
+
 std::string reset_statement(std::string_view name) {
     return std::string(kSetConfig) + quote_literal(name) + ", NULL, false)";
 }
@@ -214,6 +230,11 @@ ParameterSet::Entry setting_in_statement(std::string_view statement) {
         const bool escapes = statement[at - 2] == 'E';
         for (; at < statement.size(); at++) {
             const char c = statement[at];
+            if (escapes && statement.substr(at, 2) == "\\x") {
+                text.push_back(static_cast<char>(number_or_zero<uint8_t>(statement.substr(at + 2, 2), 16)));
+                at += 3;
+                continue;
+            }
             if (c == '\'' || (c == '\\' && escapes)) {
                 if (at + 1 == statement.size() || statement[at + 1] != c) {
                     break;
@@ -238,8 +259,12 @@ std::string without_query(std::string_view statement) {
     const ParameterSet::Entry entry = setting_in_statement(statement);
     const bool is_list = std::ranges::any_of(
         kNameLists, [&entry](const char *name) { return strcasecmp(entry.name.c_str(), name) == 0; });
-    return is_list ? std::string(statement)
-                   : "SET " + quote_setting_name(entry.name) + " TO " + quote_literal(entry.value);
+    if (is_list) {
+        return std::string(statement);
+    }
+    const bool converted = statement == setting_statement(entry.name, entry.value);
+    return "SET " + quote_setting_name(entry.name) + " TO " +
+           (converted ? quote_literal(entry.value) : unconverted_literal(entry.value));
 }
 
 std::string settings_difference(const ParameterSet &from, const ParameterSet &to, SettingsPart part) {

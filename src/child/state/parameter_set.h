@@ -120,14 +120,18 @@ class ParameterSetTable {
 TransactionIsolation isolation_named(std::string_view text);
 
 std::string quote_literal(std::string_view text);
+// A string constant for bytes of a startup packet, which the server takes as they are in any client_encoding.
+std::string unconverted_literal(std::string_view bytes);
 std::string quote_setting_name(std::string_view name);
 // Whether ParameterSet::meaning() has the setting, by its lower-cased name.
 bool decides_meaning(std::string_view name);
 // The statement that sets a parameter to a value as PostgreSQL prints or takes it at startup.
 std::string setting_statement(std::string_view name, std::string_view value);
+// The same with unconverted_literal() for the value.
+std::string unconverted_setting_statement(std::string_view name, std::string_view value);
 // The statement that gives a parameter its default. Unlike RESET, it creates a custom setting that does not exist.
 std::string reset_statement(std::string_view name);
-// The inverse of setting_statement(): name and value.
+// Name and value in a statement that setting_statement() or unconverted_setting_statement() has made.
 ParameterSet::Entry setting_in_statement(std::string_view statement);
 // What does the same as a statement that setting_statement() made without being a query, or that itself if nothing
 // does.
