@@ -156,6 +156,18 @@ def test_check_reads_as_whom_work_dir_belongs_to(make_service):
     assert balancer.command("check").returncode == 0
 
 
+def test_check_needs_no_right_to_the_parent_of_a_work_dir_that_exists(make_service, session_directory):
+    parent = session_directory.make("roots")
+    os.chown(parent, 0, 0)
+    parent.chmod(0o755)
+    (parent / "work").mkdir()
+    os.chown(parent / "work", pwd.getpwnam(ACCOUNT).pw_uid, -1)
+    balancer = make_service(pgbalancer_user=None, work_dir=parent / "work")
+    balancer.passwd_path.chmod(0o644)
+    checked = balancer.command("check")
+    assert checked.returncode == 0 and f'"{parent}"' not in checked.stdout + checked.stderr
+
+
 @pytest.mark.parametrize("prefix", ["", "rest_api_", "backend_"])
 def test_check_finds_a_key_that_the_owner_of_work_dir_cannot_read(make_service, session_directory, prefix):
     """Only a pgbalancer that root starts can read root's keys."""

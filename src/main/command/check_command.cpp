@@ -53,7 +53,8 @@ std::vector<std::string> missing_directories(const Config &config) {
     std::erase_if(needed, [&](const std::string &directory) { return does_without(config, directory); });
     if (config.pgbalancer_user.empty() && service_starter(config.source_path) == ServiceStarter::nobody) {
         needed.push_back(std::filesystem::path(config.pid_file_name).parent_path());
-        needed.push_back(std::filesystem::path(config.work_dir).parent_path());
+        const std::filesystem::path work_dir = config.work_dir;
+        needed.push_back(access(work_dir.c_str(), F_OK) == 0 ? work_dir : work_dir.parent_path());
     }
     if (!config.pgbalancer_user.empty()) { // who starts it as root has these made
         std::erase(needed, std::filesystem::path(config.pid_file_name).parent_path().string());
