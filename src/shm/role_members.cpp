@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <functional>
+#include <span>
 #include <unordered_set>
 
 namespace pgbalancer {
@@ -23,7 +24,8 @@ bool RoleMembers::has(std::string_view member, std::string_view role) const {
     std::vector<uint64_t> to_visit{role_key(member)};
     std::unordered_set<uint64_t> seen{to_visit.front()};
     while (!to_visit.empty()) {
-        const auto granted = std::ranges::equal_range(grants_, to_visit.back(), {}, &Grant::member);
+        const std::span<const Grant> granted(std::ranges::lower_bound(grants_, to_visit.back(), {}, &Grant::member),
+                                             std::ranges::upper_bound(grants_, to_visit.back(), {}, &Grant::member));
         to_visit.pop_back();
         if (std::ranges::binary_search(granted, wanted, {}, &Grant::role)) {
             return true;

@@ -44,7 +44,8 @@ char read_message(char type, FieldReader &fields, LoneStatement &lone) {
         return lone.messages.empty() ? 'P' : '\0';
     case 'B': return !bound && read_bind(fields, lone) ? 'B' : '\0';
     case 'D':
-        if (fields.u8() != (bound ? 'P' : 'S') || fields.string() != (bound ? lone.portal : lone.name)) {
+        if (static_cast<char>(fields.u8()) != (bound ? 'P' : 'S') ||
+            fields.string() != (bound ? lone.portal : lone.name)) {
             return '\0';
         }
         return bound ? 'd' : 'D';
