@@ -53,7 +53,10 @@ code(class, object, name, writes, text) AS MATERIALIZED (
             FROM part p WHERE strpos(p.tree, ':funcid 2078 ') > 0
           UNION ALL
           SELECT 'pg_proc'::regclass::oid, oid, proname, false, to_jsonb(f.*) ->> 'prosqlbody'
-            FROM pg_proc f WHERE oid >= 16384 AND prosrc = '') s(class, object, name, writes, tree),
+            FROM pg_proc f WHERE oid >= 16384 AND prosrc = ''
+          UNION ALL
+          SELECT 'pg_proc'::regclass::oid, oid, proname, false, proargdefaults::text
+            FROM pg_proc WHERE oid >= 16384 AND proargdefaults IS NOT NULL) s(class, object, name, writes, tree),
          regexp_matches(s.tree, $r$:funcid 2078 [^{]*\{(?:CONST [^[}]*\[ ([-0-9 ]*) \])?$r$, 'g') m
 ),
 library(object, name) AS MATERIALIZED (
@@ -95,8 +98,8 @@ reach(kind, class, object, name, writes) AS (
 SELECT 'login trigger', '', '' FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'
 UNION SELECT kind, name::text, CASE WHEN writes THEN 'w' ELSE '' END FROM reach WHERE name IS NOT NULL
 UNION SELECT 'loads', name::text, '' FROM library
-UNION SELECT 'sets', lower(replace(m[1], '"', '')), ''
-        FROM code, regexp_matches(text, $r$(?:set_config"?\s*\(\s*'+|\mset\s+(?:session\s+)?)("?[[:alpha:]_][\w$]*"?(?:\."?[[:alpha:]_][\w$]*"?)+)$r$, 'gi') m;)sql";
+UNION SELECT 'sets', lower(replace(m[1], '"', '') COLLATE "C"), ''
+        FROM code, regexp_matches(text, $r$(?:set_config"?\s*\(\s*'+|\mset\s+(?:session\s+)?)("?(?![\d$])(?:[\w$]|[^\x01-\x7f])+"?(?:\."?(?![\d$])(?:[\w$]|[^\x01-\x7f])+"?)+)$r$, 'gi') m;)sql";
 
 } // namespace
 

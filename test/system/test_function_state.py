@@ -39,6 +39,10 @@ WAYS = {
     "trigger": (function("on_visit", "PERFORM set_config('app.tenant', NEW.tenant, false)", "trigger") + TRIGGER, VISIT),
     "view": ("CREATE VIEW entrance AS SELECT set_config('app.tenant', 'a', false)", "TABLE entrance"),
     "default": ("CREATE TABLE logins (t text DEFAULT set_config('app.tenant', 'a', false))", "INSERT INTO logins DEFAULT VALUES"),
+    "default of an argument": (
+        "CREATE FUNCTION enter(v text DEFAULT set_config('app.tenant', 'a', false)) RETURNS text LANGUAGE sql AS 'SELECT v'",
+        "SELECT enter()",
+    ),
     "computed name": (COMPUTED, "SELECT put('a')"),
     "computed SET": (function("enter", "EXECUTE format('SET app.%s = %L', 'tenant', v)"), CALL),
     "computed name in a callee": (COMPUTED + function("enter", "PERFORM put(v)"), CALL),
@@ -121,6 +125,16 @@ def test_the_callers_settings_do_not_mislead_the_function_check(single, cluster,
         other.execute("SELECT 1")
         caller.execute(f"{CALL}; TABLE entrance")
         assert (tenants(other), show(other, "app.door"), tenants(caller), show(caller, "app.door")) == ([], None, ["a"], "a")
+
+
+def test_a_name_that_is_not_ascii(single, cluster, dbname):
+    """The function texts are searched in the collation "C", where "é" is no letter."""
+    cluster.primary.query(function("enter", "PERFORM set_config('app.sociÉté', v, false)"), dbname=dbname)
+    with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname, client_encoding="LATIN1") as other:
+        caller.execute(CALL)
+        assert [show(client, "app.sociÉté") for client in (other, caller)] == [None, "a"]
+        other.execute("SELECT enter('b')")
+        assert [show(client, "app.sociÉté") for client in (caller, other)] == ["a", "b"]
 
 
 def test_a_function_that_lives_for_one_transaction(single, cluster, dbname):

@@ -1,6 +1,8 @@
 #include "child/state/probe.h"
 
+#include "child/protocol/client_encoding.h"
 #include "child/protocol/wire.h"
+#include "common/typed_text.h"
 #include "sql/catalog_facts.h"
 
 #include <algorithm>
@@ -54,6 +56,11 @@ void UnreadCalls::add(std::string_view name) {
 
 namespace {
 
+// The names come from all sessions of the database, and this one may have another client_encoding.
+std::string setting_name_literal(const std::string &name) {
+    return std::ranges::all_of(name, is_ascii) || !is_utf8(name) ? quote_literal(name) : unconverted_literal(name);
+}
+
 // Who the session is: its role counts as a setting.
 void append_role(std::string &sql, const ProbeQuestion &question) {
     sql += R"sql(
@@ -102,7 +109,7 @@ HAVING NOT pg_catalog.pg_has_role(current_user, 'pg_read_all_settings', 'USAGE')
     }
     std::string names;
     for (const auto &name : question.custom_settings) {
-        names += (names.empty() ? "" : ", ") + quote_literal(name);
+        names += (names.empty() ? "" : ", ") + setting_name_literal(name);
     }
     // Those of a library that is loaded have a value without having been set; pg_settings has told of them. An empty
     // value counts only where the default is another. To learn the default, the setting is reset for a moment.
@@ -125,7 +132,7 @@ void append_digest(std::string &sql, const ProbeQuestion &question) {
         "\n  FROM (SELECT pg_catalog.string_agg(pg_catalog.concat(pg_catalog.current_setting(n, true)), E'\\n')"
         " FROM pg_catalog.unnest(ARRAY[";
     for (const auto &name : question.custom_settings) {
-        sql += quote_literal(name) + ", ";
+        sql += setting_name_literal(name) + ", ";
     }
     sql += "'role', 'session_authorization'] OPERATOR(pg_catalog.||) '{" + std::string(question.watched) +
            "}'::pg_catalog.text[]) n) d(v);";
