@@ -1,7 +1,7 @@
 // The queries whose rows read_function_row() understands (child/state/function_watch.h). Rows are (kind, name, value):
 //
 //   functions      name is a digest that changes with every function, trigger, view, rule and policy
-//   login trigger  the database has one
+//   login trigger  the database has one; value 'keeps' if its function is among those of that kind
 //   sets           a setting with a dot in its name that some function, view or default sets
 //   keeps          a function or relation that leaves state which no probe can find, such as a setting whose name is
 //                  computed; value 'w' if only writing the relation does
@@ -74,7 +74,7 @@ reach(kind, class, object, name, writes) AS (
         OR text ~* $r$\msetseed\s*\($r$
         OR text ~* $r$\mdblink_connect$r$ AND text !~* 'dblink_disconnect')
    UNION ALL
-   SELECT 'loads', 'pg_proc'::regclass::oid, object, name, false FROM library WHERE name ~* 'set|able|config')
+   SELECT 'loads', 'pg_proc'::regclass::oid, object, name, false FROM library WHERE name ~* 'set|enable|disable|config')
   UNION
   SELECT r.kind, caller.*
     FROM reach r, LATERAL (
@@ -95,7 +95,9 @@ reach(kind, class, object, name, writes) AS (
         FROM pg_inherits i JOIN pg_class t ON t.oid = i.inhparent WHERE r.class = 'pg_class'::regclass AND i.inhrelid = r.object
     ) caller
 )
-SELECT 'login trigger', '', '' FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'
+SELECT 'login trigger', '',
+       CASE WHEN evtfoid IN (SELECT object FROM reach WHERE kind = 'keeps' AND class = 'pg_proc'::regclass) THEN 'keeps' ELSE '' END
+  FROM pg_event_trigger WHERE evtevent = 'login' AND evtenabled <> 'D'
 UNION SELECT kind, name::text, CASE WHEN writes THEN 'w' ELSE '' END FROM reach WHERE name IS NOT NULL
 UNION SELECT 'loads', name::text, '' FROM library
 UNION SELECT 'sets', lower(replace(m[1], '"', '') COLLATE "C"), ''

@@ -288,6 +288,39 @@ def test_every_session_starts_with_what_the_login_trigger_sets(statements, singl
     assert conversation(single) == conversation(cluster.primary)
 
 
+def test_a_login_trigger_overrides_the_clients_startup_values(single, cluster, dbname):
+    make_login_trigger(cluster, dbname, "PERFORM set_config('app.tenant', '42', false); SET work_mem = '7MB'")
+
+    def conversation(target):
+        seen = []
+        for _ in range(2):
+            with target.connect(dbname=dbname, user="app", options="-c app.tenant=7 -c work_mem=5MB") as client:
+                for statement in "SELECT 1", "DO 'BEGIN END'", "RESET ALL":
+                    client.execute(statement)
+                    seen.append((show(client, "app.tenant"), show(client, "work_mem")))
+        return seen
+
+    assert conversation(single) == conversation(cluster.primary)
+
+
+def test_a_login_trigger_that_computes_the_name(small, cluster, dbname):
+    make_login_trigger(cluster, dbname, "PERFORM set_config('app.' || 'tenant', '42', false)")
+    for _ in range(4):
+        with small.connect(dbname=dbname) as client:
+            assert show(client, "app.tenant") == "42"
+            client.execute("DISCARD ALL")
+
+
+@pytest.mark.long
+def test_a_value_that_a_login_trigger_looks_up_is_renewed(single, cluster, dbname):
+    cluster.primary.query("CREATE TABLE assigned AS SELECT '42' AS tenant; GRANT SELECT ON assigned TO app", dbname=dbname)
+    make_login_trigger(cluster, dbname, "PERFORM set_config('app.tenant', tenant, false) FROM assigned")
+    with single.connect(dbname=dbname) as earlier:
+        assert show(earlier, "app.tenant") == "42"
+        cluster.primary.query("UPDATE assigned SET tenant = '43'", dbname=dbname)
+        await_condition(lambda: single.query("SHOW app.tenant", dbname=dbname) == [("43",)], 10, interval=0.2)
+
+
 def test_a_temporary_table_of_a_login_trigger_is_not_shared(small, cluster, dbname):
     make_login_trigger(cluster, dbname, "CREATE TEMP TABLE notes (text text)")
     with small.connect(dbname=dbname) as first, small.connect(dbname=dbname) as second:

@@ -5,14 +5,30 @@
 #include "child/server/server_connection.h"
 #include "common/log.h"
 
+#include <algorithm>
 #include <utility>
 
 namespace pgbalancer {
+
+namespace {
+
+// A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
+constexpr int64_t kLoginSettingsHoldMs = 8000;
+
+} // namespace
 
 // For a connection that is free, and in no idle list. True: it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
     Database &known = server.account().known();
     Inspection &inspection = server.inspection();
+    if (inspection.discard_due) {
+        if (!save_numbers(server, nullptr)) { // else it comes here again
+            inspection.discard_due = false;
+            server.send_internal_query("DISCARD ALL", Purpose::discard);
+            worker_.to_servers().flush();
+        }
+        return true;
+    }
     const uint64_t generation = worker_.shared().functions_generation().load(std::memory_order_acquire);
     inspection.question =
         known.functions.question_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
@@ -72,7 +88,11 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
                error->message.c_str());
     }
     if (!inspection.question) {
-        inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0;
+        inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
+                                      server.account().known().functions.details().login_trigger_keeps_state;
+        if (!found.settings.empty()) {
+            inspection.replace_ms = server.opened_ms() + kLoginSettingsHoldMs;
+        }
         server.established().note_login_settings(std::move(found.settings));
     } else if (error != nullptr) {
         server.account().known().functions.take_failure(server.node(), inspection.question);
@@ -112,7 +132,8 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
 }
 
 // Since the check before, sessions may have run changed code without the probe that it needs. So the connections to
-// that database and node are in an unknown state. Idle ones are closed now, the others when their lease ends.
+// that database and node get DISCARD ALL before their next lease, and are closed as soon as a login check shows that
+// they can be replaced. Closing them at once would disconnect open sessions whose password has just been changed.
 void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
     const Database &known = checked.account().known();
     log_at(LogLevel::debug, "node %d, database %s: functions have changed; renewing server connections",
@@ -122,12 +143,19 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
             server->state() < ServerConnection::State::idle) {
             continue;
         }
-        server->mark_stale();
+        Inspection &inspection = server->inspection();
+        inspection.discard_due = true;
+        inspection.next_ms = 0;
+        inspection.replace_ms = std::min(inspection.replace_ms, worker_.now_ms());
+        if (server->established().has_login_settings()) {
+            server->mark_stale(); // DISCARD ALL would remove them
+        }
         if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
             server->established().distrust_settings_after(known.custom_settings.size());
         }
         if (server->state() == ServerConnection::State::idle && !server->cancel_in_flight()) {
-            retire(*server);
+            std::erase(lane_of(*server).idle, server.get());
+            give_back(*server);
         }
     }
 }

@@ -14,8 +14,6 @@ namespace {
 
 constexpr int64_t kAssumedBehindMs = 10000;
 constexpr int64_t kSpareMs = 500; // who has been idle so long may make room for somebody else
-// A login that the primary has accepted so shortly before a connection reaches its age shows that it can be replaced.
-constexpr int64_t kCheckedAheadMs = 1000;
 
 } // namespace
 
@@ -129,17 +127,14 @@ bool Pools::may_be_behind(const ServerConnection &server) const {
 // Where no new one can be had just now, an old one is better than none.
 void Pools::expire_aged(int64_t now_ms) {
     const int64_t most_ms = worker_.config().connection_max_age.count();
-    if (most_ms == 0) {
-        return;
-    }
-    const int64_t ahead_ms = std::min(kCheckedAheadMs, most_ms / 2);
     for (const auto &server : slots_) {
         if (server == nullptr || server->stale() || server->state() < ServerConnection::State::idle ||
             bars(server->node())) {
             continue;
         }
-        const int64_t due_ms = server->opened_ms() + server->share_of(most_ms);
-        if (now_ms >= due_ms - ahead_ms && can_be_replaced(*server, due_ms - ahead_ms) && now_ms >= due_ms) {
+        const int64_t aged_ms = most_ms == 0 ? INT64_MAX : server->opened_ms() + server->share_of(most_ms);
+        const int64_t due_ms = std::min(aged_ms, server->inspection().replace_ms);
+        if (now_ms >= due_ms && can_be_replaced(*server, due_ms)) {
             expire(*server);
         }
     }

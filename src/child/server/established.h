@@ -32,12 +32,16 @@ class Established {
     bool note_custom(const std::string &name);
     void note_temp_schema() { has_temp_schema_ = true; }
     bool has_temp_schema() const { return has_temp_schema_; }
-    void discard_all() { now_ = born_with_; }
+    void discard_all() {
+        now_ = born_with_;
+        trusted_settings_ = SIZE_MAX;
+    }
 
     // -- What a login trigger has set (PostgreSQL 17). Every session starts with these values, so they are not among
     // now(). A session that changes or resets one has it among its own settings from then on, and the connection fits
     // only such sessions.
     void note_login_settings(ParameterSet::Entries found) { login_settings_ = std::move(found); }
+    const ParameterSet::Entries &login_settings() const { return login_settings_; }
     bool has_login_settings() const { return !login_settings_.empty(); }
 
     // A function was changed past pgbalancer, and an earlier session may have called it here. Only the first `count`

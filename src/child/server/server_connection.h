@@ -41,10 +41,12 @@ class Worker;
 
 // The function checks and the login probe of one connection (pool_inspection.cpp).
 struct Inspection {
-    int64_t next_ms = 0;         // until then the connection is lent without a look at what is due
-    FunctionQuestion question;   // the function check under way, alone or with a probe
-    bool under_way = false;      // the pool waits for an answer
-    bool numbers_wanted = false; // meanwhile, a session has asked for the sequence values that the connection holds
+    int64_t next_ms = 0;            // until then the connection is lent without a look at what is due
+    FunctionQuestion question;      // the function check under way, alone or with a probe
+    bool under_way = false;         // the pool waits for an answer
+    bool numbers_wanted = false;    // meanwhile, a session has asked for the sequence values that the connection holds
+    int64_t replace_ms = INT64_MAX; // then it is closed as if it had reached connection_max_age
+    bool discard_due = false;       // a changed function may have left something there
     bool login_probed = false;
     bool login_left_state = false; // a login trigger has left more than settings: only one session may use it
 };

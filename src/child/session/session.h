@@ -442,7 +442,8 @@ class Session final : public Waiter {
     // session_lease.cpp: from the pool, with the session's settings
     bool lease();
     void attach(ServerConnection &server);
-    bool inherits_statements();
+    [[gnu::cold]] void take_login_state();
+    [[gnu::cold]] bool inherits_statements();
     void bring_in_line(bool deallocate = false);
 
     // session_resets.cpp: one that was started with them, where a statement resets some

@@ -60,11 +60,19 @@ void Session::attach(ServerConnection &server) {
     if (is_replication()) {
         return;
     }
-    if (server.inspection().login_left_state) {
-        server.mark_stale();
-        set_pins(pins_ | (destination_.is_read() ? kNotPinned : kPinnedByUnknown));
+    if (server.inspection().login_probed) {
+        take_login_state();
     }
     bring_in_line((client_user_ || !server.mapped_user().empty()) && inherits_statements());
+}
+
+// Takes over what a login trigger has done on the server connection.
+void Session::take_login_state() {
+    settings_.follow_login_trigger(server_->established().login_settings());
+    if (server_->inspection().login_left_state) {
+        server_->mark_stale();
+        set_pins(pins_ | (destination_.is_read() ? kNotPinned : kPinnedByUnknown));
+    }
 }
 
 // Whether the server connection has prepared statements of another client user. A view or a function could show their

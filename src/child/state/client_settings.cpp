@@ -63,6 +63,19 @@ void ClientSettings::set(std::string_view name, std::string_view statement) {
     now_ = now_->table().with(*now_, name, statement);
 }
 
+void ClientSettings::follow_login_trigger(const ParameterSet::Entries &set_by_it) {
+    if (set_by_it.empty() || std::exchange(followed_login_trigger_, true)) {
+        return;
+    }
+    for (const ParameterSet::Entry &entry : set_by_it) {
+        const std::string *at_start = at_start_->find(entry.name);
+        const std::string *now = now_->find(entry.name);
+        if (at_start != nullptr && now != nullptr && *now == *at_start) {
+            set(entry.name, entry.value);
+        }
+    }
+}
+
 ParameterSetRef ClientSettings::reset(std::string_view name, bool restores) {
     ParameterSetTable &table = now_->table();
     const ParameterSetRef defaults = name == "all" ? table.empty() : table.without(*now_, name);

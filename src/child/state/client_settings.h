@@ -48,6 +48,8 @@ class ClientSettings {
     // -- What statements have done. Each of the last two returns what the server connection has now, which is less than
     // the client's where that does not restore.
     void set(std::string_view name, std::string_view statement);
+    // A login trigger runs after the startup values are set, so its values win. Only the first call counts.
+    void follow_login_trigger(const ParameterSet::Entries &set_by_it);
     ParameterSetRef reset(std::string_view name, bool restores);
     // `found` there by a probe, which has asked for the settings of these names, too.
     ParameterSetRef take_over(ParameterSet::Entries found, const std::vector<std::string> &asked, bool restores);
@@ -78,6 +80,7 @@ class ClientSettings {
     ParameterSetRef told_;
     LexRules lex_rules_; // by told_
     bool needs_birth_ = false;
+    bool followed_login_trigger_ = false;
     bool chose_role_ = false;
 };
 

@@ -73,6 +73,7 @@ bool read_function_row(std::string_view kind, std::string_view name, std::string
         answer.digest = name;
     } else if (kind == "login trigger") {
         answer.login_trigger = true;
+        answer.login_trigger_keeps_state |= value == "keeps";
     } else if (kind == "sets") {
         answer.custom_settings.emplace_back(name);
     } else if (kind == "keeps") {

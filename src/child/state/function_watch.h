@@ -56,6 +56,7 @@ struct FunctionAnswer {
     std::string digest;
     // The details, if they were asked for:
     bool login_trigger = false;
+    bool login_trigger_keeps_state = false;
     std::vector<std::string> custom_settings;
     CodeNames keep_state;   // leave state that no probe can find
     CodeNames load_library; // may change a setting that did not exist when the probe listed the settings
