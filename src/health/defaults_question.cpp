@@ -19,6 +19,13 @@ std::string setting_hash() {
 // The whole row, since its columns differ between versions: PostgreSQL 16 has added the SET option.
 std::string membership_hash() { return "pg_catalog.hashtextextended(m::pg_catalog.text, 0)"; }
 
+// Rights to set a parameter, which decide about startup values. pg_parameter_acl (6243) exists since PostgreSQL 15;
+// pg_shdepend names its grantees in a way that every version can be asked for.
+std::string parameter_grants() {
+    return "(SELECT pg_catalog.hashtextextended(g::pg_catalog.text, 0) AS hash FROM pg_catalog.pg_shdepend g "
+           "WHERE g.dbid OPERATOR(pg_catalog.=) 0 AND g.classid OPERATOR(pg_catalog.=) 6243) p";
+}
+
 // Whether a default for `role` takes effect depends on the grants that lead from the login role to that role, and on
 // its name. Gives (member, role, hash) for every grant that a login role with such a default can reach.
 std::string grants_behind_default_roles() {
@@ -50,7 +57,8 @@ std::string prepare_defaults_look() {
            "pg_catalog.hashint8extended(" +
            role_hash() + ", r.rolconnlimit) AS hash FROM pg_catalog.pg_roles r UNION ALL SELECT " + setting_hash() +
            " FROM pg_catalog.pg_db_role_setting s UNION ALL SELECT " + membership_hash() +
-           " FROM pg_catalog.pg_auth_members m UNION ALL SELECT pg_catalog.hashtextextended("
+           " FROM pg_catalog.pg_auth_members m UNION ALL SELECT hash FROM " + parameter_grants() +
+           " UNION ALL SELECT pg_catalog.hashtextextended("
            "pg_catalog.concat_ws(' ', b.oid, b.datname, b.datconnlimit), 0) FROM pg_catalog.pg_database b) h WHERE "
            "n.snapshot OPERATOR(pg_catalog.<>) $1) d ON true";
 }
@@ -73,6 +81,9 @@ std::string defaults_rows() {
            "UNION ALL SELECT b.datname, 0, 0, b.oid, 0, false, b.datconnlimit OPERATOR(pg_catalog.=) 0 "
            "FROM pg_catalog.pg_database b UNION ALL SELECT '', 0, 0, 0, 0, false, false "
            "UNION ALL SELECT member, 0, hash, 0, 0, false, false FROM reached "
+           "UNION ALL SELECT '', 0, hash, 0, 0, false, false FROM " +
+           parameter_grants() +
+           " "
            "UNION ALL SELECT '', 0, 0, 0, " +
            membership_hash() +
            ", false, false FROM pg_catalog.pg_auth_members m "

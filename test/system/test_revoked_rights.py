@@ -67,9 +67,10 @@ WAYS = {
     "NOSUPERUSER": Way(given="ALTER ROLE u SUPERUSER", has_it="SELECT current_setting('is_superuser')::bool"),
     "SET role": Way(given="GRANT staff TO u; ALTER ROLE u SET role = staff", has_it=IS_STAFF),
     "-c role=staff": Way(given="GRANT staff TO u", has_it=IS_STAFF, options="-c role=staff"),
+    "ON PARAMETER": Way(given="GRANT SET ON PARAMETER lo_compat_privileges TO u", options="-c lo_compat_privileges=on"),
     "is renamed": Way(dbname="swapped", has_it="SELECT name = 'swapped' FROM origin"),
 }
-TABLE = read_table()
+TABLE = {done: cells for done, cells in read_table().items() if postgres_major() >= 15 or "ON PARAMETER" not in done}
 CELLS = [(done, source) for done, cells in TABLE.items() for source in SOURCES if cells[source]]
 
 
