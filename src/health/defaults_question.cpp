@@ -22,7 +22,8 @@ std::string membership_hash() { return "pg_catalog.hashtextextended(m::pg_catalo
 // Rights to set a parameter, which decide about startup values. pg_parameter_acl (6243) exists since PostgreSQL 15;
 // pg_shdepend names its grantees in a way that every version can be asked for.
 std::string parameter_grants() {
-    return "(SELECT pg_catalog.hashtextextended(g::pg_catalog.text, 0) AS hash FROM pg_catalog.pg_shdepend g "
+    return "(SELECT pg_catalog.hashtextextended(g::pg_catalog.text, 0) AS hash, g.refobjid FROM pg_catalog.pg_shdepend "
+           "g "
            "WHERE g.dbid OPERATOR(pg_catalog.=) 0 AND g.classid OPERATOR(pg_catalog.=) 6243) p";
 }
 
@@ -71,7 +72,9 @@ std::string defaults_look(const std::string &snapshot) {
 
 // What a role has set in one database counts as the role's.
 std::string defaults_rows() {
-    return grants_behind_default_roles() +
+    return grants_behind_default_roles() + ", holders(hash, role) AS (SELECT * FROM " + parameter_grants() +
+           " UNION SELECT h.hash, m.member FROM holders h "
+           "JOIN pg_catalog.pg_auth_members m ON m.roleid OPERATOR(pg_catalog.=) h.role) " +
            "SELECT d.name, pg_catalog.max(d.role), pg_catalog.sum(d.hash), pg_catalog.max(d.base), "
            "pg_catalog.sum(d.membership), pg_catalog.bool_or(d.role_closed), pg_catalog.bool_or(d.base_closed) FROM ("
            "SELECT r.rolname, r.oid, " +
@@ -81,9 +84,8 @@ std::string defaults_rows() {
            "UNION ALL SELECT b.datname, 0, 0, b.oid, 0, false, b.datconnlimit OPERATOR(pg_catalog.=) 0 "
            "FROM pg_catalog.pg_database b UNION ALL SELECT '', 0, 0, 0, 0, false, false "
            "UNION ALL SELECT member, 0, hash, 0, 0, false, false FROM reached "
-           "UNION ALL SELECT '', 0, hash, 0, 0, false, false FROM " +
-           parameter_grants() +
-           " "
+           "UNION ALL SELECT r.rolname, 0, h.hash, 0, 0, false, false FROM holders h "
+           "JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) h.role "
            "UNION ALL SELECT '', 0, 0, 0, " +
            membership_hash() +
            ", false, false FROM pg_catalog.pg_auth_members m "

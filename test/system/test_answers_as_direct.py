@@ -65,12 +65,13 @@ def test_an_application_name_that_is_not_ascii(target, cluster, name, encoding):
 
 def test_startup_values_are_not_converted(target, cluster):
     def shown(where):
-        options = "-c search_path=größe,public -c app.unit=Größe".encode()
-        with connected(where, client_encoding="LATIN1", options=options) as client:
-            values = [client.rows("SHOW search_path"), client.rows("SHOW app.unit")]
-            client.query("BEGIN")
-            client.query("RESET ALL")
-            return [*values, client.rows("SHOW search_path"), client.rows("SHOW app.unit")]
+        options = "-c search_path=größe,public -c app.unit=Größe"
+        show = "SELECT current_setting('search_path'), current_setting('app.unit')"
+        with where.connect(dbname="postgres", user="app", client_encoding="LATIN1", options=options) as client:
+            at_start = client.execute(show).fetchone()
+            with client.transaction():
+                client.execute("RESET ALL")
+                return at_start, client.execute(show).fetchone()
 
     assert shown(target) == shown(cluster.primary)
 

@@ -128,7 +128,6 @@ def test_the_callers_settings_do_not_mislead_the_function_check(single, cluster,
 
 
 def test_a_name_that_is_not_ascii(single, cluster, dbname):
-    """The function texts are searched in the collation "C", where "é" is no letter."""
     cluster.primary.query(function("enter", "PERFORM set_config('app.sociÉté', v, false)"), dbname=dbname)
     with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname, client_encoding="LATIN1") as other:
         caller.execute(CALL)

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from support import processes
+from support.postgres import USERS
 from support.waiting import await_condition
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.plain_only("encrypted clients are kept in few workers")]
@@ -71,3 +72,18 @@ def test_connections_that_cannot_be_replaced_outlive_their_age(rotation):
     await_condition(lambda: rotation.primary.scalar(are_old, [list(rotation.server_processes())]), what="they are too old")
     for session in rotation.sessions.values():
         assert session.execute("SELECT 1").fetchone() == (1,)
+
+
+@pytest.mark.long
+def test_a_changed_function_ends_no_session(rotation):
+    owner = {"dbname": "auth_scram", "user": "app", "password": USERS["app"]}
+    rotation.primary.query("CREATE FUNCTION changed() RETURNS int LANGUAGE sql AS 'SELECT 1'", **owner)
+    try:
+        changed_at = rotation.primary.scalar("SELECT now()")
+        read_catalog = """SELECT count(*) FROM pg_stat_activity
+                          WHERE usename = 'rotating' AND query_start > %s AND strpos(query, 'keeping(oid)') > 0"""
+        await_condition(lambda: rotation.primary.scalar(read_catalog, [changed_at]) >= 2, 10, "both workers have noticed")
+        for session in rotation.sessions.values():
+            assert session.execute("SELECT changed()").fetchone() == (1,)
+    finally:
+        rotation.primary.query("DROP FUNCTION changed", **owner)

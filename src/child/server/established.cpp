@@ -24,13 +24,15 @@ bool Established::note_custom(const std::string &name) {
     return true;
 }
 
-ParameterSet::Entries Established::settings_of_session(ParameterSet::Entries found,
+ParameterSet::Entries Established::settings_of_session(ParameterSet::Entries found, const ParameterSet &at_start,
                                                        const std::vector<std::string> &asked) const {
     for (const ParameterSet::Entry &at_login : login_settings_) {
         const auto is_it = [&at_login](const ParameterSet::Entry &entry) { return entry.name == at_login.name; };
         const auto now = std::ranges::find_if(found, is_it);
         if (now == found.end()) {
-            found.push_back({at_login.name, reset_statement(at_login.name)});
+            if (at_start.find(at_login.name) == nullptr) { // else the reset leads to the client's startup value
+                found.push_back({at_login.name, reset_statement(at_login.name)});
+            }
         } else if (now->value == at_login.value && now_->find(at_login.name) == nullptr) {
             std::erase_if(found, is_it);
         }

@@ -51,7 +51,8 @@ class Established {
 
     // Turns the settings that a probe has found into those that belong to the session. `asked`: the database's custom
     // settings.
-    ParameterSet::Entries settings_of_session(ParameterSet::Entries found, const std::vector<std::string> &asked) const;
+    ParameterSet::Entries settings_of_session(ParameterSet::Entries found, const ParameterSet &at_start,
+                                              const std::vector<std::string> &asked) const;
 
     struct Needs {
         const ParameterSetRef &birth;    // what it must have been born with; empty: any that fits otherwise will do

@@ -272,7 +272,8 @@ void Session::apply_probe() {
         }
     }
     const std::vector<std::string> &asked = pool_->known().custom_settings;
-    ParameterSet::Entries own = server_->established().settings_of_session(std::move(found.settings), asked);
+    ParameterSet::Entries own =
+        server_->established().settings_of_session(std::move(found.settings), *settings_.at_start(), asked);
     server_->set_settings(settings_.take_over(std::move(own), asked, resets_by_itself()));
     if (!found.digest.empty()) {
         server_->note_digest(std::move(found.digest));
