@@ -163,12 +163,15 @@ void Pools::give_back(ServerConnection &server) {
         read_login_rights(server);
         return;
     }
-    if ((worker_.now_ms() >= server.inspection().next_ms && inspect(server)) || ask_for_defaults(server)) {
+    if ((worker_.now_ms() >= server.inspection().next_ms && inspect(server)) ||
+        (worker_.notes_changes() && ask_for_defaults(server))) {
         return;
     }
-    use_idle_for_facts(server);
-    if (server.state() != ServerConnection::State::idle) {
-        return;
+    if (lane.pool->known().facts_wanted) {
+        use_idle_for_facts(server);
+        if (server.state() != ServerConnection::State::idle) {
+            return;
+        }
     }
     if (waiting_ > 0 && serve_other(server, lane) && server.state() != ServerConnection::State::idle) {
         return;

@@ -17,7 +17,7 @@ constexpr int64_t kFactsIntervalMs = 500;
 
 // Once per pool, and only where it matters: whether reads may go to standbys depends on it.
 bool Pools::ask_for_defaults(ServerConnection &server) {
-    if (!server.account().wants_default_isolation() || !worker_.notes_changes() || !may_ask(server.node()) ||
+    if (!server.account().wants_default_isolation() || !may_ask(server.node()) ||
         server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
@@ -27,10 +27,11 @@ bool Pools::ask_for_defaults(ServerConnection &server) {
     return true;
 }
 
+// For a database whose facts are wanted.
 void Pools::use_idle_for_facts(ServerConnection &server) {
     Database &known = server.account().known();
     // A standby's catalog may be behind.
-    if (known.facts_loading || !known.facts_wanted || !may_ask(server.node())) {
+    if (known.facts_loading || !may_ask(server.node())) {
         return;
     }
     const uint64_t generation = worker_.shared().facts_generation().load(std::memory_order_acquire);

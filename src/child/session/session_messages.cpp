@@ -266,8 +266,9 @@ inline Session::Step Session::answer_query(const StatementRef &statement, std::s
 }
 
 // One that may run the statement, and has the session's settings and sequences.
-inline Session::Step Session::reach_server_for_query(const StatementRef &statement, uint32_t effects,
-                                                     std::string_view text, std::string_view message) {
+[[gnu::always_inline]] inline Session::Step Session::reach_server_for_query(const StatementRef &statement,
+                                                                            uint32_t effects, std::string_view text,
+                                                                            std::string_view message) {
     if ((effects & (kNamesPrepared | kAboutClients)) != 0) {
         if ((effects & kNamesPrepared) != 0 && awaits_answers()) {
             return Step::wait;

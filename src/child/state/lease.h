@@ -18,6 +18,9 @@ namespace pgbalancer {
 
 // What few statements leave to be settled at the next transaction boundary, or later.
 struct Unsettled {
+    // Not inlined, so that Lease::reset() stays short enough to be.
+    [[gnu::noinline]] ~Unsettled() = default;
+
     std::unique_ptr<PendingSetting> setting;
     std::set<uint64_t> altered_defaults; // whose have changed, by SharedState::name_key()
     // What may have moved a sequence, if the first of it did while the catalog was unknown: that alone ties the
