@@ -115,6 +115,19 @@ def test_a_function_made_by_another_worker_during_the_transaction(make_balancer,
             assert [client for client in clients if show(client, name)] == [caller]
 
 
+def test_a_new_function_that_another_worker_replaces_during_the_transaction(make_balancer, cluster, dbname):
+    balancer = make_balancer(num_init_children=2, max_pool=2)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(balancer.connect(dbname=dbname)) for _ in range(24)]
+        for number, (caller, maker) in enumerate(zip(clients[:2] + clients[-2:], clients[-2:] + clients[:2])):
+            name = f"app.n{number}"
+            maker.execute(function("enter", f"PERFORM set_config('{name}', v, false)"))
+            with caller.transaction():
+                caller.execute(CALL)
+                maker.execute(function("enter", "NULL"))
+            assert [client for client in clients if show(client, name)] == [caller]
+
+
 def test_the_callers_settings_do_not_mislead_the_function_check(single, cluster, dbname):
     decoy = "CREATE SCHEMA decoy; CREATE VIEW decoy.pg_proc AS SELECT 1 AS decoy;"
     cluster.primary.query(TENANTS + decoy, dbname=dbname, user="app")

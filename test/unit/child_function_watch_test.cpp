@@ -60,6 +60,14 @@ void ddl_has_details_read_at_once_and_connections_closed_at_the_regular_check(vo
     assert_false(change.bypassed);
 }
 
+void only_another_workers_ddl_is_checked_before_a_lease(void **) {
+    FunctionWatch watch = checked_once();
+    watch.note_own_ddl(1);
+    assert_true(watch.question_after_ddl(kPrimary, kStart, 1).asks == Asks::nothing);
+    watch.note_own_ddl(3);
+    assert_true(watch.question_after_ddl(kPrimary, kStart, 3).asks == Asks::digest);
+}
+
 void a_change_without_ddl_has_bypassed_pgbalancer(void **) {
     FunctionWatch watch = checked_once();
     const auto change = answer(watch, kPrimary, watch.question_before_lease(kPrimary, true, kDue, 0), "two");
@@ -108,6 +116,7 @@ int main() {
         cmocka_unit_test(every_connection_asks_until_the_first_answer),
         cmocka_unit_test(one_connection_asks_when_it_is_due_and_all_when_it_is_overdue),
         cmocka_unit_test(ddl_has_details_read_at_once_and_connections_closed_at_the_regular_check),
+        cmocka_unit_test(only_another_workers_ddl_is_checked_before_a_lease),
         cmocka_unit_test(a_change_without_ddl_has_bypassed_pgbalancer),
         cmocka_unit_test(an_old_answer_or_a_standbys_does_not_replace_the_details),
         cmocka_unit_test(a_refused_check_holds_up_no_lease_but_probes_ask_again),

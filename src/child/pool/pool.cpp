@@ -68,7 +68,7 @@ ServerConnection *Pools::lease(Waiter &waiter, int node) {
         if (chosen < lane.idle.size()) {
             ServerConnection *server = lane.idle[chosen];
             lane.idle.erase(lane.idle.begin() + static_cast<std::ptrdiff_t>(chosen));
-            if (!save_numbers(*server, &waiter)) {
+            if (!save_numbers(*server, &waiter) && (lane.pool->known().facts.loaded() || !inspect_after_ddl(*server))) {
                 return server;
             }
             saving = true;
@@ -167,7 +167,7 @@ void Pools::give_back(ServerConnection &server) {
         (worker_.notes_changes() && ask_for_defaults(server))) {
         return;
     }
-    if (lane.pool->known().facts_wanted) {
+    if (const Database &known = lane.pool->known(); known.facts_wanted || !known.facts.loaded()) {
         use_idle_for_facts(server);
         if (server.state() != ServerConnection::State::idle) {
             return;

@@ -274,6 +274,7 @@ class Pools final : public Lender {
     void use_idle_for_facts(ServerConnection &server);
     void want_outdated_facts();
     bool inspect(ServerConnection &server);
+    [[gnu::cold]] bool inspect_after_ddl(ServerConnection &server);
     void begin_inspection(ServerConnection &server, const std::string &sql);
     void end_inspection(ServerConnection &server);
     void inspect_idle(int64_t now_ms);

@@ -27,11 +27,13 @@ bool Pools::ask_for_defaults(ServerConnection &server) {
     return true;
 }
 
-// For a database whose facts are wanted.
 void Pools::use_idle_for_facts(ServerConnection &server) {
     Database &known = server.account().known();
+    if (!known.facts.loaded() && inspect_after_ddl(server)) {
+        return;
+    }
     // A standby's catalog may be behind.
-    if (known.facts_loading || !may_ask(server.node())) {
+    if (known.facts_loading || !known.facts_wanted || !may_ask(server.node())) {
         return;
     }
     const uint64_t generation = worker_.shared().facts_generation().load(std::memory_order_acquire);
@@ -40,6 +42,9 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
         known.facts_generation != generation || (expire > 0 && worker_.now_ms() - known.facts_ms > expire);
     if ((known.facts.loaded() && !outdated) || worker_.now_ms() < known.retry_ms) {
         return;
+    }
+    if (inspect_after_ddl(server)) {
+        return; // so facts that are loaded mean that the functions have been checked
     }
     if (save_numbers(server, nullptr)) {
         return; // it takes long, and its owner may draw elsewhere meanwhile

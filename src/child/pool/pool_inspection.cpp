@@ -49,6 +49,21 @@ bool Pools::inspect(ServerConnection &server) {
     return false;
 }
 
+// The check that comes with the probe is too late for a function that is replaced again while its caller's transaction
+// is open. So after DDL for a function there is a check before the next lease, too. True: it is under way.
+bool Pools::inspect_after_ddl(ServerConnection &server) {
+    Inspection &inspection = server.inspection();
+    if (server.node() != primary_ || inspection.just_checked) {
+        return false;
+    }
+    const uint64_t generation = worker_.shared().functions_generation().load(std::memory_order_acquire);
+    inspection.question = server.account().known().functions.question_after_ddl(primary_, worker_.now_ms(), generation);
+    if (inspection.question) {
+        begin_inspection(server, inspection.question.sql());
+    }
+    return inspection.under_way;
+}
+
 void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
     server.inspection().under_way = true;
     lane_of(server).inspecting++;
@@ -82,6 +97,8 @@ void Pools::inspect_idle(int64_t now_ms) {
 void Pools::on_inspected(ServerConnection &server, const Error *error) {
     Inspection &inspection = server.inspection();
     ProbeResult found = server.take_probe();
+    const bool complete = inspection.question.asks == FunctionQuestion::Asks::details ||
+                          found.functions.digest == inspection.question.known_digest;
     if (error != nullptr) {
         log_at(LogLevel::warning, "node %d, database %s: could not check %s: %s", server.node_number(),
                server.account().database().c_str(), inspection.question ? "the functions" : "a new connection",
@@ -103,7 +120,9 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     end_inspection(server);
     server.end_inspection();
     if (!std::exchange(inspection.numbers_wanted, false) || !save_numbers(server, nullptr)) {
+        inspection.just_checked = complete;
         give_back(server);
+        inspection.just_checked = false;
     }
     open_for(lane);
 }

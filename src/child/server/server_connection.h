@@ -47,6 +47,7 @@ struct Inspection {
     bool numbers_wanted = false;    // meanwhile, a session has asked for the sequence values that the connection holds
     int64_t replace_ms = INT64_MAX; // then it is closed as if it had reached connection_max_age
     bool discard_due = false;       // a changed function may have left something there
+    bool just_checked = false;      // it is lent now, even if more DDL has passed: sessions must not wait for its end
     bool login_probed = false;
     bool login_left_state = false; // a login trigger has left more than settings: only one session may use it
 };

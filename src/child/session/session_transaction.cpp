@@ -167,7 +167,8 @@ bool Session::settle() {
 // Tells all workers that the catalog may have changed.
 void Session::publish_ddl() {
     if (lease_.unsettled && std::exchange(lease_.unsettled->defines_function, false)) {
-        worker_.shared().functions_generation().fetch_add(1, std::memory_order_acq_rel);
+        const uint64_t before = worker_.shared().functions_generation().fetch_add(1, std::memory_order_acq_rel);
+        pool_->known().functions.note_own_ddl(before + 1);
     }
     worker_.shared().facts_generation().fetch_add(1, std::memory_order_acq_rel);
 }

@@ -117,6 +117,11 @@ FunctionQuestion FunctionWatch::question_before_lease(int node, bool primary, in
     return ask(primary, now_ms, generation);
 }
 
+FunctionQuestion FunctionWatch::question_after_ddl(int node, int64_t now_ms, uint64_t generation) {
+    const bool current = !lacks_details_ && generation == names_known_;
+    return current || node_at(node).failed ? FunctionQuestion() : ask(true, now_ms, generation);
+}
+
 FunctionQuestion FunctionWatch::question_with_probe(int node, int64_t now_ms, uint64_t generation) {
     const bool current = !lacks_details_ && generation == generation_ && now_ms < node_at(node).checked_ms + kOverdueMs;
     return current ? FunctionQuestion() : ask(true, now_ms, generation);
@@ -140,6 +145,7 @@ FunctionWatch::Change FunctionWatch::take_answer(int node, bool primary, const F
     if (primary && question.number > answered_) {
         answered_ = question.number;
         generation_ = question.generation;
+        names_known_ = std::max(names_known_, generation_);
         if (question.asks == FunctionQuestion::Asks::details) {
             details_ = std::move(answer);
             lacks_details_ = false;

@@ -4,7 +4,7 @@
 // texts of the database's functions. A *function check* asks a server for a digest of its functions, triggers, views
 // and policies, and for those details if the digest is new. It runs
 //   - before the first server connection of the database is lent,
-//   - with the next probe after DDL for a function has passed through any worker,
+//   - before the next lease and with the next probe, after DDL for a function has passed through any worker,
 //   - every five seconds on each node with a connection, because DDL may bypass pgbalancer.
 //
 // One object per database and worker. No I/O: Pools and Session send the questions. Times are monotonic milliseconds.
@@ -75,6 +75,11 @@ class FunctionWatch {
     // What a connection that is about to be lent must be asked first. `primary`: details come from the primary only,
     // because a standby's may be older.
     FunctionQuestion question_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation);
+    // The same for a connection to the primary, if DDL for a function has passed since the last answer.
+    FunctionQuestion question_after_ddl(int node, int64_t now_ms, uint64_t generation);
+    // A session of this database and worker has raised the generation to this value. The names in its DDL are known
+    // from the text, so a restore of many functions does not have all of them read again after each.
+    void note_own_ddl(uint64_t generation) { names_known_ += names_known_ + 1 == generation ? 1 : 0; }
     // What a probe must ask besides.
     FunctionQuestion question_with_probe(int node, int64_t now_ms, uint64_t generation);
 
@@ -106,6 +111,7 @@ class FunctionWatch {
     FunctionAnswer details_;
     bool lacks_details_ = true; // for the newest digest of the primary
     uint64_t generation_ = 0;   // of the newest answer of the primary
+    uint64_t names_known_ = 0;  // the same, or later by this worker's own DDL
     uint64_t asked_ = 0;        // FunctionQuestion::number
     uint64_t answered_ = 0;
 };
