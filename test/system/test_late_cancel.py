@@ -33,10 +33,10 @@ def test_the_connection_stays_open_until_the_server_has_acted(request, cluster, 
         for client in clients:
             client.send(fe.query("SELECT pg_advisory_xact_lock_shared(1)"))
         await_condition(lambda: waiting_for_locks(cluster, dbname) == CLIENTS)
-        couriers = [stack.enter_context(RawClient(target)) for _ in clients]
         os.kill(cluster.primary.pid, signal.SIGSTOP)  # only the postmaster, which takes cancel requests
         try:
             await_condition(lambda: is_stopped(cluster.primary.pid))
+            couriers = [stack.enter_context(RawClient(target)) for _ in clients]  # not before: the postmaster would fork for them
             for courier, client in zip(couriers, clients):
                 courier.send(fe.cancel_request(*client.key))
             closed_early = [courier for courier in couriers if not courier.is_silent(0.01)]

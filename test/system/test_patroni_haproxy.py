@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import signal
 import threading
 import time
 from collections import defaultdict
@@ -51,9 +52,10 @@ listen replicas
 RELAY = """
 defaults
     mode tcp
-    timeout client 10s
+    timeout client 2m
     timeout connect 1s
-    timeout server 10s
+    timeout server 2m
+    timeout check 5s
 
 listen checks0
     bind {host}:{checks}
@@ -188,7 +190,7 @@ def test_sessions_while_pgbalancer_is_away(make_balancer, cluster, tmp_path):
         await_condition(lambda: all(server_behind(ports[way]) for way in ways), 10, "HAProxy serves")
         for way in ways:
             clients[way] = psycopg.connect(host=HOST, port=ports[way], dbname="postgres", user="postgres", autocommit=True)
-        first.stop()
+        first.stop(signal.SIGQUIT)  # at once: while it shuts down, the relay still sends it the checks
         await_condition(lambda: not server_behind(ports["direct"]) and not server_behind(ports["lenient"]), 10, "the checks fail")
         with pytest.raises(psycopg.OperationalError):
             clients["direct"].execute("SELECT 1")
