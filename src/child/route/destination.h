@@ -58,6 +58,7 @@ class Destination {
     }
     // How much of it is to be kept, for the primary. Once.
     size_t take_kept() { return std::exchange(kept_, uint16_t{0}); }
+    bool has_kept() const { return kept_ != 0; }
 
   private:
     enum class State : uint8_t { none, chosen, sent, refused, retried };

@@ -418,6 +418,7 @@ class Session final : public Waiter {
     bool ensure_server();
     bool ensure_server_for_query(const StatementRef &statement, std::string_view text, std::string_view message);
     bool ensure_server_for_batch(std::string_view data);
+    bool route_batch(std::string_view data);
     bool lease_chosen(std::string_view data);
     void choose_node(const RoutingNeed &need, size_t bytes);
     void choose_single();

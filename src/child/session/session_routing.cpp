@@ -50,7 +50,13 @@ bool Session::ensure_server_for_query(const StatementRef &statement, std::string
     return lease_chosen(message);
 }
 
+// Only the first message of a batch has anything to do here.
 bool Session::ensure_server_for_batch(std::string_view data) {
+    return (server_ != nullptr && !destination_.is_chosen() && !destination_.has_kept() && !server_->may_time_out()) ||
+           route_batch(data);
+}
+
+[[gnu::noinline]] bool Session::route_batch(std::string_view data) {
     if (server_ == nullptr) {
         destination_.reconsider();
         if (worker_.topology().any_standby()) {
