@@ -45,6 +45,7 @@ _ENVIRONMENT = {
 
 SETTINGS = {
     "fsync": "off",
+    "password_encryption": "scram-sha-256",  # the default since PostgreSQL 14
     "full_page_writes": "off",
     "shared_buffers": "16MB",
     "max_connections": "200",

@@ -1,8 +1,8 @@
 """HAProxy as Patroni's documentation configures it, in front of the servers themselves: it asks pgbalancer which of them is what."""
 
 import shutil
-import subprocess
 import signal
+import subprocess
 import threading
 import time
 from collections import defaultdict
