@@ -1,7 +1,7 @@
 """HAProxy as Patroni's documentation configures it, in front of the servers themselves: it asks pgbalancer which of them is what."""
 
 import shutil
-import signal
+import socket
 import subprocess
 import threading
 import time
@@ -50,6 +50,9 @@ listen replicas
 
 # Who asks is sent to the other pgbalancer while the first is away.
 RELAY = """
+global
+    stats socket {host}:{stats}
+
 defaults
     mode tcp
     timeout client 2m
@@ -177,9 +180,17 @@ def test_writes_and_reads_find_their_servers(moving, guard, tmp_path, inter):
     assert max(prober.slowest for prober in probers) < 1
 
 
+def has_full_health(stats_port, backend):
+    """HAProxy starts a server one failed check away from down. `fall` holds only after as many checks have passed."""
+    with socket.create_connection((HOST, stats_port), timeout=10) as stats:
+        stats.sendall(f"show servers state {backend}\n".encode())
+        names, values = stats.makefile().read().splitlines()[1:3]
+    return dict(zip(names.split()[1:], values.split()))["srv_check_health"] == "4"  # rise + fall - 1
+
+
 def test_sessions_while_pgbalancer_is_away(make_balancer, cluster, tmp_path):
     """As the manual has it: they end with the checks, unless another pgbalancer answers these, or HAProxy is told to keep them."""
-    ports = {name: free_port() for name in ("first", "second", "checks", "direct", "relayed", "lenient")}
+    ports = {name: free_port() for name in ("first", "second", "checks", "direct", "relayed", "lenient", "stats")}
     first = make_balancer(rest_api_patroni_port=ports["first"])
     second = make_balancer(rest_api_patroni_port=ports["second"])
     assert second.command("ctl", "maintenance", "on").returncode == 0
@@ -190,7 +201,8 @@ def test_sessions_while_pgbalancer_is_away(make_balancer, cluster, tmp_path):
         await_condition(lambda: all(server_behind(ports[way]) for way in ways), 10, "HAProxy serves")
         for way in ways:
             clients[way] = psycopg.connect(host=HOST, port=ports[way], dbname="postgres", user="postgres", autocommit=True)
-        first.stop(signal.SIGQUIT)  # at once: while it shuts down, the relay still sends it the checks
+        await_condition(lambda: has_full_health(ports["stats"], "relayed"), 10, "HAProxy would put up with two failed checks")
+        first.stop()
         await_condition(lambda: not server_behind(ports["direct"]) and not server_behind(ports["lenient"]), 10, "the checks fail")
         with pytest.raises(psycopg.OperationalError):
             clients["direct"].execute("SELECT 1")
