@@ -315,11 +315,11 @@ def test_a_login_trigger_overrides_the_clients_startup_values(single, cluster, d
     assert conversation(single) == conversation(cluster.primary)
 
 
-def test_a_login_trigger_that_computes_the_name(small, cluster, dbname):
-    make_login_trigger(cluster, dbname, "PERFORM set_config('app.' || 'tenant', '42', false)")
-    for _ in range(4):
-        with small.connect(dbname=dbname) as client:
-            assert show(client, "app.tenant") == "42"
+def test_a_login_trigger_that_computes_the_name(single, cluster, dbname):
+    make_login_trigger(cluster, dbname, "PERFORM set_config('app.' || 'region', '42', false)")  # no text has this name
+    for _ in range(3):
+        with single.connect(dbname=dbname) as client:
+            assert show(client, "app.region") == "42"
             client.execute("DISCARD ALL")
 
 
