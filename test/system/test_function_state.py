@@ -5,6 +5,7 @@ import contextlib
 import psycopg
 import pytest
 
+from support.paths import postgres_major
 from support.postgres import USERS
 from support.waiting import await_condition
 
@@ -51,10 +52,6 @@ WAYS = {
 }
 
 
-def server_version(cluster):
-    return int(cluster.primary.scalar("SHOW server_version_num")) // 10000
-
-
 def tenants(client):
     return [tenant for tenant, in client.execute("SELECT tenant FROM orders", prepare=False)]
 
@@ -89,7 +86,7 @@ def single(module_balancer):
 @pytest.mark.parametrize("way", WAYS)
 def test_the_first_call_sets_for_its_caller_only(way, made, small, cluster, dbname):
     ddl, statement = WAYS[way]
-    if way == "SQL body" and server_version(cluster) < 14:
+    if way == "SQL body" and postgres_major() < 14:
         pytest.skip("PostgreSQL 13 has no SQL bodies")
     cluster.primary.query(TENANTS + (ddl if made == "before the first login" else ""), dbname=dbname, user="app")
     with small.connect(dbname=dbname) as caller:
@@ -216,7 +213,7 @@ def test_an_extension_sets_for_its_caller_only(statement, single, cluster, dbnam
 
 
 def test_transaction_timeout_is_its_callers(single, cluster, dbname):
-    if server_version(cluster) < 17:
+    if postgres_major() < 17:
         pytest.skip("transaction_timeout came with PostgreSQL 17")
     cluster.primary.query(function("hurry", "PERFORM set_config('transaction_timeout', v, false)"), dbname=dbname)
     with single.connect(dbname=dbname) as caller, single.connect(dbname=dbname) as other:
@@ -256,7 +253,7 @@ def test_a_computed_name_that_is_set_locally_does_not_pin(single, cluster, dbnam
 
 
 def make_login_trigger(cluster, dbname, body):
-    if server_version(cluster) < 17:
+    if postgres_major() < 17:
         pytest.skip("login triggers came with PostgreSQL 17")
     cluster.primary.query(
         f"""CREATE FUNCTION on_login() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN {body}; END $$;

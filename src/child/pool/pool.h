@@ -191,7 +191,7 @@ class Pools final : public Lender {
 
     // The server has none left for somebody else.
     void close_oldest_idle();
-    // Likewise: lanes whose connections are never idle give up the next one that is released.
+    // Makes room at a full server: a lane that has no idle connection closes the next connection that is released.
     void yield_busy_connections();
     void close_all();
 

@@ -67,7 +67,7 @@ bool Pools::inspect_after_ddl(ServerConnection &server) {
 void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
     server.inspection().under_way = true;
     lane_of(server).inspecting++;
-    saving_++; // a session whose sequence values the connection holds waits for it
+    saving_++; // makes a session wait for this connection if its sequence values are there
     server.send_internal_query(sql, Purpose::inspection);
     worker_.to_servers().flush();
 }
@@ -150,9 +150,9 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
     }
 }
 
-// Since the check before, sessions may have run changed code without the probe that it needs. So the connections to
-// that database and node get DISCARD ALL before their next lease, and are closed as soon as a login check shows that
-// they can be replaced. Closing them at once would disconnect open sessions whose password has just been changed.
+// Renews the connections to one database and node, on which changed functions may have run without a probe. Each
+// connection gets DISCARD ALL before its next lease, and is closed once a login check succeeds. It is not closed
+// sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
 void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
     const Database &known = checked.account().known();
     log_at(LogLevel::debug, "node %d, database %s: functions have changed; renewing server connections",

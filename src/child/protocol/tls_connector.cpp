@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Takes the place of OpenSSL's own check of a server's certificate, whose rules for names are not libpq's.
+// Verifies a server's certificate chain, and its name by libpq's rules. OpenSSL's own rules for names differ.
 int verify_chain_and_name(X509_STORE_CTX *chain, void *host) noexcept {
     if (X509_verify_cert(chain) != 1) {
         return 0;

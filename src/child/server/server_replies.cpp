@@ -323,7 +323,8 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
     if (timed_out_) {
         account_.note_idle_timeout();
     }
-    // An administrator who ends an idle connection means all sessions of the database, not one that is stuck.
+    // A terminated idle connection suggests that all sessions of the database were terminated. DROP DATABASE then does
+    // not wait for idle clients.
     if (report.sqlstate == "57P01" && lessee_ == nullptr) {
         worker_.shared().note_termination(account_.database());
     }

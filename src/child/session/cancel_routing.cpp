@@ -48,8 +48,8 @@ void ServingWorker::terminate_clients(std::string_view database) {
     late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), std::chrono::microseconds(0), this);
 }
 
-// A session whose key no worker has may be on its way from one worker to another. If it is not found later either, it
-// has ended, or belongs to another pgbalancer.
+// Retries a cancel request whose key no worker has, because the session may be in a handover. If the retry finds no
+// session either, the session has ended or belongs to another pgbalancer.
 void ServingWorker::cancel_again(const LateCancel &cancel) {
     late_cancels_.push_back(cancel);
     if (!late_cancels_event_.pending()) {
@@ -66,7 +66,7 @@ void ServingWorker::on_late_cancels() {
 }
 
 bool ServingWorker::send_to_peers(const CancelBody &request) {
-    // Anybody may send any number of wrong keys, and each of these goes to all peers.
+    // The number of requests is limited: a client needs no login to send wrong keys, and each goes to all peers.
     if (!config().use_watchdog || distant_cancels_ >= kMostDistantCancels) {
         return false;
     }

@@ -1,9 +1,9 @@
 // application_name.h: the name that a client gives at login: in plain ASCII, and with the place where the client is
 // (application_name_add_host).
 //
-// The place as pgbouncer writes it: "psql - 192.0.2.7:50123", and "app" for who gives no name. Each client's settings
-// differ from everybody else's then; what is known of those who begin alike but for the name is found by the last two.
-// No I/O.
+// The client's address is appended as pgbouncer does it: "psql - 192.0.2.7:50123"; a missing name becomes "app". No two
+// clients have equal settings then. The last two functions let clients that differ only in the name share what is
+// known. No I/O.
 #pragma once
 
 #include "child/state/parameter_set.h"
