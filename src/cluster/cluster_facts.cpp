@@ -23,7 +23,13 @@ NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
             .allowed = backend.allow_to_failover,
             .nofailover = backend.tags.nofailover(),
             .nosync = backend.tags.nosync(),
-            .synchronous = shared.is_synchronous(node)};
+            .synchronous = shared.is_synchronous(node),
+            .refuses_logins = snapshot.refuses_logins};
+}
+
+void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool orderly) {
+    facts.obstacle = obstacle_of(problems, facts.node, orderly ? kHindersSwitchoverTo : kHindersFailoverTo);
+    facts.no_writes = orderly ? std::string() : obstacle_of(problems, facts.node, kHindersWritesAfterFailover);
 }
 
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary) {

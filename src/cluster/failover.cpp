@@ -109,7 +109,8 @@ int run_failover(Workbench &bench) {
     if (synchronous) {
         bench.reporter.promoted(node);
     }
-    return bench.reporter.succeed(bench.name(node) + " is the primary" + (problems.empty() ? "" : "; " + problems));
+    return bench.reporter.succeed(bench.name(node) + " is the primary" + (problems.empty() ? "" : "; " + problems) +
+                                  succession.warnings);
 }
 
 } // namespace pgbalancer

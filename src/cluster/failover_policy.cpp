@@ -1,5 +1,7 @@
 #include "cluster/failover_policy.h"
 
+#include "cluster/succession_policy.h"
+
 #include <algorithm>
 #include <utility>
 
@@ -66,10 +68,13 @@ PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const No
         // Whether one that is quarantined has the cluster's history, health may not be able to tell. The failover is.
         const bool answers = nodes[i].status == NodeStatus::up || nodes[i].status == NodeStatus::quarantined;
         view.answering += answers ? 1 : 0;
-        // To be promoted it must let somebody in.
-        view.standby = view.standby || (answers && !nodes[i].refuses_logins && nodes[i].role == NodeRole::standby &&
-                                        permissions[i].allow_to_failover && !permissions[i].nofailover &&
-                                        static_cast<int>(i) != former);
+        const NodeFacts facts{.node = static_cast<int>(i),
+                              .status = nodes[i].status,
+                              .role = nodes[i].role,
+                              .allowed = permissions[i].allow_to_failover,
+                              .nofailover = permissions[i].nofailover,
+                              .refuses_logins = nodes[i].refuses_logins};
+        view.standby = view.standby || (facts.node != former && promotion_bar(facts, {}).empty());
     }
     if (past.primary >= 0) {
         view.condition = PrimaryCondition::present;

@@ -33,8 +33,9 @@ class Forecaster {
         result_.lost = primary < 0;
         result_.primary = primary < 0 ? shared_.former_primary() : primary;
         result_.primary = result_.primary < count ? result_.primary : -1;
+        const std::vector<Problem> problems = find_problems(last_answers(shared_, config_));
         for (int node = 0; node < count; node++) {
-            nodes_.push_back(last_seen(node));
+            note_problems(nodes_.emplace_back(last_seen(node)), problems, false);
         }
         SuccessionRules rules = rules_of(shared_, config_, result_.primary);
         rules.system_identifier = shared_.system_identifier();
@@ -43,6 +44,9 @@ class Forecaster {
         result_.obstacle = why_not_begun();
         if (result_.obstacle.empty()) {
             result_.obstacle = result_.succession.obstacle;
+        }
+        if (result_.obstacle.empty()) {
+            result_.obstacle = obstacle_of(problems, result_.primary, kHindersEveryFailover);
         }
         if (result_.obstacle.empty()) {
             result_.obstacle = missing_program();
@@ -54,6 +58,15 @@ class Forecaster {
         }
         if (!result_.obstacle.empty()) {
             result_.succession.successor = -1;
+        } else {
+            result_.obstacle = why_no_writes();
+        }
+        for (const Problem &problem : problems) {
+            // What bars a standby from a failover is said with the standby.
+            if (!problem.prevents(kHindersFailoverTo | kHindersEveryFailover) &&
+                (problem.hinders & ~(kHindersRecovery | kHindersRestart)) != 0) {
+                result_.remarks.push_back(nodes_[static_cast<size_t>(problem.node)].name + ": " + problem.text());
+            }
         }
         if (const std::string_view doubt = warning_of(rules.doubt); !doubt.empty()) {
             result_.remarks.emplace_back(doubt);
@@ -149,6 +162,21 @@ class Forecaster {
             return "the primary was taken out by an operator, or does not say what it is";
         }
         return view.standby ? std::string() : "there is no standby that could take the primary's place" + bars();
+    }
+
+    // Any eligible standby is promoted if it turns out to have received most, so each of them must take writes then.
+    std::string why_no_writes() const {
+        const NodeFacts &successor = nodes_[static_cast<size_t>(result_.succession.successor)];
+        if (!successor.no_writes.empty()) {
+            return successor.name + " would be promoted, but " + successor.no_writes;
+        }
+        for (const Assessment &assessment : result_.succession.nodes) {
+            const NodeFacts &node = nodes_[static_cast<size_t>(assessment.node)];
+            if (assessment.eligible && !node.no_writes.empty()) {
+                return node.name + " is promoted if it has received most, but " + node.no_writes;
+            }
+        }
+        return {};
     }
 
     // Of failover_command, as far as it can be told without running it: a path that leads to nothing that runs.

@@ -1,6 +1,7 @@
 #include "cluster/standby_survey.h"
 
 #include "cluster/cluster_facts.h"
+#include "cluster/condition_survey.h"
 #include "common/log.h"
 #include "server/standing.h"
 
@@ -53,6 +54,15 @@ void ask(Workbench &bench, std::vector<NodeFacts *> asked) {
     }
 }
 
+std::string warnings_of(Workbench &bench, std::span<const Problem> problems, int successor, bool orderly) {
+    std::string warnings;
+    for (int node = 0; node < bench.node_count(); node++) {
+        const unsigned of_successor = orderly ? kHindersSwitchoverTo : kHindersFailoverTo | kHindersWritesAfterFailover;
+        warnings += warn_of(bench, problems, node, node == successor ? of_successor : kHindersSwitchoverFrom);
+    }
+    return warnings;
+}
+
 } // namespace
 
 Succession survey_standbys(Workbench &bench, bool orderly) {
@@ -68,6 +78,16 @@ Succession survey_standbys(Workbench &bench, bool orderly) {
         }
     }
     ask(bench, asked);
+    std::vector<int> answering;
+    for (const NodeFacts &node : nodes) {
+        if (node.answered || (orderly && node.node == bench.operation.old_primary)) {
+            answering.push_back(node.node);
+        }
+    }
+    const std::vector<Problem> problems = survey_conditions(bench, answering);
+    for (NodeFacts &node : nodes) {
+        note_problems(node, problems, orderly);
+    }
     SuccessionRules rules = rules_of(bench.shared, bench.config, bench.operation.old_primary);
     rules.system_identifier = bench.system_identifier;
     rules.timeline = bench.timeline;
@@ -79,6 +99,15 @@ Succession survey_standbys(Workbench &bench, bool orderly) {
         log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "%s: %s%s",
                bench.name(assessment.node).c_str(), assessment.reason.c_str(),
                assessment.uncertain ? "; it may have more than it has replayed yet" : "");
+    }
+    if (orderly && !bench.force) {
+        const int primary = bench.operation.old_primary;
+        if (const std::string obstacle = obstacle_of(problems, primary, kHindersSwitchoverFrom); !obstacle.empty()) {
+            return {.obstacle = bench.name(primary) + " cannot become a standby: " + obstacle};
+        }
+    }
+    if (succession.successor >= 0) {
+        succession.warnings = warnings_of(bench, problems, succession.successor, orderly);
     }
     return succession;
 }

@@ -40,6 +40,32 @@ bool is_ahead(const Holder &one, const Contender &other) {
     return std::tuple(one.timeline, one.received_lsn) > std::tuple(other.timeline, other.received_lsn);
 }
 
+// Why one that was quarantined stays out of it; empty = it has the cluster's history after all.
+std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
+    if (node.status != NodeStatus::quarantined) {
+        return {};
+    }
+    const ServerStanding &standing = node.standing;
+    if (!standing.in_recovery) {
+        return "it is a primary, but not the cluster's";
+    }
+    if (rules.system_identifier != 0 && standing.system_identifier != rules.system_identifier) {
+        return "it belongs to another cluster";
+    }
+    if (rules.force && rules.wanted == node.node) {
+        return {};
+    }
+    if (standing.timeline < rules.timeline) {
+        return "it is on timeline " + std::to_string(standing.timeline) + ", but the cluster has gone on to timeline " +
+               std::to_string(rules.timeline);
+    }
+    // It may have been cut off long before the primary was lost. One that was not has all that was there a moment
+    // earlier.
+    const uint64_t missing = missing_bytes(standing.received_lsn, rules.primary_lsn);
+    return missing <= kWalPageBytes ? std::string()
+                                    : "it lacks " + bytes_text(missing) + " of what the primary had written";
+}
+
 class Judge {
   public:
     Judge(std::span<const NodeFacts> nodes, const SuccessionRules &rules) : nodes_(nodes), rules_(rules) {}
@@ -103,7 +129,7 @@ class Judge {
         const ServerStanding &standing = node.standing;
         assessment.is_there = node.answered && standing.in_recovery &&
                               (rules_.system_identifier == 0 || standing.system_identifier == rules_.system_identifier);
-        const std::string bar = bar_of(node);
+        const std::string bar = promotion_bar(node, rules_);
         if (!bar.empty()) {
             assessment.reason = bar;
             complain(node, bar);
@@ -137,58 +163,6 @@ class Judge {
 
     void complain(const NodeFacts &node, const std::string &why) {
         complaints_ += (complaints_.empty() ? "" : "; ") + node.name + ": " + why;
-    }
-
-    // Why it cannot be promoted, whatever the others are; empty = it can.
-    std::string bar_of(const NodeFacts &node) const {
-        if (!may_succeed(node)) {
-            return "it is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
-        }
-        if (!node.answered) {
-            return node.complaint;
-        }
-        if (std::string doubt = doubt_of(node); !doubt.empty()) {
-            return doubt;
-        }
-        if (!node.standing.in_recovery) {
-            return {};
-        }
-        if (!node.allowed && node.node != rules_.wanted) {
-            return "its flag is DISALLOW_TO_FAILOVER";
-        }
-        if (node.nofailover && !(node.node == rules_.wanted && rules_.force)) {
-            return "it has the tag nofailover";
-        }
-        if (!node.standing.may_promote && !rules_.by_command) {
-            return "permission denied for function pg_promote (see cluster_admin_user)";
-        }
-        return {};
-    }
-
-    // Why one that was quarantined stays out of it; empty = it has the cluster's history after all.
-    std::string doubt_of(const NodeFacts &node) const {
-        if (node.status != NodeStatus::quarantined) {
-            return {};
-        }
-        const ServerStanding &standing = node.standing;
-        if (!standing.in_recovery) {
-            return "it is a primary, but not the cluster's";
-        }
-        if (rules_.system_identifier != 0 && standing.system_identifier != rules_.system_identifier) {
-            return "it belongs to another cluster";
-        }
-        if (rules_.force && rules_.wanted == node.node) {
-            return {};
-        }
-        if (standing.timeline < rules_.timeline) {
-            return "it is on timeline " + std::to_string(standing.timeline) +
-                   ", but the cluster has gone on to timeline " + std::to_string(rules_.timeline);
-        }
-        // It may have been cut off long before the primary was lost. One that was not has all that was there a moment
-        // earlier.
-        const uint64_t missing = missing_bytes(standing.received_lsn, rules_.primary_lsn);
-        return missing <= kWalPageBytes ? std::string()
-                                        : "it lacks " + bytes_text(missing) + " of what the primary had written";
     }
 
     // With synchronous replication a commit is acknowledged when `num_sync` of the holders have received it, whichever
@@ -256,6 +230,10 @@ class Judge {
                 "has less left to replay", [=](const Contender &c) { return c.replay_bytes - least <= tolerance; },
                 [](const Contender &) { return std::string("it has more left to replay than another one"); });
         };
+        const auto takes_writes = [](const Contender &c) { return c.facts->no_writes.empty(); };
+        if (std::ranges::any_of(contenders_, takes_writes)) {
+            decide_by("would take writes", takes_writes, [](const Contender &c) { return c.facts->no_writes; });
+        }
         decide_by_replay(kShortReplayBytes);
         const auto weight_of = [](const Contender &c) { return c.facts->weight; };
         const double weight = weight_of(*std::ranges::max_element(contenders_, {}, weight_of));
@@ -334,6 +312,35 @@ class Judge {
 bool may_succeed(const NodeFacts &node) {
     return (node.status == NodeStatus::up && node.role != NodeRole::primary) ||
            (node.status == NodeStatus::quarantined && node.role == NodeRole::standby);
+}
+
+std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules) {
+    const bool wanted = node.node == rules.wanted;
+    if (!may_succeed(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
+        return "it is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
+    }
+    if (node.answered) {
+        // A server that has left recovery is past the other bars.
+        if (std::string doubt = doubt_of(node, rules); !doubt.empty() || !node.standing.in_recovery) {
+            return doubt;
+        }
+    } else if (!node.complaint.empty()) {
+        return node.complaint;
+    } else if (node.refuses_logins || node.role != NodeRole::standby) {
+        return node.refuses_logins ? "it takes no new connections" : "it does not say that it is a standby";
+    } else if (node.status == NodeStatus::quarantined && wanted && !rules.force) {
+        return "it is quarantined";
+    }
+    if (!node.allowed && !wanted) {
+        return "its flag is DISALLOW_TO_FAILOVER";
+    }
+    if (node.nofailover && !(wanted && rules.force)) {
+        return "it has the tag nofailover";
+    }
+    if (node.answered && !node.standing.may_promote && !rules.by_command) {
+        return "permission denied for function pg_promote (see cluster_admin_user)";
+    }
+    return wanted && rules.force ? std::string() : node.obstacle;
 }
 
 const Assessment *Succession::find(int node) const {

@@ -20,9 +20,9 @@ Error error(std::string message) { return {.message = std::move(message), .sqlst
 // One switchover, step by step. Each returns an error where it does not go on.
 class Switchover {
   public:
-    Switchover(Workbench &bench, int successor)
-        : bench_(bench), primary_(bench.operation.old_primary), successor_(successor),
-          demotion_(bench, primary_, successor) {}
+    Switchover(Workbench &bench, const Succession &succession)
+        : bench_(bench), primary_(bench.operation.old_primary), successor_(succession.successor),
+          warnings_(succession.warnings), demotion_(bench, primary_, successor_) {}
 
     int run() {
         bench_.reporter.progress(10, "preparing " + bench_.name(successor_));
@@ -159,12 +159,13 @@ class Switchover {
             outcome += "; " + started.error().message;
         }
         tidy_slots(bench_, successor_);
-        return bench_.reporter.succeed(outcome);
+        return bench_.reporter.succeed(outcome + warnings_);
     }
 
     Workbench &bench_;
     int primary_;
     int successor_;
+    std::string warnings_;
     Demotion demotion_;
 };
 
@@ -175,7 +176,7 @@ int run_switchover(Workbench &bench) {
     if (succession.successor < 0) {
         return bench.reporter.fail(succession.obstacle);
     }
-    return Switchover(bench, succession.successor).run();
+    return Switchover(bench, succession).run();
 }
 
 } // namespace pgbalancer

@@ -5,6 +5,7 @@
 #include "config/config_loader.h"
 #include "config/config_text.h"
 #include "config/log_options.h"
+#include "health/condition_watch.h"
 #include "health/defaults_watch.h"
 #include "health/discovery.h"
 #include "health/login_checker.h"
@@ -126,15 +127,20 @@ class Health final : public NodeChecker::Owner,
         addresses_.configure(config_);
         checkers_.resize(config_.backends.size());
         logins_.resize(config_.backends.size());
+        conditions_.resize(config_.backends.size());
         for (size_t i = 0; i < checkers_.size(); i++) {
             if (config_.backends[i].removed) {
                 checkers_[i].reset();
                 logins_[i].reset();
+                conditions_[i].reset();
             } else if (checkers_[i]) {
                 checkers_[i]->configure(config_);
                 logins_[i]->configure(config_);
+                conditions_[i]->ask_again();
             } else {
                 logins_[i] = std::make_unique<LoginChecker>(loop_, shared_, addresses_, config_, static_cast<int>(i));
+                conditions_[i] =
+                    std::make_unique<ConditionWatch>(loop_, shared_, addresses_, config_, static_cast<int>(i));
                 checkers_[i] =
                     std::make_unique<NodeChecker>(loop_, shared_, addresses_, config_, static_cast<int>(i), *this);
             }
@@ -147,6 +153,7 @@ class Health final : public NodeChecker::Owner,
             checkers_[place]->configure(config_);
             checkers_[place]->suspect();
             logins_[place]->configure(config_);
+            conditions_[place]->ask_again();
         }
         if (positions_) {
             positions_->configure(config_);
@@ -182,8 +189,9 @@ class Health final : public NodeChecker::Owner,
     IoEvent control_event_;
     TimerEvent first_look_;
     AddressBook addresses_{loop_, *this};
-    std::vector<std::unique_ptr<NodeChecker>> checkers_; // by place; null for a node that was removed
-    std::vector<std::unique_ptr<LoginChecker>> logins_;  // likewise
+    std::vector<std::unique_ptr<NodeChecker>> checkers_;      // by place; null for a node that was removed
+    std::vector<std::unique_ptr<LoginChecker>> logins_;       // likewise
+    std::vector<std::unique_ptr<ConditionWatch>> conditions_; // likewise
     std::optional<PositionSampler> positions_;
     std::optional<DefaultsWatch> defaults_;
     Discovery discovery_{loop_, shared_, *this};

@@ -2,6 +2,7 @@
 
 #include "common/wal_position.h"
 #include "server/lsn_text.h"
+#include "server/synchronous_names.h"
 
 #include <algorithm>
 #include <charconv>
@@ -96,20 +97,6 @@ class Row {
     bool good_ = true;
 };
 
-// "ANY 2 (a, b, c)", "FIRST 2 (a, b)" or "2 (a, b)"; a bare list means one, nothing none.
-uint32_t num_sync_in(std::string_view names) {
-    if (names.empty()) {
-        return 0;
-    }
-    const size_t list = names.find_first_of("(\"");
-    const size_t digits = names.find_first_of("0123456789");
-    uint32_t number = 0;
-    if (list != std::string_view::npos && names[list] == '(' && digits < list) {
-        std::from_chars(names.data() + digits, names.data() + list, number);
-    }
-    return std::max(number, 1U);
-}
-
 } // namespace
 
 std::optional<PositionSample> read_position_answer(const PGresult &answer) {
@@ -145,7 +132,7 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer) {
         sample.lsn = without_page_header(row.lsn(kInserted), wal);
         sample.timeline = row.number<uint32_t>(kWalFile, 0, 16);
         sample.flushed_lsn = row.lsn(kFlushed);
-        sample.num_sync = num_sync_in(row.text(kSynchronousNames));
+        sample.num_sync = parse_synchronous_names(row.text(kSynchronousNames)).needed;
         for (int i = 0; i < rows; i++) {
             Row sender(answer, i);
             sample.senders_hidden = sample.senders_hidden || sender.text(kSenderHidden) == "t";

@@ -217,6 +217,11 @@ void NodeConnection::fail() {
     owner_.on_connection_failed(failure);
 }
 
+bool NodeConnection::is_superuser() const {
+    const char *value = PQparameterStatus(connection_.get(), "is_superuser");
+    return value != nullptr && std::string_view(value) == "on";
+}
+
 void NodeConnection::close() {
     event_.disarm();
     patience_.disarm();

@@ -161,6 +161,7 @@ void SharedState::vacate_node(int index) {
     place.position.write({});
     place.logins.write({});
     place.details.write({});
+    place.answers.write({});
     place.synchronous.store(false, std::memory_order_relaxed);
     for (int worker = 0; worker < worker_count(); worker++) {
         static_assert(sizeof(NodeCountersShm) % sizeof(CounterShm) == 0);

@@ -30,7 +30,8 @@ struct Forecast {
     int primary = -1;  // index of the one that is lost, or would be; -1 = none was seen
     bool lost = false; // it is
     Succession succession;
-    std::string obstacle;             // why nobody would take its place; empty = somebody would
+    // Why clients could not write afterwards; empty = they could. There may be a successor all the same.
+    std::string obstacle;
     std::vector<std::string> remarks; // what else would not go well
     ForecastWait wait;
 

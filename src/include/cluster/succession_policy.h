@@ -1,8 +1,8 @@
 // succession_policy.h: which standby takes the primary's place, why not the others, and what stands in the way. Pure.
 //
 // A failover decides by it from what the servers say at that moment, a forecast from what they said last. In this
-// order: the newest timeline; who has received most; who has not much more left to replay than others; weight; who has
-// less left to replay; place.
+// order: the newest timeline; who has received most; where clients could write; who has not much more left to replay
+// than others; weight; who has less left to replay; place.
 #pragma once
 
 #include "shm/layout.h"
@@ -26,11 +26,15 @@ struct NodeFacts {
     bool nofailover = false; // backend_tagsN, as nosync
     bool nosync = false;
     bool synchronous = false; // see NodeShm
+    bool refuses_logins = false;
     bool answered = false;
-    std::string complaint = {}; // why it has not
+    std::string complaint = {}; // why it has not; empty: it has not been asked
     // It receives what the primary writes as it is written, and will have all of it by then.
     bool level = false;
     ServerStanding standing = {}; // if it has answered
+    // From the table of conditions (conditions.h); empty = none.
+    std::string obstacle = {};  // prevents its promotion
+    std::string no_writes = {}; // would keep clients from writing after its promotion
 };
 
 // Whether it is worth asking: the status and role that it was given do not forbid it.
@@ -50,6 +54,10 @@ struct SuccessionRules {
     bool force = false;             // writes may be lost
 };
 
+// Why the node may not be promoted, whatever the other nodes are; empty = it may. A node that has not been asked is
+// judged by its status and its configuration alone.
+std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules);
+
 // Of a node that could take the primary's place, or why it cannot.
 struct Assessment {
     int node = -1;
@@ -66,6 +74,7 @@ struct Succession {
     int successor = -1;                 // index; -1 = nobody takes the primary's place
     std::string obstacle = {};          // why nobody does
     std::vector<Assessment> nodes = {}; // of all but the old primary and those that are no nodes any more
+    std::string warnings = {};          // for the outcome of an operation, each after "; "; filled in by its survey
 
     const Assessment *find(int node) const;
 };

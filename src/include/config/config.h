@@ -241,7 +241,8 @@ struct Config {
     int failover_hold_max_clients = 0;                      // that wait for one, over all workers; 0 = any
     uint64_t failover_hold_max_size = 256 << 20;            // bytes they have sent meanwhile; 0 = any
     uint64_t failover_require_lag_below = 0;                // bytes; 0 = any
-    std::string cluster_admin_user;                         // empty = health_check_user, its password with it
+    bool failover_require_stop = false;
+    std::string cluster_admin_user; // empty = health_check_user, its password with it
     std::string cluster_admin_password;
     std::string cluster_admin_database = "postgres";
     std::string failover_command; // this and the other commands: for /bin/sh, with placeholders; empty = none
@@ -252,6 +253,9 @@ struct Config {
     std::chrono::milliseconds switchover_drain_timeout{5000};
     std::string recovery_command;
     std::chrono::milliseconds recovery_timeout{0}; // 0 = none
+    bool auto_recovery = false;
+    std::string replication_user; // for a server that has no replication login of its own
+    std::string replication_password;
     std::string restart_command;
     std::string backend_discovery; // see discovery_source.h; empty = none
     std::string backend_discovery_user;

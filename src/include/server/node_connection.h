@@ -80,6 +80,7 @@ class NodeConnection {
     Stage stage() const { return stage_; }
     int server_version() const { return server_version_; }  // PQserverVersion() of the last login
     const std::string &address() const { return address_; } // which of several that one was at; empty without lookup
+    bool is_superuser() const;                              // of a connection that is open
 
   private:
     // A login whose password is asked for.

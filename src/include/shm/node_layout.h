@@ -188,6 +188,12 @@ struct NodeLogins {
     const LoginResult &of(LoginPurpose purpose) const { return results[static_cast<size_t>(purpose)]; }
 };
 
+// A server's answers to the table of conditions (cluster/conditions.h): names and answers, each ended by a zero byte.
+struct NodeAnswers {
+    uint32_t size = 0;
+    std::array<char, 4080> bytes{};
+};
+
 struct alignas(kCacheLineBytes) NodeShm {
     // Written by the supervisor: how often an operator has taken it out, and in again.
     CounterShm detaches{0};
@@ -197,6 +203,7 @@ struct alignas(kCacheLineBytes) NodeShm {
     SeqlockShm<NodePosition> position;       // written by the health process
     SeqlockShm<NodeLogins> logins;           // written by the health process
     SeqlockShm<NodeDetails> details;         // written by the health process
+    SeqlockShm<NodeAnswers> answers;         // written by the health process
     // Written by the health process, and before it begins by the supervisor, from what was remembered: commits on the
     // primary wait for this standby, or others like it, or did and it may be the only one that has them
     // (health/synchronous_set.h). Outlasts the loss of both.

@@ -81,6 +81,8 @@ class SharedState {
     [[nodiscard]] bool read_details(int index, NodeDetails &details) const { return node(index).details.read(details); }
     // Health process.
     void publish_details(int index, const NodeDetails &details) { node(index).details.write(details); }
+    [[nodiscard]] bool read_answers(int index, NodeAnswers &answers) const { return node(index).answers.read(answers); }
+    void publish_answers(int index, const NodeAnswers &answers) { node(index).answers.write(answers); }
 
     [[nodiscard]] bool read_timelines(TimelineHistory &history) const { return segment().timelines.read(history); }
     // Health process.

@@ -147,7 +147,8 @@ std::string report_forecast(const SharedState &shared, const Config &config) {
                std::to_string(successor.lost_bytes) + " bytes of what was written; sessions would wait for about " +
                seconds_text(std::chrono::microseconds(forecast.wait.total()).count()) + " s\n";
     } else {
-        text = lost + "nobody would take its place: " + visible(forecast.obstacle) + "\n";
+        text = lost + (forecast.succession.successor < 0 ? "nobody would take its place: " : "") +
+               visible(forecast.obstacle) + "\n";
     }
     std::vector<Row> rows{{"node", "lacks", "to replay", "why, or why not"}};
     for (const Assessment &node : forecast.succession.nodes) {

@@ -1,5 +1,6 @@
 #include "main/operations/cluster_operations.h"
 
+#include "cluster/cluster_facts.h"
 #include "cluster/operation.h"
 #include "common/clock.h"
 #include "common/log.h"
@@ -211,21 +212,15 @@ Operations::Begun ClusterOperations::promote(int node, bool force) {
         return refuse(std::move(missing));
     }
     if (node >= 0) {
-        const NodeSnapshot wanted = snapshots()[static_cast<size_t>(node)];
         if (node == primary) {
             return refuse("the node is the primary already");
         }
-        // Without a primary, what is the matter with a quarantined standby may matter less than that.
-        const bool eligible =
-            wanted.status == NodeStatus::up || (wanted.status == NodeStatus::quarantined && primary < 0 && force);
-        if (!eligible || wanted.role != NodeRole::standby) {
-            const std::string_view why = wanted.last_error.view();
-            return refuse("only a standby that is up can be promoted, and the node is " +
-                          std::string(name_of(wanted.status)) + ", " + std::string(name_of(wanted.role)) +
-                          (why.empty() ? "" : ": " + std::string(why)));
-        }
-        if (parts_.config.backends[static_cast<size_t>(node)].tags.nofailover() && !force) {
-            return refuse("the node has the tag nofailover: only by force is it promoted");
+        const std::string bar = promotion_bar(facts_of(shared_, parts_.config, node),
+                                              {.orderly = primary >= 0, .wanted = node, .force = force});
+        if (!bar.empty()) {
+            const NodeSnapshot wanted = snapshots()[static_cast<size_t>(node)];
+            const std::string cause(wanted.is_used() ? std::string_view() : wanted.last_error.view());
+            return refuse("the node cannot be promoted: " + bar + (cause.empty() ? "" : ": " + cause));
         }
     }
     if (primary < 0) {

@@ -1,6 +1,7 @@
 // GET health and what is below it: for people, for load balancers and for Kubernetes.
 #include "restapi/native/handlers.h"
 
+#include "cluster/conditions.h"
 #include "cluster/forecast.h"
 #include "common/clock.h"
 #include "config.h"
@@ -62,6 +63,11 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
         if (const std::string remark = login_remark(node.logins, false);
             !remark.empty() && !is_taken_out(node.snapshot.status)) {
             add("node " + std::to_string(snapshot.id) + ": " + remark);
+        }
+    }
+    for (const Problem &problem : find_problems(last_answers(shared, api.config()))) {
+        if (problem.prevents(kDegradesHealth)) {
+            add("node " + std::to_string(id_of_node(shared, problem.node)) + ": " + problem.message);
         }
     }
     if (api.config().enable_pool_hba && shared.role_members().too_many()) {

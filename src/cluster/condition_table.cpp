@@ -1,0 +1,282 @@
+#include "cluster/condition_table.h"
+
+#include "common/number_text.h"
+#include "common/words.h"
+#include "server/synchronous_names.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+namespace {
+
+std::vector<std::string> lines_of_answer(std::string_view answer) {
+    std::vector<std::string> lines;
+    while (!answer.empty()) {
+        lines.emplace_back(take_until(answer, '\n'));
+    }
+    return lines;
+}
+
+std::string numbered(const Subject &subject) { return "node " + std::to_string(subject.backend().id); }
+
+// ---- Following another primary ----
+
+std::string alter_system_is_off(const Subject &subject) {
+    return subject.answer("allow_alter_system") == "off"
+               ? "allow_alter_system is off, so pgbalancer cannot tell the server which primary to follow"
+               : "";
+}
+
+std::string cannot_be_redirected(const Subject &subject) {
+    return subject.cluster.config.follow_primary_command.empty() ? alter_system_is_off(subject) : "";
+}
+
+std::string stays_on_timeline(const Subject &subject) {
+    const std::string timeline(subject.answer("recovery_target_timeline"));
+    return timeline.empty() || timeline == "latest"
+               ? ""
+               : "recovery_target_timeline is " + timeline + ", so the standby would not follow a new primary";
+}
+
+// ---- Synchronous replication ----
+
+std::string quoted_names(const Subject &subject) {
+    return "synchronous_standby_names = '" + std::string(subject.answer("synchronous_standby_names")) + "'";
+}
+
+bool commits_go_on(const Subject &subject, std::span<const std::string> standbys) {
+    return parse_synchronous_names(subject.answer("synchronous_standby_names")).is_met_by(standbys);
+}
+
+std::string commits_wait(const Subject &subject) {
+    return !subject.has_answer("receivers") || commits_go_on(subject, lines_of_answer(subject.answer("receivers")))
+               ? ""
+               : "commits wait for a standby that is not connected: " + quoted_names(subject);
+}
+
+// The names of the standbys that would receive from the subject after its promotion.
+std::vector<std::string> names_of_followers(const Subject &subject) {
+    std::vector<std::string> names;
+    for (const Subject &other : subject.other_standbys()) {
+        const std::string name(other.has_answer("standby_name") ? other.answer("standby_name")
+                                                                : other.backend().application_name);
+        if (!name.empty() && cannot_be_redirected(other).empty() && stays_on_timeline(other).empty()) {
+            names.push_back(name);
+        }
+    }
+    return names;
+}
+
+std::string commits_would_wait(const Subject &subject, const std::string &operation,
+                               const std::vector<std::string> &standbys) {
+    if (commits_go_on(subject, standbys)) {
+        return {};
+    }
+    std::string names;
+    for (const std::string &name : standbys) {
+        names += (names.empty() ? "" : ", ") + name;
+    }
+    return "after a " + operation + " its commits would wait for ever: it has " + quoted_names(subject) + ", and " +
+           (names.empty() ? "no standby" : "only " + names) + " would follow it";
+}
+
+std::string commits_wait_after_failover(const Subject &subject) {
+    return commits_would_wait(subject, "failover", names_of_followers(subject));
+}
+
+std::string commits_wait_after_switchover(const Subject &subject) {
+    std::vector<std::string> standbys = names_of_followers(subject);
+    if (subject.cluster.primary >= 0) {
+        standbys.push_back(subject.primary().backend().application_name);
+    }
+    return commits_would_wait(subject, "switchover", standbys);
+}
+
+std::string becomes_asynchronous(const Subject &subject) {
+    return subject.has_answer("synchronous_standby_names") && subject.answer("synchronous_standby_names").empty() &&
+                   !subject.primary().answer("synchronous_standby_names").empty()
+               ? "after its promotion replication would be asynchronous: only the primary has " +
+                     quoted_names(subject.primary())
+               : "";
+}
+
+// ---- Settings that a standby needs at least as high as its primary ----
+
+// "max_connections is 100 on node 1 and 200 on node 0", for the first setting that is lower on `standby`.
+std::string lower_limit(const Subject &standby, const Subject &primary) {
+    const std::vector<std::string> own = lines_of_answer(standby.answer("limits"));
+    const std::vector<std::string> needed = lines_of_answer(primary.answer("limits"));
+    for (size_t i = 0; i + 1 < std::min(own.size(), needed.size()); i += 2) { // a name, then its value
+        if (number_or_zero<int64_t>(own[i + 1]) < number_or_zero<int64_t>(needed[i + 1])) {
+            return own[i] + " is " + own[i + 1] + " on " + numbered(standby) + " and " + needed[i + 1] + " on " +
+                   numbered(primary);
+        }
+    }
+    return {};
+}
+
+std::string promotion_would_stop_it(const Subject &subject) {
+    std::string cause = lower_limit(subject, subject.primary());
+    if (cause.empty() && subject.answer("paused_by_limits") == "true") {
+        cause = "the primary has run with a higher max_connections or a similar setting";
+    }
+    return cause.empty() ? "" : "it cannot replay the primary's WAL, and a promotion would shut it down: " + cause;
+}
+
+std::string others_would_stop_replaying(const Subject &subject) {
+    std::vector<Subject> others = subject.other_standbys();
+    others.push_back(subject.primary());
+    for (const Subject &other : others) {
+        const std::string cause = lower_limit(other, subject);
+        if (!cause.empty() && lower_limit(other, subject.primary()).empty()) {
+            return "after its promotion " + numbered(other) + " could not replay its WAL: " + cause;
+        }
+    }
+    return {};
+}
+
+// ---- What a promotion would bring about ----
+
+std::string has_recovery_target(const Subject &subject) {
+    const std::string target(subject.answer("recovery_target"));
+    return target.empty() ? ""
+                          : target + " is set: the standby stops replaying there, and a promotion would shut it down";
+}
+
+std::string would_be_read_only(const Subject &subject) {
+    return subject.answer("read_only") == "true" && subject.primary().answer("read_only") != "true"
+               ? "after its promotion clients could not write: it has default_transaction_read_only = on"
+               : "";
+}
+
+std::string lacks_logical_slots(const Subject &subject) {
+    const std::vector<std::string> own = lines_of_answer(subject.answer("logical_slots"));
+    std::string lacking;
+    for (const std::string &slot : lines_of_answer(subject.primary().answer("logical_slots"))) {
+        if (std::ranges::find(own, slot) == own.end()) {
+            lacking += (lacking.empty() ? "" : ", ") + slot;
+        }
+    }
+    return lacking.empty() || !subject.has_answer("logical_slots")
+               ? ""
+               : "after its promotion these logical replication slots would be left behind: " + lacking;
+}
+
+std::string has_unlogged_tables(const Subject &subject) {
+    const std::string databases(subject.answer("unlogged_tables"));
+    return databases.empty() ? ""
+                             : "a switchover or failover empties the unlogged tables in these databases: " + databases;
+}
+
+constexpr unsigned kHindersPromotion = kHindersFailoverTo | kHindersSwitchoverTo;
+constexpr std::string_view kSynchronousHint =
+    "list every server on every server, as in ANY 1 (server0, server1, server2)";
+
+constexpr Condition kConditions[] = {
+    {.name = "synchronous_standby_names", .question = "current_setting('synchronous_standby_names')"},
+    // A user without pg_monitor sees the names, but not the state.
+    {.name = "receivers",
+     .question = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
+                 "WHERE coalesce(state, 'streaming') IN ('streaming', 'stopping')",
+     .hinders = kHindersCommits,
+     .problem = commits_wait,
+     .hint = "start or recover the standby, or change the setting and reload the server"},
+    // The name under which a standby logs in to its primary; empty if it lives on an archive. The connection string
+    // stays in the server, because it may hold a password.
+    {.name = "standby_name",
+     .question = "SELECT coalesce(array_to_string(regexp_match(conninfo, "
+                 "'application_name *= *(?:''([^'']*)''|([^ &]+))'), ''), "
+                 "nullif(current_setting('cluster_name'), ''), 'walreceiver') "
+                 "FROM current_setting('primary_conninfo') conninfo WHERE conninfo <> ''",
+     .needs_superuser = true},
+    {.name = "commits_after_failover",
+     .hinders = kHindersWritesAfterFailover,
+     .problem = commits_wait_after_failover,
+     .hint = "a failover needs one standby more than commits wait for, and every server in that list"},
+    {.name = "commits_after_switchover",
+     .hinders = kHindersSwitchoverTo,
+     .problem = commits_wait_after_switchover,
+     .hint = kSynchronousHint},
+    {.name = "stays_synchronous",
+     .hinders = kHindersPromotion,
+     .warning = true,
+     .problem = becomes_asynchronous,
+     .hint = kSynchronousHint},
+
+    // A standby that meets a higher limit in the WAL pauses inside that record, after it has moved its minimum recovery
+    // point behind the record. A pause that a user has asked for lies between two records.
+    {.name = "paused_by_limits",
+     .question = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() AND "
+                 "min_recovery_end_lsn > pg_last_wal_replay_lsn() END FROM pg_control_recovery()"},
+    {.name = "limits",
+     .question = "SELECT string_agg(name || chr(10) || current_setting(name), chr(10) ORDER BY name) FROM unnest(ARRAY["
+                 "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
+                 "'max_worker_processes']) name",
+     .hinders = kHindersPromotion,
+     .problem = promotion_would_stop_it,
+     .hint = "raise the setting on the standby and restart it"},
+    {.name = "limits_of_others",
+     .hinders = kHindersPromotion,
+     .warning = true,
+     .problem = others_would_stop_replaying,
+     .hint = "give the setting one value on all servers"},
+
+    {.name = "allow_alter_system",
+     .question = "current_setting('allow_alter_system', true)",
+     .hinders = kHindersSwitchoverFrom,
+     .problem = alter_system_is_off,
+     .hint = "set allow_alter_system = on"},
+    {.name = "can_be_redirected",
+     .hinders = kHindersFollowing,
+     .problem = cannot_be_redirected,
+     .hint = "set allow_alter_system = on, or follow_primary_command"},
+
+    {.name = "recovery_target",
+     .question = "SELECT min(name) FROM unnest(ARRAY['recovery_target', 'recovery_target_lsn', 'recovery_target_name', "
+                 "'recovery_target_time', 'recovery_target_xid']) name WHERE current_setting(name) <> ''",
+     .hinders = kHindersPromotion,
+     .problem = has_recovery_target,
+     .hint = "remove the setting and restart the standby"},
+    {.name = "recovery_target_timeline",
+     .question = "current_setting('recovery_target_timeline')",
+     .hinders = kHindersFollowing,
+     .problem = stays_on_timeline,
+     .hint = "remove the setting and restart the standby"},
+
+    // From the files, because pgbalancer's own connections override the setting.
+    {.name = "read_only",
+     .question = "SELECT setting ~* '^(on|t|y|1)' FROM pg_file_settings "
+                 "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
+     .needs_superuser = true,
+     .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
+     .problem = would_be_read_only,
+     .hint = "remove the setting: a standby is read-only without it"},
+
+    {.name = "logical_slots",
+     .question = "SELECT string_agg(slot_name, chr(10) ORDER BY slot_name) FROM pg_replication_slots "
+                 "WHERE slot_type = 'logical' AND NOT temporary",
+     .hinders = kHindersPromotion,
+     .warning = true,
+     .problem = lacks_logical_slots,
+     .hint = "from PostgreSQL 17 on, standbys with sync_replication_slots keep the slots that have failover = true"},
+    // Each unlogged relation has a file NUMBER_init. The files show them for all databases through one connection.
+    {.name = "unlogged_tables",
+     .question = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database d "
+                 "WHERE NOT pg_is_in_recovery() AND EXISTS (SELECT FROM (SELECT 'base' UNION ALL "
+                 "SELECT 'pg_tblspc/' || space || '/' || version FROM pg_ls_dir('pg_tblspc') space, "
+                 "pg_ls_dir('pg_tblspc/' || space, true, false) version WHERE version LIKE 'PG%') spaces (path), "
+                 "pg_ls_dir(path || '/' || d.oid, true, false) file WHERE right(file, 5) = '_init')",
+     .needs_superuser = true,
+     .costly = true,
+     .hinders = kHindersSwitchoverFrom,
+     .warning = true,
+     .problem = has_unlogged_tables,
+     .hint = "ALTER TABLE ... SET LOGGED keeps a table's rows"},
+};
+
+} // namespace
+
+std::span<const Condition> condition_table() { return kConditions; }
+
+} // namespace pgbalancer

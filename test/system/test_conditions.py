@@ -1,0 +1,168 @@
+"""The table of conditions: server settings that would break a failover or a switchover are reported beforehand, and
+the operations act on them."""
+
+import pytest
+
+from support.moving_cluster import (
+    await_obstacle,
+    await_outcome,
+    await_successor,
+    await_writes,
+    end,
+    forecast,
+    pid_in,
+    role_of,
+    writes,
+)
+from support.paths import postgres_major
+from support.rest_client import RestClient
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+
+def configure(servers, **settings) -> None:
+    for server in servers:
+        server.set(**settings)
+        server.reload()
+        for name, value in settings.items():
+            await_condition(lambda: server.scalar(f"SHOW {name}") == str(value), what=f"{name} is in force")
+
+
+def restart(server, **settings) -> None:
+    server.set(**settings)
+    server.restart()
+
+
+def await_health(balancer, status: str, words: str = "") -> None:
+    def reached():
+        health = RestClient(balancer.rest_port).get("/api/v1/health").json
+        assert health["status"] == status and words in health["reason"], health
+        return True
+
+    await_condition(reached, 20, f"health is {status}")
+
+
+def await_forecast(balancer, field: str, words: str) -> dict:
+    def said():
+        told = forecast(balancer)
+        assert words in str(told[field]), told
+        return told
+
+    return await_condition(said, 20, "the forecast")
+
+
+def switch_over(balancer, node: int, number: int = 1) -> str:
+    balancer.command("ctl", "promote", str(node))
+    return await_outcome(balancer, "switchover", number)
+
+
+def test_a_successor_that_would_wait_for_itself(moving, guard):
+    configure(moving.nodes, synchronous_standby_names="server1")
+    balancer = guard(switchover_via_sql="on")
+    told = await_forecast(balancer, "obstacle", "commits would wait")
+    assert not told["ready"] and "node 1 " in told["obstacle"]
+    assert told["successor"] == 2, "of two equal standbys, the one that would take writes"
+    outcome = switch_over(balancer, 1)
+    assert outcome.startswith("failed") and "synchronous_standby_names = 'server1'" in outcome
+    assert writes(balancer)
+    # The operation asks the servers again, so a correction counts at once.
+    configure(moving.nodes, synchronous_standby_names='ANY 1 (server0, "SERVER1", server2)')
+    assert switch_over(balancer, 1, 2).startswith("succeeded")
+    assert writes(balancer)
+
+
+def test_commits_that_wait_for_an_absent_standby(moving, guard):
+    configure(moving.nodes, synchronous_standby_names="*")
+    balancer = guard()
+    await_successor(balancer, 1)
+    await_health(balancer, "ok")
+    end(moving.nodes[2])
+    told = await_forecast(balancer, "obstacle", "no standby would follow it")
+    assert not told["ready"] and told["successor"] == 1
+    end(moving.primary)
+    outcome = await_outcome(balancer, "failover")
+    assert outcome.startswith("succeeded") and "commits would wait" in outcome
+    await_health(balancer, "degraded", "node 1: commits wait for a standby that is not connected")
+    moving.nodes[2].start()
+    await_writes(balancer)
+    await_condition(lambda: "no longer true: commits wait" in balancer.log_text())
+
+
+def test_waiting_commits_are_seen_without_rights_and_without_failover(moving, guard):
+    configure([moving.primary], synchronous_standby_names="FIRST 2 (server1, elsewhere)")
+    users = {"cluster_admin_user": "", "health_check_user": "app", "sr_check_user": "app"}
+    balancer = guard(**users, **{f"backend_flag{node}": "DISALLOW_TO_FAILOVER" for node in range(3)})
+    await_health(balancer, "degraded", "commits wait for a standby that is not connected")
+    configure([moving.primary], synchronous_standby_names="FIRST 2 (server1, server2)")
+    await_health(balancer, "ok")
+
+
+def test_what_a_switchover_leaves_behind_is_named_beforehand(moving, guard):
+    configure([moving.primary], synchronous_standby_names="server2")
+    moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")
+    moving.primary.query("CREATE UNLOGGED TABLE cache (n int)", dbname="template1")
+    balancer = guard(switchover_via_sql="on")
+    warnings = ["would be asynchronous", "left behind: consumer", "unlogged tables in these databases: template1"]
+    for words in warnings:
+        assert await_forecast(balancer, "remarks", words)["ready"]
+    await_health(balancer, "ok")
+    assert switch_over(balancer, 1).startswith("succeeded")
+    log = balancer.log_text()
+    during = log[log.index("switchover begins") : log.index("switchover succeeded")]
+    assert [words for words in warnings if words not in during] == []
+
+
+@pytest.mark.skipif(postgres_major() < 14, reason="before PostgreSQL 14 such a standby shuts down by itself")
+@pytest.mark.parametrize("lowered_again", [False, True])
+def test_no_failover_stops_standbys_whose_limits_are_too_low(moving, guard, lowered_again):
+    restart(moving.primary, max_connections=210)
+    for standby in moving.standbys:
+        await_condition(lambda: standby.scalar("SELECT pg_is_wal_replay_paused()"), 20, "the standby has paused")
+    if lowered_again:
+        restart(moving.primary, max_connections=200)
+    balancer = guard()
+    cause = "has run with a higher max_connections" if lowered_again else "max_connections is 200 on node 1 and 210 on node 0"
+    await_obstacle(balancer, cause)
+    await_health(balancer, "degraded", cause)
+    end(moving.primary)
+    assert await_outcome(balancer, "failover").startswith("failed")
+    assert all(pid_in(standby) for standby in moving.standbys)
+    restart(moving.nodes[2], max_connections=210)
+    await_writes(balancer)
+    assert role_of(moving.nodes[2]) == "primary"
+
+
+def test_a_pause_that_a_user_has_asked_for_bars_no_promotion(moving, guard):
+    for standby in moving.standbys:
+        standby.query("SELECT pg_wal_replay_pause()")
+    balancer = guard()
+    assert writes(balancer)
+    end(moving.primary)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+
+
+def test_settings_of_a_standby_that_would_break_its_promotion(moving, guard):
+    restart(moving.nodes[1], recovery_target_name="restored", recovery_target_timeline="current")
+    restart(moving.nodes[2], max_connections=210, default_transaction_read_only="on")
+    balancer = guard(switchover_via_sql="on")
+    await_health(balancer, "degraded", "node 1: recovery_target_name is set")
+    await_health(balancer, "degraded", "node 1: recovery_target_timeline is current")
+    await_forecast(balancer, "obstacle", "default_transaction_read_only")
+    await_forecast(balancer, "remarks", "node 1 could not replay its WAL: max_connections is 200 on node 1 and 210 on node 2")
+    assert "recovery_target_name" in switch_over(balancer, 1)
+    assert "default_transaction_read_only" in switch_over(balancer, 2, 2)
+    assert writes(balancer) and role_of(moving.primary) == "primary"
+
+
+@pytest.mark.skipif(postgres_major() < 17, reason="allow_alter_system came with PostgreSQL 17")
+def test_standbys_that_cannot_be_told_to_follow(moving, guard):
+    configure(moving.nodes, allow_alter_system="off", synchronous_standby_names="ANY 1 (server0, server1, server2)")
+    balancer = guard(switchover_via_sql="on")
+    await_health(balancer, "degraded", "node 2: allow_alter_system is off")
+    assert not await_forecast(balancer, "obstacle", "no standby would follow it")["ready"]
+    outcome = switch_over(balancer, 1)
+    assert outcome.startswith("failed") and "cannot become a standby: allow_alter_system is off" in outcome
+    balancer.write_conf(follow_primary_command="true")
+    balancer.reload()
+    await_health(balancer, "ok")
