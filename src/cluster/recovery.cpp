@@ -1,5 +1,7 @@
 #include "cluster/recovery.h"
 
+#include "cluster/command_environment.h"
+#include "cluster/condition_survey.h"
 #include "cluster/following.h"
 #include "cluster/replication_slots.h"
 
@@ -46,8 +48,13 @@ class Recovery {
   private:
     Status make_anew() {
         const std::string &command = bench_.config.recovery_command;
+        const std::vector<Problem> problems = survey_conditions(bench_, std::span(&node_, 1));
+        if (const std::string obstacle = obstacle_of(problems, node_, kHindersRecovery); !obstacle.empty()) {
+            return Error{.message = "not recovered: " + obstacle, .sqlstate = {}};
+        }
         const auto address = bench_.address_for(node_, primary_);
-        if (!address && command.find("%H") != std::string::npos) { // it would copy the server from itself
+        const bool is_told_address = command.find("%H") != std::string::npos || names_server_command(command);
+        if (!address && is_told_address) { // it would copy the server from itself
             return address.error();
         }
         // pg_rewind goes by the timeline in the primary's control file, which a promotion leaves to the next
@@ -63,12 +70,31 @@ class Recovery {
                                        .text = command,
                                        .nodes = {.node = &bench_.backend(node_), .new_primary = &source},
                                        .timeout = bench_.config.recovery_timeout,
-                                       .worth_ending = false});
+                                       .worth_ending = false,
+                                       .standby_conninfo = conninfo_to_lend()});
         Status receives = ended ? await_stream() : Status(ended.error());
         if (slot_ != for_start_) {
             drop_unused_slot(bench_, primary_, for_start_);
         }
         return receives;
+    }
+
+    // How another server logs in for replication. The primary still knows that if it has been a standby.
+    std::string conninfo_to_lend() {
+        std::string conninfo;
+        for (int node = 0; node < bench_.node_count(); node++) {
+            if (node == node_ || bench_.snapshot(node).status != NodeStatus::up) {
+                continue;
+            }
+            const auto row = bench_.ask_row(node, "SELECT pg_catalog.current_setting('primary_conninfo')", 1);
+            if (row && may_lend_login(bench_.config, row->front())) {
+                conninfo = row->front();
+                if (node != primary_) { // a standby's is known to be in use
+                    break;
+                }
+            }
+        }
+        return conninfo;
     }
 
     // Before the command. It copies the primary's settings, and the server may not get up without the slot named there.

@@ -1,7 +1,10 @@
 #include "cluster/workbench.h"
 
 #include "cluster/cluster_facts.h"
+#include "cluster/command_conditions.h"
+#include "cluster/command_environment.h"
 #include "common/log.h"
+#include "common/number_text.h"
 #include "common/own_machine.h"
 
 namespace pgbalancer {
@@ -9,6 +12,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr size_t kKeptLines = 100;
+constexpr size_t kShortLine = 120; // the outcome of an operation may have no room for all of a longer one
 constexpr int64_t kLostUs = 1000000;
 
 class CommandLog final : public CommandRunner::Listener {
@@ -20,6 +24,9 @@ class CommandLog final : public CommandRunner::Listener {
             lines_.erase(lines_.begin());
         }
         lines_.emplace_back(line);
+        if (logs_at(LogLevel::notice, "notice: ", line) || logs_at(LogLevel::warning, "warning: ", line)) {
+            return;
+        }
         const int percent = percent_in(line);
         if (percent >= 0) {
             reporter_.progress(percent);
@@ -32,10 +39,30 @@ class CommandLog final : public CommandRunner::Listener {
     std::vector<std::string> lines() { return std::move(lines_); }
 
   private:
+    // A command asks for a level by the first word of a line. Other lines are progress, which the log usually omits.
+    bool logs_at(LogLevel level, std::string_view prefix, std::string_view line) const {
+        if (!line.starts_with(prefix)) {
+            return false;
+        }
+        log_at(level, "%s: %s", std::string(command_.parameter).c_str(),
+               std::string(line.substr(prefix.size())).c_str());
+        return true;
+    }
+
     const Workbench::Command &command_;
     Reporter &reporter_;
     std::vector<std::string> lines_;
 };
+
+// The last answers of `server`, which may be null.
+Answers answers_of(const Workbench &bench, const BackendConfig *server) {
+    for (int node = 0; node < bench.node_count() && server != nullptr; node++) {
+        if (&bench.backend(node) == server) {
+            return last_answers(bench.shared, node);
+        }
+    }
+    return {};
+}
 
 } // namespace
 
@@ -128,19 +155,36 @@ Status Workbench::execute(int node, const std::string &statement) {
 }
 
 Result<std::vector<std::string>> Workbench::run(const Command &command) {
-    const ServerLogin login = admin_login(config);
     const std::string text = fill_in(command.text, command.nodes, command.action);
     const std::string name(command.parameter);
+    Answers answers = answers_of(*this, command.nodes.node);
+    // Checked here as well, because a forced switchover and a failover go on in spite of a node's problems.
+    if (!command.action.empty() && command.nodes.node != nullptr &&
+        would_touch_other_directory(command.text, *command.nodes.node, answers)) {
+        return Error{.message = name + " was not run: \"" + command.nodes.node->data_directory +
+                                "\" is another server's data directory",
+                     .sqlstate = {}};
+    }
     log_at(LogLevel::notice, "%s: started", name.c_str()); // its text may hold a password
     CommandLog log(command, reporter);
     Environment environment = environment_;
-    environment.insert(environment.end(), {{"PGUSER", login.user}, // the last one counts
-                                           {"PGPASSWORD", login.password},
-                                           {"PGDATABASE", login.database}});
+    // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
+    const bool stops_anyway =
+        operation.kind == OperationKind::failover || (force && operation.kind != OperationKind::recovery);
+    const Environment variables = command_environment(config, {.node = command.nodes.node,
+                                                               .primary = command.nodes.new_primary,
+                                                               .system_identifier = system_identifier,
+                                                               .standby_conninfo = command.standby_conninfo,
+                                                               .listen_port = number_or_zero<int>(answers["port"]),
+                                                               .force = stops_anyway});
+    environment.insert(environment.end(), variables.begin(), variables.end()); // the last one counts
     const Status ended =
         commands_.run({.text = text, .environment = std::move(environment), .timeout = command.timeout}, log);
     std::vector<std::string> lines = log.lines();
     if (!ended) {
+        if (!lines.empty() && lines.back().size() > kShortLine) {
+            log_at(LogLevel::warning, "%s: %s", name.c_str(), lines.back().c_str());
+        }
         return Error{.message = name + " " + ended.error().message + (lines.empty() ? "" : ": " + lines.back()),
                      .sqlstate = {}};
     }

@@ -72,6 +72,7 @@ class Workbench {
         std::string_view action = {};
         std::chrono::milliseconds timeout{0}; // 0 = none
         bool worth_ending = true;             // also when the supervisor has died
+        std::string standby_conninfo = {};    // see CommandSubject
     };
     // What it writes goes to the log, and shows how far it has got. The last lines of it.
     Result<std::vector<std::string>> run(const Command &command);

@@ -1,0 +1,34 @@
+// command_environment.h: the variables that every operator's command gets. pgbalancer-server (scripts/server_command)
+// takes all that it needs from them, and doc/pgbalancer-server.8 lists them. Pure.
+#pragma once
+
+#include "config/config.h"
+#include "server/environment.h"
+#include "server/logins.h"
+
+#include <cstdint>
+#include <string>
+
+namespace pgbalancer {
+
+struct CommandSubject {
+    const BackendConfig *node = nullptr;    // the server that the command works on; may be null
+    const BackendConfig *primary = nullptr; // the server that `node` is to receive from; may be null
+    uint64_t system_identifier = 0;         // the cluster's; 0 = not known
+    // The primary_conninfo of another server, for a node without a replication login. See may_lend_login().
+    std::string standby_conninfo = {};
+    int listen_port = 0; // what the node's server has said; its ports may be forwarded. 0 = not known
+    bool force = false;  // stop the server even if it could not start again
+};
+
+// Every variable is set, if only to an empty text, so that none is inherited from pgbalancer's own environment.
+Environment command_environment(const Config &config, const CommandSubject &subject);
+
+// Whether the command line runs pgbalancer-server, which needs no placeholder to be told of the node.
+bool names_server_command(const std::string &command);
+
+// Whether another server may log in as `conninfo` says. False if it is empty or malformed, or holds the password of
+// cluster_admin_user.
+bool may_lend_login(const Config &config, const std::string &conninfo);
+
+} // namespace pgbalancer
