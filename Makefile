@@ -118,8 +118,15 @@ link = $(CXX) $(CXXFLAGS) $(sanitize_flags) $(LDFLAGS) -Wl,-z,relro,-z,now -Wl,-
 # What an object depends on, its clang-tidy run depends on too.
 dependency_flags = -MMD -MP -MT $@ -MT $(@:$(BUILD)/obj/%.o=$(BUILD)/tidy/%.ok) -MF $(@:.o=.d)
 
+SERVER_COMMAND := $(BUILD)/bin/pgbalancer-server
+
 .PHONY: all
-all: $(PROGRAMS)
+all: $(PROGRAMS) $(SERVER_COMMAND)
+
+# pgbalancer looks for it beside itself.
+$(BUILD)/bin/pgbalancer: | $(SERVER_COMMAND)
+$(SERVER_COMMAND): scripts/server_command
+	$(call say,COPY,$@)install -D -m 755 $< $@
 
 $(BUILD)/bin/pgbalancer: $(BUILD)/obj/src/main/main.o
 $(BUILD)/bin/bctl: $(BUILD)/obj/src/bctl/main.o
@@ -395,7 +402,7 @@ former_documentation := $(addprefix $(DESTDIR)$(docdir)/,$(notdir $(wildcard doc
 .PHONY: install install-files uninstall dist deb image clean distclean
 install: all install-files
 	install -d $(DESTDIR)$(bindir)
-	install -m 755 $(PROGRAMS) $(DESTDIR)$(bindir)
+	install -m 755 $(PROGRAMS) $(SERVER_COMMAND) $(DESTDIR)$(bindir)
 
 install-files:
 	rm -f $(former_documentation)
@@ -404,12 +411,11 @@ install-files:
 	    $(DESTDIR)$(datadir)/pgbalancer/prometheus $(DESTDIR)$(datadir)/pgbalancer/grafana \
 	    $(DESTDIR)$(datadir)/pgbalancer/container
 	install -m 644 conf/pgbalancer.conf.sample $(DESTDIR)$(sysconfdir)/pgbalancer
-	install -m 755 $(wildcard conf/*_command.sample) $(DESTDIR)$(sysconfdir)/pgbalancer
 	install -m 644 README.md LICENSE $(DESTDIR)$(docdir)
 	install -m 644 $(wildcard doc/*.md) $(DESTDIR)$(docdir)/doc
 	install -m 644 doc/bctl.1 $(DESTDIR)$(mandir)/man1
 	install -m 644 doc/pgbalancer.conf.5 $(DESTDIR)$(mandir)/man5
-	install -m 644 doc/pgbalancer.8 $(DESTDIR)$(mandir)/man8
+	install -m 644 doc/pgbalancer.8 doc/pgbalancer-server.8 $(DESTDIR)$(mandir)/man8
 	for command in pgbalancer bctl; do \
 	    install -m 644 conf/$$command.bash-completion $(DESTDIR)$(datadir)/bash-completion/completions/$$command || exit 1; done
 	install -m 644 conf/prometheus/prometheus.yml conf/prometheus/pgbalancer.rules.yml $(DESTDIR)$(datadir)/pgbalancer/prometheus
@@ -427,7 +433,7 @@ install-files:
 uninstall:
 	@rm -rf $(BUILD)/installed
 	@$(MAKE) install-files DESTDIR=$(abspath $(BUILD))/installed >/dev/null
-	rm -f $(addprefix $(DESTDIR)$(bindir)/,$(notdir $(PROGRAMS))) $(former_documentation)
+	rm -f $(addprefix $(DESTDIR)$(bindir)/,$(notdir $(PROGRAMS) $(SERVER_COMMAND))) $(former_documentation)
 	@cd $(BUILD)/installed && find . -type f -printf '%P\n' | while read -r file; do rm -fv "$(DESTDIR)/$$file"; done
 	@cd $(BUILD)/installed && find . -depth -type d -path '*/pgbalancer*' -printf '%P\n' | \
 	    while read -r directory; do rmdir "$(DESTDIR)/$$directory" 2>/dev/null || true; done
