@@ -53,13 +53,12 @@ def test_pg_receivewal(target, cluster, session_directory):
     try:
         # It says how far it has got, in CopyData of its own: both directions carry messages.
         flushed = "SELECT 1 FROM pg_stat_replication WHERE application_name = 'pg_receivewal' AND flush_lsn >= %s"
-        cluster.primary.query("SELECT pg_logical_emit_message(false, 'test', repeat('x', 100000))")
-        position = cluster.primary.scalar("SELECT pg_current_wal_lsn()")
-        await_condition(lambda: cluster.primary.query(flushed, [position]), 20, "the log arrives")
+        # The message's own position: the server may still stand at the beginning of a segment, which is where pg_receivewal begins.
+        position = cluster.primary.scalar("SELECT pg_logical_emit_message(true, 'test', repeat('x', 100000))")
+        await_condition(lambda: cluster.primary.query(flushed, [position]) and list(directory.glob("0000*")), 20, "the log arrives")
     finally:
         process.terminate()
         process.wait(10)
-    assert list(directory.glob("0000*"))
 
 
 def test_pg_recvlogical(target, cluster, dbname):

@@ -105,15 +105,22 @@ def slow_read(rest, balancer, trio, node: int):
         logged = re.search(rf"\[(\d+)\].*{word}", trio.servers[node].log_text())
         return int(logged.group(1)) if logged else None
 
+    def is_answered_or_stuck() -> bool:
+        return answer.done() or rest.get(f"/api/v1/nodes/{node}").json["connections"]["active"] == 1
+
     with balancer.connect(dbname="postgres", user="app") as connection, ThreadPoolExecutor(1) as thread:
-        pid = await_condition(process_there, 20, f"node {node} serves the client")
-        processes.send_signal(pid, signal.SIGSTOP)
-        try:
-            answer = thread.submit(lambda: connection.execute("SELECT 2").fetchone())
-            await_condition(lambda: rest.get(f"/api/v1/nodes/{node}").json["connections"]["active"] == 1, 5, "it is under way")
-            yield answer, lambda: processes.send_signal(pid, signal.SIGCONT)
-        finally:
-            processes.send_signal(pid, signal.SIGCONT)
+        for _ in range(5):  # the primary or another connection may get a single read
+            pid = await_condition(process_there, 20, f"node {node} serves the client")
+            processes.send_signal(pid, signal.SIGSTOP)
+            try:
+                answer = thread.submit(lambda: connection.execute("SELECT 2").fetchone())
+                await_condition(is_answered_or_stuck, 20, "the read is under way")
+                if not answer.done():
+                    yield answer, lambda: processes.send_signal(pid, signal.SIGCONT)
+                    return
+            finally:
+                processes.send_signal(pid, signal.SIGCONT)
+        pytest.fail("no read has reached the stopped process")
 
 
 def test_drain(rest, balancer, trio):
