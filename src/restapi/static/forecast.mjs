@@ -10,6 +10,7 @@ const some = (number, what) => `${count(number)} ${what}${number === 1 ? '' : 's
 // The whole in a sentence.
 export function summary(forecast, nameOf) {
   const { ready, successor, obstacle, primary_lost: lost, lost_bytes: missing, wait_seconds: wait } = forecast
+  if (!ready && successor !== null) return obstacle
   if (!ready) return `Nobody ${lost ? 'takes' : 'would take'} its place: ${obstacle}`
   const loss = missing > 0 ? `, without the last ${bytes(missing)}` : ''
   return `${nameOf(successor)} ${lost ? 'takes' : 'would take'} its place${loss}. Sessions wait for about ${seconds(wait)}.`
