@@ -132,7 +132,9 @@ class Judge {
         const std::string bar = promotion_bar(node, rules_);
         if (!bar.empty()) {
             assessment.reason = bar;
-            complain(node, bar);
+            if (rules_.wanted < 0 || node.node == rules_.wanted || !rules_.orderly) {
+                complain(node, bar);
+            }
             return;
         }
         if (!node.standing.in_recovery) {
