@@ -132,6 +132,7 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer) {
         sample.lsn = without_page_header(row.lsn(kInserted), wal);
         sample.timeline = row.number<uint32_t>(kWalFile, 0, 16);
         sample.flushed_lsn = row.lsn(kFlushed);
+        sample.flushed_pages_only = sample.flushed_lsn % wal.page_bytes == 0 && sample.flushed_lsn < sample.lsn;
         sample.num_sync = parse_synchronous_names(row.text(kSynchronousNames)).needed;
         for (int i = 0; i < rows; i++) {
             Row sender(answer, i);

@@ -84,7 +84,7 @@ void PositionSampler::on_position(int node, const PositionSample &sample) {
     note_primary();
     table_.take(node, sample);
     if (node == table_.primary() && !sample.in_recovery) {
-        shared_.note_primary_lsn(sample.lsn);
+        shared_.note_primary_lsn(sample.flushed_lsn);
         note_synchronous(sample);
     }
     publish();

@@ -5,6 +5,13 @@
 
 namespace pgbalancer {
 
+namespace {
+
+// Enough for a record with the images of three pages.
+constexpr uint64_t kLongRecordBytes = 32 << 10;
+
+} // namespace
+
 PositionTable::PositionTable(std::vector<std::string> application_names)
     : names_(std::move(application_names)), positions_(names_.size()), standbys_(names_.size()) {}
 
@@ -13,6 +20,7 @@ void PositionTable::restart(int primary, uint64_t epoch) {
     epoch_ = epoch;
     timeline_ = 0;
     history_.clear();
+    flushes_.clear();
     std::ranges::fill(positions_, NodePosition{.epoch = epoch});
     std::ranges::fill(standbys_, Standby{});
 }
@@ -37,7 +45,11 @@ void PositionTable::take_primary(const PositionSample &sample) {
     }
     timeline_ = sample.timeline;
     history_.add(sample.lsn, sample.asked_us);
+    flushes_.add(sample.flushed_lsn, sample.asked_us);
+    flushed_record_lsn_ =
+        sample.flushed_pages_only ? std::min(flushed_record_lsn_, sample.flushed_lsn) : sample.flushed_lsn;
     position(primary_).lsn = sample.lsn;
+    position(primary_).flushed_lsn = sample.flushed_lsn;
     position(primary_).timeline = sample.timeline;
     position(primary_).sampled_monotonic_us = sample.asked_us;
     note_senders(sample.senders);
@@ -56,7 +68,8 @@ void PositionTable::take_standby(int node, const PositionSample &sample) {
     standby = {.timeline = sample.timeline,
                .receiver_pid = sample.receiver_pid,
                .former_receiver_pid = standby.receiver_pid,
-               .replay_age_us = sample.replay_age_us};
+               .replay_age_us = sample.replay_age_us,
+               .level_until_us = standby.level_until_us};
 }
 
 void PositionTable::forget(int node) {
@@ -65,6 +78,7 @@ void PositionTable::forget(int node) {
     standbys_[static_cast<size_t>(node)] = {};
     if (node == primary_) {
         history_.clear();
+        flushes_.clear();
         note_senders({});
         compare();
     } else {
@@ -97,26 +111,37 @@ bool PositionTable::follows_primary(const Standby &standby) const {
 }
 
 void PositionTable::compare() {
-    const uint64_t end = primary_ >= 0 ? position(primary_).lsn : 0;
+    const uint64_t end = primary_ >= 0 ? position(primary_).flushed_lsn : 0;
     for (size_t node = 0; node < positions_.size(); node++) {
         NodePosition &standby = positions_[node];
         if (static_cast<int>(node) == primary_ || standby.lsn == 0) {
             continue;
         }
-        if (follows_primary(standbys_[node])) {
+        Standby &more = standbys_[node];
+        const bool awaits_rest = awaits_end_of_record(standby);
+        const uint64_t replayed = awaits_rest ? end : standby.lsn;
+        if (follows_primary(more)) {
+            more.level_until_us = std::max(more.level_until_us, flushes_.time_of(replayed));
             standby.timeline = timeline_;
             standby.fresh_until_us = std::max(standby.fresh_until_us, history_.time_of(standby.lsn));
             standby.received_until_us =
-                std::max(standby.received_until_us, history_.time_of(std::max(standby.lsn, standby.received_lsn)));
+                std::max(standby.received_until_us, flushes_.time_of(std::max(standby.lsn, standby.received_lsn)));
         }
-        standby.lag_bytes = end > standby.lsn ? end - standby.lsn : 0;
-        standby.delay_us = delay_of(standby, standbys_[node].replay_age_us);
+        standby.lag_bytes = end > replayed ? end - replayed : 0;
+        standby.delay_us = awaits_rest ? 0 : delay_of(standby, more);
     }
 }
 
+// The primary has flushed the beginning of a record. The standby has received that, and cannot replay it yet.
+bool PositionTable::awaits_end_of_record(const NodePosition &standby) const {
+    const uint64_t end = primary_ >= 0 ? positions_[static_cast<size_t>(primary_)].flushed_lsn : 0;
+    return end > flushed_record_lsn_ && standby.received_lsn == end && standby.lsn >= flushed_record_lsn_ &&
+           standby.lsn + kLongRecordBytes >= end;
+}
+
 // The age of the last transaction says too much where the primary rests for a while and then writes; that the standby
-// was fresh at some time bounds it.
-int64_t PositionTable::delay_of(const NodePosition &standby, int64_t replay_age_us) const {
+// was level at some time bounds it.
+int64_t PositionTable::delay_of(const NodePosition &standby, const Standby &more) const {
     if (standby.lag_bytes == 0 && standby.received_lsn <= standby.lsn) {
         return 0;
     }
@@ -125,11 +150,11 @@ int64_t PositionTable::delay_of(const NodePosition &standby, int64_t replay_age_
         latest_us = std::max(latest_us, positions_[static_cast<size_t>(primary_)].sampled_monotonic_us);
     }
     int64_t delay_us = -1;
-    if (replay_age_us >= 0) {
-        delay_us = replay_age_us + latest_us - standby.sampled_monotonic_us;
+    if (more.replay_age_us >= 0) {
+        delay_us = more.replay_age_us + latest_us - standby.sampled_monotonic_us;
     }
-    if (standby.fresh_until_us != 0) {
-        const int64_t bound_us = std::max<int64_t>(latest_us - standby.fresh_until_us, 0);
+    if (more.level_until_us != 0) {
+        const int64_t bound_us = std::max<int64_t>(latest_us - more.level_until_us, 0);
         delay_us = delay_us < 0 ? bound_us : std::min(delay_us, bound_us);
     }
     return delay_us;

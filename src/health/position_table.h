@@ -6,6 +6,9 @@
 //   came back with WAL of its own is *ahead* of the present one and would otherwise pass for fresh.
 // - A server whose connection was lost may be another one when it is back: a primary that lost what was not on disk, a
 //   standby that replays from an earlier point. So forget() it.
+//
+// Freshness is measured by all that the primary has written, since a commit with synchronous_commit = off is not
+// flushed yet. Lag is measured by what the primary has flushed, since no standby can receive more.
 #pragma once
 
 #include "health/position_history.h"
@@ -39,6 +42,7 @@ class PositionTable {
         int32_t receiver_pid = 0;
         int32_t former_receiver_pid = 0; // in the sample before
         int64_t replay_age_us = -1;
+        int64_t level_until_us = 0; // it has replayed all that the primary had flushed at this time; 0 = not known
     };
     NodePosition &position(int node) { return positions_[static_cast<size_t>(node)]; }
     void take_primary(const PositionSample &sample);
@@ -46,7 +50,8 @@ class PositionTable {
     void note_senders(const std::vector<WalSenderRow> &senders);
     bool follows_primary(const Standby &standby) const;
     void compare();
-    int64_t delay_of(const NodePosition &standby, int64_t replay_age_us) const;
+    bool awaits_end_of_record(const NodePosition &standby) const;
+    int64_t delay_of(const NodePosition &standby, const Standby &more) const;
 
     std::vector<std::string> names_;
     std::vector<NodePosition> positions_;
@@ -55,6 +60,8 @@ class PositionTable {
     uint64_t epoch_ = 0;
     uint32_t timeline_ = 0; // the primary's
     PositionHistory history_;
+    PositionHistory flushes_;
+    uint64_t flushed_record_lsn_ = 0; // the last flush position that was seen at the end of a record
 };
 
 } // namespace pgbalancer

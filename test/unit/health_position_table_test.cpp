@@ -13,7 +13,7 @@ using namespace pgbalancer;
 PositionSample primary_at(uint64_t lsn, int64_t asked_us, uint32_t timeline = 1) {
     PositionSample sample;
     sample.asked_us = asked_us;
-    sample.lsn = lsn;
+    sample.lsn = sample.flushed_lsn = lsn;
     sample.timeline = timeline;
     return sample;
 }
@@ -126,6 +126,31 @@ void lag_and_delay(void **) {
     assert_true(c.node(1).delay_us > 0);
     assert_int_equal(c.node(1).lag_bytes, 0);
     assert_int_equal(c.node(2).delay_us, -1);
+}
+
+// It may be a commit with synchronous_commit = off, so the standby is not fresh.
+void what_is_not_flushed_is_no_lag(void **) {
+    Cluster c;
+    c.table.take(0, primary_at(8000, 10));
+    PositionSample primary = primary_at(9000, 20);
+    primary.flushed_lsn = 8000;
+    c.table.take(0, primary);
+    c.table.take(1, standby_at(8000, 21));
+    const NodePosition unflushed = c.node(1);
+    // The first page is flushed, and ends within a record.
+    primary.asked_us = 30;
+    primary.flushed_lsn = 8192;
+    primary.flushed_pages_only = true;
+    c.table.take(0, primary);
+    PositionSample standby = standby_at(8150, 31);
+    standby.received_lsn = 8192;
+    c.table.take(1, standby);
+    standby.lsn = 7900; // has not replayed the last commit
+    c.table.take(2, standby);
+    assert_true(unflushed.lag_bytes == 0 && unflushed.delay_us == 0 && unflushed.received_until_us == 20);
+    assert_true(c.node(1).lag_bytes == 0 && c.node(1).delay_us == 0);
+    assert_int_equal(c.fresh(1), 10);
+    assert_int_equal(c.node(2).lag_bytes, 292);
 }
 
 void after_a_change_of_primary_nothing_is_known(void **) {
@@ -261,6 +286,7 @@ int main() {
         cmocka_unit_test(whose_log_a_position_is_in),
         cmocka_unit_test(an_idle_cluster_stays_fresh),
         cmocka_unit_test(lag_and_delay),
+        cmocka_unit_test(what_is_not_flushed_is_no_lag),
         cmocka_unit_test(after_a_change_of_primary_nothing_is_known),
         cmocka_unit_test(a_standby_of_another_history_is_never_fresh_however_far_it_is),
         cmocka_unit_test(without_the_right_to_see_the_timeline_a_receiver_must_last),

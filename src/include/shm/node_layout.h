@@ -95,13 +95,14 @@ struct NodePosition {
     // The primary: the one it writes. A standby: the same, once it has received on it, so that `lsn` is a place in the
     // primary's log. 0 = not known.
     uint32_t timeline = 0;
+    uint64_t flushed_lsn = 0;         // the primary: end of what it has on disk, and can send
     uint64_t received_lsn = 0;        // a standby: end of what it has on disk
     int64_t sampled_monotonic_us = 0; // taken before the server was asked for these
     // A standby: it shows everything that the primary had written at this monotonic time. 0 = not known. Moves back
     // only to 0.
     int64_t fresh_until_us = 0;
-    int64_t received_until_us = 0; // likewise: it has on disk everything that the primary had written then
-    uint64_t lag_bytes = 0;        // a standby: behind the primary; meaningful when both have an lsn
+    int64_t received_until_us = 0; // likewise: it has on disk everything that the primary had flushed then
+    uint64_t lag_bytes = 0;        // a standby: behind flushed_lsn; meaningful when both have an lsn
     int64_t delay_us = -1;         // a standby: age of what it shows; -1 = not known
     // As the primary's pg_stat_replication shows the standby; empty = not there, or not allowed to see it.
     FixedText<16> replication_state = {};

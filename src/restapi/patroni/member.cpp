@@ -25,7 +25,9 @@ void find_lag(const SharedState &shared, ClusterMember &member) {
         return;
     }
     const auto behind = [end](uint64_t lsn) { return end > lsn ? end - lsn : 0; };
-    member.replay_lag = behind(position.lsn);
+    // A level standby may have the beginning of a record left, whose end the primary has not flushed.
+    const bool level = position.timeline != 0 && position.delay_us == 0 && position.received_lsn == end;
+    member.replay_lag = level ? 0 : behind(position.lsn);
     member.receive_lag = behind(std::max(position.lsn, position.received_lsn));
 }
 

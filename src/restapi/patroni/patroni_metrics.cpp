@@ -53,7 +53,7 @@ Reply get_patroni_metrics(Api &api, ApiCall &call) {
     add("master", gauge, "1 if this node takes writes, else 0.", leads);
     add("primary", gauge, "1 if this node takes writes, else 0.", leads);
     add("xlog_location", bare_counter, "Position in the write-ahead log; 0 if this is not the primary.",
-        standby ? 0 : lsn);
+        standby || !running ? 0 : member.position.flushed_lsn);
     add("standby_leader", gauge, "1 if this node leads a standby cluster, else 0.", 0);
     add("replica", gauge, "1 if this node is a standby, else 0.", standby);
     add("sync_standby", gauge, "1 if this node is a synchronous standby, else 0.",

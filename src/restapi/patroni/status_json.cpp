@@ -14,7 +14,7 @@ Json known_time(int64_t wall_us) { return wall_us == 0 ? Json() : Json(iso_time(
 
 Json xlog_json(const ClusterMember &member) {
     if (!member.is_standby()) {
-        return Json::object({{"location", member.position.lsn}});
+        return Json::object({{"location", member.position.flushed_lsn}});
     }
     return Json::object({{"received_location", std::max(member.position.received_lsn, member.position.lsn)},
                          {"replayed_location", member.position.lsn},
