@@ -24,7 +24,9 @@ NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
             .nofailover = backend.tags.nofailover(),
             .nosync = backend.tags.nosync(),
             .synchronous = shared.is_synchronous(node),
-            .refuses_logins = snapshot.refuses_logins};
+            .refuses_logins = snapshot.refuses_logins,
+            .diverged = snapshot.fault == NodeFault::diverged || snapshot.fault == NodeFault::once_diverged,
+            .unconfirmed = snapshot.unconfirmed};
 }
 
 void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool orderly) {
@@ -33,12 +35,16 @@ void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool ord
 }
 
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary) {
+    TimelineHistory history;
+    const bool known = shared.read_timelines(history) && history.timeline == shared.timeline();
+    const auto ends = std::span(history.ends).first(known ? history.count : 0);
     return {.old_primary = old_primary,
             .primary_lsn = shared.primary_lsn(),
             .num_sync = shared.num_sync(),
             .doubt = shared.synchronous_doubt(),
             .require_lag_below = config.failover_require_lag_below,
-            .by_command = !config.failover_command.empty()};
+            .by_command = !config.failover_command.empty(),
+            .timeline_ends = {ends.begin(), ends.end()}};
 }
 
 } // namespace pgbalancer

@@ -1,5 +1,6 @@
 #include "cluster/failover.h"
 
+#include "cluster/fencing.h"
 #include "cluster/following.h"
 #include "cluster/promotion.h"
 #include "cluster/standby_survey.h"
@@ -73,6 +74,26 @@ std::vector<int> all_followers(const Workbench &bench, const Succession &success
     return nodes;
 }
 
+// The succession as it is once the lost primary is out of the way.
+Succession fence(Workbench &bench, Succession succession) {
+    const int fed = find_fed_standby(bench, succession);
+    if (fed < 0) {
+        return succession;
+    }
+    const Result<bool> stopped = stop_living_primary(bench, fed, succession.successor);
+    if (!stopped) {
+        return {.obstacle = stopped.error().message};
+    }
+    if (!*stopped) {
+        return succession;
+    }
+    Succession again = survey_standbys(bench);
+    if (again.successor < 0) {
+        resume_living_primary(bench, succession.successor);
+    }
+    return again;
+}
+
 } // namespace
 
 int run_failover(Workbench &bench) {
@@ -84,15 +105,18 @@ int run_failover(Workbench &bench) {
     }
     SecondLook second_look(bench);
     bench.reporter.progress(10, "asking the standbys how far they have got");
-    const Succession succession = survey_standbys(bench);
+    Succession succession = survey_standbys(bench);
+    if (succession.successor >= 0 && !succession.find(succession.successor)->has_left && !bench.resumes) {
+        if (second_look.finds_it_back()) {
+            return bench.reporter.fail("the primary is back");
+        }
+        succession = fence(bench, std::move(succession));
+    }
     const int node = succession.successor;
     if (node < 0) {
         return bench.reporter.fail(succession.obstacle);
     }
     if (!succession.find(node)->has_left) {
-        if (!bench.resumes && second_look.finds_it_back()) {
-            return bench.reporter.fail("the primary is back");
-        }
         bench.reporter.progress(30, "promoting " + bench.name(node));
         if (Status promoted = promote(bench, node); !promoted) {
             return bench.reporter.fail(promoted.error().message);

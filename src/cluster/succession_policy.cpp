@@ -66,6 +66,17 @@ std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
                                     : "it lacks " + bytes_text(missing) + " of what the primary had written";
 }
 
+// A standby that health has not judged yet is judged by its timeline and the point where the cluster left that.
+bool has_left_history(const NodeFacts &node, const SuccessionRules &rules) {
+    const ServerStanding &standing = node.standing;
+    if (node.diverged || !node.unconfirmed || !node.answered || !standing.in_recovery) {
+        return node.diverged;
+    }
+    const auto end = std::ranges::find(rules.timeline_ends, standing.timeline, &TimelineEnd::timeline);
+    return standing.timeline < rules.timeline && !rules.timeline_ends.empty() &&
+           (end == rules.timeline_ends.end() || standing.received_lsn > end->lsn);
+}
+
 class Judge {
   public:
     Judge(std::span<const NodeFacts> nodes, const SuccessionRules &rules) : nodes_(nodes), rules_(rules) {}
@@ -76,7 +87,7 @@ class Judge {
             if (node.status == NodeStatus::removed) {
                 continue;
             }
-            if (node.synchronous) {
+            if (node.synchronous && !node.diverged) {
                 note_holder(node);
             }
             if (node.node != rules_.old_primary) {
@@ -320,6 +331,9 @@ std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules) {
     const bool wanted = node.node == rules.wanted;
     if (!may_succeed(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
         return "it is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
+    }
+    if (has_left_history(node, rules) && !(wanted && rules.force)) {
+        return "it has diverged from the cluster's history";
     }
     if (node.answered) {
         // A server that has left recovery is past the other bars.

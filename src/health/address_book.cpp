@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
+#include "common/words.h"
 
 #include <algorithm>
 #include <arpa/inet.h>
@@ -31,6 +32,16 @@ std::string text_of(const evutil_addrinfo &info) {
             ? static_cast<const void *>(&reinterpret_cast<const sockaddr_in6 *>(info.ai_addr)->sin6_addr)
             : &reinterpret_cast<const sockaddr_in *>(info.ai_addr)->sin_addr;
     return inet_ntop(info.ai_family, address, text, sizeof text) != nullptr ? text : "";
+}
+
+// Sorted, since name servers change the order each time.
+std::string list_of(std::vector<std::string> addresses, const std::string &first) {
+    std::ranges::sort(addresses, {}, [&first](const std::string &one) { return std::pair(one != first, one); });
+    std::string list;
+    for (const std::string &address : addresses) {
+        list += (list.empty() ? "" : ",") + address;
+    }
+    return list;
 }
 
 } // namespace
@@ -64,6 +75,21 @@ void AddressBook::look_again(int node) {
     Entry &entry = *entries_[static_cast<size_t>(node)];
     if (entry.is_name && monotonic_now() - entry.asked_at >= kSpacing) {
         ask(entry);
+    }
+}
+
+void AddressBook::prefer(int node, const std::string &address) {
+    Entry &entry = *entries_[static_cast<size_t>(node)];
+    std::vector<std::string> all;
+    for (std::string_view rest = entry.addresses; !rest.empty();) {
+        all.emplace_back(take_until(rest, ','));
+    }
+    entry.preferred = address;
+    if (std::string list = list_of(std::move(all), address); list != entry.addresses) {
+        log_at(LogLevel::warning, "host name %s: the server answers at %s, which is tried first from now on",
+               entry.host.c_str(), address.c_str());
+        entry.addresses = std::move(list);
+        owner_.on_addresses_changed(node);
     }
 }
 
@@ -114,12 +140,7 @@ void AddressBook::on_answer(int result, evutil_addrinfo *list, void *opaque) noe
 }
 
 void AddressBook::take(Entry &entry, std::vector<std::string> found) {
-    // Name servers change the order each time.
-    std::ranges::sort(found);
-    std::string addresses;
-    for (const std::string &address : found) {
-        addresses += (addresses.empty() ? "" : ",") + address;
-    }
+    const std::string addresses = list_of(std::move(found), entry.preferred);
     const bool first = !entry.answered;
     entry.answered = true;
     if (first || (!addresses.empty() && addresses != entry.addresses)) {

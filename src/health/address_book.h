@@ -33,6 +33,8 @@ class AddressBook {
     void configure(const Config &config);
     // The node does not answer: its name may stand for another server by now. At most once per second.
     void look_again(int node);
+    // The server answers at this one of its addresses, which is tried first from now on.
+    void prefer(int node, const std::string &address);
 
     // Numeric, joined by commas, as libpq takes them for hostaddr. Empty: the host needs no looking up, or that failed.
     const std::string &addresses(int node) const { return entry(node).addresses; }
@@ -53,6 +55,7 @@ class AddressBook {
         std::string host;
         std::string asked; // the host that is being looked up
         std::string addresses;
+        std::string preferred;
         bool is_name = false;
         bool answered = false;
         bool asking = false;

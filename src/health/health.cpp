@@ -1,13 +1,16 @@
 #include "health/health.h"
 
+#include "common/clock.h"
 #include "common/event_loop.h"
 #include "common/log.h"
+#include "common/words.h"
 #include "config/config_loader.h"
 #include "config/config_text.h"
 #include "config/log_options.h"
 #include "health/condition_watch.h"
 #include "health/defaults_watch.h"
 #include "health/discovery.h"
+#include "health/history_checker.h"
 #include "health/login_checker.h"
 #include "health/node_checker.h"
 #include "health/position_sampler.h"
@@ -28,6 +31,10 @@ using namespace std::chrono_literals;
 
 // The service is not said to be ready before every node was looked at once, but no longer than this.
 constexpr auto kFirstLook = 1000ms;
+// The answer to a reload waits for logins with the new settings, but no longer than this.
+constexpr auto kReloadLogins = 2000ms;
+constexpr auto kReloadLook = 5ms;
+constexpr size_t kMostReloadBytes = 400; // the answer to a request has room for little more
 
 class Health final : public NodeChecker::Owner,
                      private AddressBook::Owner,
@@ -57,6 +64,11 @@ class Health final : public NodeChecker::Owner,
             addresses_.look_again(node);
         }
         discovery_.hurry();
+        for (const auto &history : histories_) {
+            if (history) {
+                history->hurry();
+            }
+        }
         return control_.send_body(ControlType::node_report, NodeBody{.node = node});
     }
 
@@ -128,13 +140,16 @@ class Health final : public NodeChecker::Owner,
         checkers_.resize(config_.backends.size());
         logins_.resize(config_.backends.size());
         conditions_.resize(config_.backends.size());
+        histories_.resize(config_.backends.size());
         for (size_t i = 0; i < checkers_.size(); i++) {
             if (config_.backends[i].removed) {
+                histories_[i].reset();
                 checkers_[i].reset();
                 logins_[i].reset();
                 conditions_[i].reset();
             } else if (checkers_[i]) {
                 checkers_[i]->configure(config_);
+                histories_[i]->configure();
                 logins_[i]->configure(config_);
                 conditions_[i]->ask_again();
             } else {
@@ -143,6 +158,8 @@ class Health final : public NodeChecker::Owner,
                     std::make_unique<ConditionWatch>(loop_, shared_, addresses_, config_, static_cast<int>(i));
                 checkers_[i] =
                     std::make_unique<NodeChecker>(loop_, shared_, addresses_, config_, static_cast<int>(i), *this);
+                histories_[i] = std::make_unique<HistoryChecker>(loop_, shared_, addresses_, config_,
+                                                                 static_cast<int>(i), *checkers_[i]);
             }
         }
     }
@@ -172,14 +189,48 @@ class Health final : public NodeChecker::Owner,
         }
         discovery_.configure(config_);
         check_nodes();
+        for (const auto &checker : checkers_) {
+            if (checker) {
+                checker->try_new_settings();
+            }
+        }
         if (places == places_of(config_)) {
             positions_->configure(config_);
         } else {
             sample_positions();
         }
-        if (!control_.send(ControlType::reload_done)) {
-            log_at(LogLevel::warning, "reload: done, but the supervisor cannot be told");
+        reloads_++;
+        reloaded_at_ = monotonic_now();
+        answer_reloads();
+    }
+
+    void answer_reloads() {
+        const auto tries = [](const auto &checker) { return checker && checker->tries_new_settings(); };
+        if (std::ranges::any_of(checkers_, tries) && monotonic_now() - reloaded_at_ < kReloadLogins) {
+            reload_look_.arm<&Health::answer_reloads>(loop_, kReloadLook, this);
+            return;
         }
+        const std::string problems = login_problems();
+        for (; reloads_ > 0; reloads_--) {
+            if (!control_.send(ControlType::reload_done,
+                               std::as_bytes(std::span(problems.data(), reloads_ == 1 ? problems.size() : 0)))) {
+                log_at(LogLevel::warning, "reload: done, but the supervisor cannot be told");
+            }
+        }
+    }
+
+    // Names all nodes where no login works, and gives the reason of the first.
+    std::string login_problems() const {
+        std::string nodes;
+        std::string reason;
+        for (size_t i = 0; i < checkers_.size(); i++) {
+            if (const std::string problem = checkers_[i] ? checkers_[i]->login_problem() : ""; !problem.empty()) {
+                nodes += (nodes.empty() ? "node " : ", node ") + std::to_string(config_.backends[i].id);
+                reason = reason.empty() ? problem : reason;
+            }
+        }
+        return nodes.empty() ? nodes
+                             : std::string(shortened("no login works on " + nodes + ": " + reason, kMostReloadBytes));
     }
 
     Config config_;
@@ -192,9 +243,13 @@ class Health final : public NodeChecker::Owner,
     std::vector<std::unique_ptr<NodeChecker>> checkers_;      // by place; null for a node that was removed
     std::vector<std::unique_ptr<LoginChecker>> logins_;       // likewise
     std::vector<std::unique_ptr<ConditionWatch>> conditions_; // likewise
+    std::vector<std::unique_ptr<HistoryChecker>> histories_;  // likewise
     std::optional<PositionSampler> positions_;
     std::optional<DefaultsWatch> defaults_;
     Discovery discovery_{loop_, shared_, *this};
+    int reloads_ = 0; // that are not answered yet
+    std::chrono::nanoseconds reloaded_at_{0};
+    TimerEvent reload_look_;
     bool ready_said_ = false;
     std::optional<int> exit_code_;
 };

@@ -24,12 +24,12 @@ void LoginTrial::on_connection_failed(const NodeConnection::Failure &failure) {
     // Who is refused by name, or because there are too many, has been heard all the same.
     const bool heard =
         failure.needs_password || classify_refusal(find_sqlstate(failure.message)) == ProbeOutcome::alive;
-    finish(heard ? std::string() : tidy_message(failure.message));
+    finish(heard ? std::string() : tidy_message(failure.message), has_too_many_connections(failure.message));
 }
 
-void LoginTrial::finish(const std::string &refusal) {
+void LoginTrial::finish(const std::string &refusal, bool is_full) {
     stop();
-    owner_.on_login_tried(refusal);
+    owner_.on_login_tried(refusal, is_full);
 }
 
 } // namespace pgbalancer

@@ -16,8 +16,8 @@ class LoginTrial final : private NodeConnection::Owner {
   public:
     class Owner {
       public:
-        // `refusal`: why the server takes no connection, whoever asks; empty: it does.
-        virtual void on_login_tried(const std::string &refusal) = 0;
+        // `refusal`: why the server takes no connection, whoever asks; empty: it does. `is_full`: it has too many.
+        virtual void on_login_tried(const std::string &refusal, bool is_full) = 0;
 
       protected:
         ~Owner() = default;
@@ -37,7 +37,7 @@ class LoginTrial final : private NodeConnection::Owner {
     void on_connection_open() override;
     void on_connection_answer(const PGresult &) override {} // nothing is asked
     void on_connection_failed(const NodeConnection::Failure &failure) override;
-    void finish(const std::string &refusal);
+    void finish(const std::string &refusal, bool is_full = false);
 
     EventLoop &loop_;
     Owner &owner_;

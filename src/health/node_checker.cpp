@@ -15,10 +15,10 @@ constexpr std::chrono::milliseconds kLookupInterval{10};
 
 } // namespace
 
-NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
-                         int index, Owner &owner)
-    : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index), probe_(loop, *this),
-      login_(loop, *this) {
+NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
+                         Owner &owner)
+    : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index), search_(loop, *this),
+      probe_(loop, *this), login_(loop, *this) {
     // A predecessor's statistics are carried on; its last outcome counts as reported, so that only news is told.
     if (shared_.read_observation(index_, observation_)) {
         reported_ = observation_;
@@ -44,6 +44,36 @@ void NodeChecker::configure(const Config &config) {
         }
     }
     target_ = targets_ == before ? target_ : 0;
+    new_targets_ = new_targets_ || (!before.empty() && targets_ != before);
+}
+
+// The files for TLS are read at each login, and may have been replaced.
+void NodeChecker::try_new_settings() {
+    const ServerTls &tls = targets_.front().tls;
+    const bool changed = std::exchange(new_targets_, false) || !tls.ca_cert.empty() || !tls.cert.empty();
+    is_new_ = !checked_;
+    if (is_new_) {
+        untried_ = trying_ = true; // its first probe has begun with these settings
+    } else if (changed && observation_.outcome != ProbeOutcome::failed) {
+        untried_ = true;
+        trying_ = tried_ = false;
+        suspect();
+    }
+}
+
+// Without health_check_user, a refusal of the check's login is normal.
+std::string NodeChecker::login_problem() const {
+    const bool refused = observation_.outcome == ProbeOutcome::alive && !targets_.front().user.empty();
+    const bool not_found = is_new_ && checked_ && observation_.outcome == ProbeOutcome::failed;
+    const bool fails = observation_.refuses_logins || failed_logins_ > 0 || refused || not_found;
+    return fails ? std::string(observation_.last_error.view()) : std::string();
+}
+
+void NodeChecker::note_history(const StandbyHistory &history) {
+    if (history != observation_.history) {
+        observation_.history = history;
+        publish();
+    }
 }
 
 void NodeChecker::suspect() {
@@ -66,10 +96,14 @@ void NodeChecker::begin_probe() {
     suspected_again_ = false;
     awaited_ = std::exchange(suspected_, false);
     probe_began_ = monotonic_now();
+    check_began_ = retries_ == 0 ? probe_began_ : check_began_;
+    untried_ = tries_new_settings();
+    trying_ = untried_;
     answers_before_ = shared_.answers(index_);
     try_login(awaited_);
     refused_.reset();
     refusals_ = 0;
+    search_.start(targets_[target_], timeout_ / 2);
     probe_.start(targets_[target_], timeout_);
 }
 
@@ -85,19 +119,53 @@ bool NodeChecker::try_next_login(const NodeProbeResult &result) {
     return true;
 }
 
+// ---- Other addresses ----
+
+// The search runs beside the probe, so that the loss of a server is known as early as with a single address.
+bool NodeChecker::try_another_address(const NodeProbeResult &result) {
+    const bool failed = result.outcome == ProbeOutcome::failed;
+    const bool first = !std::exchange(other_address_, false);
+    if (failed && first && !search_.found().empty()) {
+        addresses_.prefer(index_, search_.found());
+        other_address_ = true;
+        begin_probe();
+        return true;
+    }
+    if (failed && result.login_unanswered && monotonic_now() - probe_began_ < timeout_ / 2) {
+        search_.start(targets_[target_], std::chrono::milliseconds(0)); // the first address has closed the connection
+    } else {
+        search_.stop();
+    }
+    return false;
+}
+
+void NodeChecker::on_address_found() {
+    move_.arm<&NodeChecker::use_found_address>(loop_, std::chrono::microseconds(0), this);
+}
+
+// A probe that is still running may yet be answered.
+void NodeChecker::use_found_address() {
+    if (!probe_.running() && !search_.found().empty()) {
+        addresses_.prefer(index_, search_.found());
+    }
+}
+
 // ---- New connections ----
 
 // A probe without a connection makes one, which says the same.
 void NodeChecker::try_login(bool suspected) {
     const auto now = monotonic_now();
     if (probe_.keeps_connection() && !login_.running() &&
-        login_is_due({.failures = failed_logins_, .since_last = now - login_tried_}, suspected)) {
+        login_is_due({.failures = failed_logins_, .since_last = now - login_tried_},
+                     suspected || observation_.is_full)) {
         login_tried_ = now;
-        login_.start(targets_[target_], timeout_);
+        // The login that works may be a superuser's, for whom a full server has connections in reserve.
+        login_.start(targets_[observation_.is_full ? 0 : target_], timeout_);
     }
 }
 
-void NodeChecker::on_login_tried(const std::string &refusal) {
+void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
+    const bool was_full = std::exchange(observation_.is_full, is_full);
     failed_logins_ = refusal.empty() ? 0 : failed_logins_ + 1;
     const bool before = observation_.refuses_logins;
     observation_.refuses_logins = refuses_logins({.failures = failed_logins_}, settings_.max_retries);
@@ -105,7 +173,7 @@ void NodeChecker::on_login_tried(const std::string &refusal) {
         observation_.last_error.set(
             shortened("it takes no new connections: " + refusal, observation_.last_error.kMost));
     }
-    if (before != observation_.refuses_logins) {
+    if (before != observation_.refuses_logins || was_full != is_full) {
         publish();
     }
 }
@@ -126,7 +194,9 @@ NodeProbeResult NodeChecker::weigh(NodeProbeResult result) {
         login_.stop();
         login_tried_ = monotonic_now();
         failed_logins_ = 0;
-        observation_.refuses_logins = result.login_unanswered && result.outcome == ProbeOutcome::alive;
+        observation_.refuses_logins =
+            (result.login_unanswered || result.admits_nobody) && result.outcome == ProbeOutcome::alive;
+        observation_.is_full = result.is_full || (refused_ && refused_->is_full);
     }
     if (observation_.refuses_logins && !result.error.empty()) {
         result.error = "it takes no new connections: " + result.error;
@@ -137,11 +207,12 @@ NodeProbeResult NodeChecker::weigh(NodeProbeResult result) {
 // ---- Checks ----
 
 void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
-    if (try_next_login(seen)) {
+    if (try_next_login(seen) || try_another_address(seen)) {
         return;
     }
     const bool known = seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::starting;
     const NodeProbeResult result = weigh(refused_ && !known && target_ != 0 ? *refused_ : seen);
+    tried_ = trying_;
     const auto now = monotonic_now();
     const int primary = shared_.primary_node();
     const CheckPlan plan = plan_after_probe(result.outcome, retries_, primary < 0 || primary == index_, settings_);
@@ -186,6 +257,16 @@ void NodeChecker::count(const NodeProbeResult &result, std::chrono::microseconds
 }
 
 void NodeChecker::conclude(const NodeProbeResult &result) {
+    if (result.outcome != ProbeOutcome::failed) {
+        observation_.silent_since_monotonic_us = 0;
+    } else if (observation_.silent_since_monotonic_us == 0) {
+        observation_.silent_since_monotonic_us =
+            std::chrono::duration_cast<std::chrono::microseconds>(check_began_).count();
+    }
+    // A server that answers over a new connection may have been restarted with other data.
+    if (result.outcome == ProbeOutcome::answered && (result.new_connection || !result.in_recovery)) {
+        observation_.history = {};
+    }
     observation_.outcome = result.outcome;
     if (result.outcome == ProbeOutcome::answered) {
         observation_.in_recovery = result.in_recovery;
@@ -213,7 +294,7 @@ void NodeChecker::publish() {
         observation_.in_recovery != reported_.in_recovery || !(observation_.address == reported_.address) ||
         observation_.system_identifier != reported_.system_identifier || observation_.timeline != reported_.timeline ||
         observation_.receiving != reported_.receiving || observation_.last_error != reported_.last_error ||
-        observation_.refuses_logins != reported_.refuses_logins;
+        observation_.refuses_logins != reported_.refuses_logins || observation_.history != reported_.history;
     if (news && owner_.report(index_)) {
         reported_ = observation_;
     }

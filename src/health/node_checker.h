@@ -6,6 +6,7 @@
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
+#include "health/address_search.h"
 #include "health/check_policy.h"
 #include "health/login_trial.h"
 #include "health/node_probe.h"
@@ -17,7 +18,7 @@
 
 namespace pgbalancer {
 
-class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner {
+class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, private AddressSearch::Owner {
   public:
     class Owner {
       public:
@@ -33,7 +34,7 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner {
 
     // `index` is the node's place in `config.backends` and in shared memory. Starts the first check at once, or when
     // its host name has been looked up.
-    NodeChecker(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config, int index,
+    NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
                 Owner &owner);
 
     // After a change of the configuration or of the node's addresses. Takes effect with the next check.
@@ -42,6 +43,15 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner {
     void suspect();
     // At least one check has ended.
     bool concluded() const { return observation_.outcome != ProbeOutcome::none && checked_; }
+    const NodeObservation &observation() const { return observation_; }
+    // Published with the observation, until the server may have been restarted.
+    void note_history(const StandbyHistory &history);
+
+    // After a reload: tries a login soon, if the reload may have changed whether logins work.
+    void try_new_settings();
+    bool tries_new_settings() const { return untried_ && (!tried_ || login_.running()); }
+    // Why the server accepts none of the logins; empty = it accepts one, or it was down before the reload.
+    std::string login_problem() const;
 
   private:
     void begin_probe();
@@ -49,7 +59,10 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner {
     void on_probe_result(const NodeProbeResult &result) override;
     void on_probe_connection_lost() override;
     void try_login(bool suspected);
-    void on_login_tried(const std::string &refusal) override;
+    void on_login_tried(const std::string &refusal, bool is_full) override;
+    bool try_another_address(const NodeProbeResult &result);
+    void on_address_found() override;
+    void use_found_address();
     bool answers_others() const;
     NodeProbeResult weigh(NodeProbeResult result);
     void count(const NodeProbeResult &result, std::chrono::microseconds duration);
@@ -58,7 +71,7 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner {
 
     EventLoop &loop_;
     SharedState &shared_;
-    const AddressBook &addresses_;
+    AddressBook &addresses_;
     Owner &owner_;
     int index_;
     CheckSettings settings_;
@@ -82,7 +95,16 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner {
     uint64_t answers_before_ = 0; // SharedState::answers() when the last probe began
     int failed_logins_ = 0;       // without a success since
     std::chrono::nanoseconds login_tried_{0};
+    std::chrono::nanoseconds check_began_{0}; // its first attempt
+    bool other_address_ = false;              // the present probe was begun anew at another address
+    bool new_targets_ = false;                // since the last try_new_settings()
+    bool is_new_ = false;                     // the last reload has added the node
+    bool untried_ = false;                    // try_new_settings() wants a probe
+    bool trying_ = false;                     // that probe has begun
+    bool tried_ = false;                      // and has ended
     TimerEvent next_;
+    TimerEvent move_;
+    AddressSearch search_;
     NodeProbe probe_;
     LoginTrial login_;
 };

@@ -65,7 +65,12 @@ NodeProbeResult refused(const NodeConnection::Failure &failure) {
     if (result.outcome == ProbeOutcome::failed && failure.needs_password) {
         result.outcome = ProbeOutcome::alive;
     }
-    // A postmaster that cannot fork says so in a way of its own, without a SQLSTATE, and hangs up.
+    // TLS has failed, or the postmaster cannot fork. Neither has a SQLSTATE.
+    if (result.outcome == ProbeOutcome::failed && failure.answered) {
+        result.outcome = ProbeOutcome::alive;
+        result.admits_nobody = true;
+    }
+    result.is_full = has_too_many_connections(failure.message);
     result.login_unanswered = result.outcome == ProbeOutcome::failed && failure.accepted;
     return result;
 }

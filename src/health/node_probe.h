@@ -29,6 +29,8 @@ struct NodeProbeResult {
     std::string error;                  // with every other outcome
     bool new_connection = false;        // the one that it was asked over, or that failed
     bool login_unanswered = false;      // with `failed`: a new connection came to nothing, and nobody said why
+    bool admits_nobody = false;         // with `alive`: the login failed for a reason that holds for every user
+    bool is_full = false;               // with `alive`: too many connections
 };
 
 class NodeProbe final : private NodeConnection::Owner {

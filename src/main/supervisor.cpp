@@ -249,7 +249,8 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     case ControlType::ready: on_ready(child); return message.body.empty();
     case ControlType::reload_done:
         if (!message.body.empty()) {
-            missing_.assign(reinterpret_cast<const char *>(message.body.data()), message.body.size());
+            missing_ += missing_.empty() ? "" : "; ";
+            missing_.append(reinterpret_cast<const char *>(message.body.data()), message.body.size());
         }
         on_reload_answer(child, true);
         return true;

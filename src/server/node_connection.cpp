@@ -4,12 +4,14 @@
 #include "server/server_error.h"
 
 #include <algorithm>
+#include <cerrno>
+#include <sys/socket.h>
 
 namespace pgbalancer {
 
 void NodeConnection::open(const NodeTarget &target) {
     stage_ = Stage::connecting;
-    accepted_ = false;
+    accepted_ = answered_ = false;
     looked_up_ = target.lookup != NodeTarget::Lookup::not_needed;
     if (looked_up_ && target.addresses.empty()) {
         close();
@@ -112,9 +114,32 @@ void NodeConnection::log_in(const NodeTarget &target, const char *password) {
     }
 }
 
+// libpq's own errors have no SQLSTATE, and their texts may be translated. So this looks at what libpq is about to read.
+void NodeConnection::note_answer() {
+    // While the connection is being made, reading would take the error away that libpq is waiting for.
+    if (!accepted_) {
+        answered_ = false;
+        return;
+    }
+    unsigned char next[2] = {};
+    const ssize_t size = recv(PQsocket(connection_.get()), next, sizeof next, MSG_PEEK | MSG_DONTWAIT);
+    if (size < 0 && (errno == EAGAIN || errno == EINTR)) {
+        return;
+    }
+    const bool about_tls = size == 1 && (next[0] == 'S' || next[0] == 'N');
+    const bool tls_record = size == 2 && next[0] >= 20 && next[0] <= 23 && next[1] == 3;
+    // An error, a request for authentication, or the protocol versions that the server knows.
+    const bool message = size == 2 && (next[0] == 'E' || ((next[0] == 'R' || next[0] == 'v') && next[1] == 0));
+    // A long certificate arrives in pieces, which begin anywhere.
+    const bool rest = size > 0 && answered_ && PQstatus(connection_.get()) == CONNECTION_SSL_STARTUP &&
+                      PQsslInUse(connection_.get()) != 0;
+    answered_ = about_tls || tls_record || message || rest;
+}
+
 // libpq may close its socket and open another within PQconnectPoll, so it is never registered across that.
 void NodeConnection::poll_login() {
     event_.disarm();
+    note_answer();
     const PostgresPollingStatusType next = PQconnectPoll(connection_.get());
     // Of several addresses, the last counts.
     const ConnStatusType status = PQstatus(connection_.get());
@@ -206,7 +231,8 @@ void NodeConnection::fail() {
     Failure failure{.during = stage_,
                     .message = connection_ ? PQerrorMessage(connection_.get()) : "out of memory",
                     .needs_password = connection_ && PQconnectionNeedsPassword(connection_.get()) != 0,
-                    .accepted = accepted_};
+                    .accepted = accepted_,
+                    .answered = stage_ == Stage::connecting && answered_};
     if (try_another_password(failure)) {
         return;
     }

@@ -41,6 +41,8 @@ ProbeOutcome classify_refusal(std::string_view sqlstate) {
     return ProbeOutcome::alive;
 }
 
+bool has_too_many_connections(std::string_view libpq_message) { return find_sqlstate(libpq_message) == "53300"; }
+
 std::string tidy_message(std::string_view libpq_message) {
     std::string result;
     while (!libpq_message.empty()) {

@@ -66,16 +66,18 @@ class Cables:
 
 
 @contextlib.contextmanager
-def forwarded(host: str, port: int, at: tuple[str, int] = ("127.0.0.1", 0), delay: float = 0):
+def forwarded(host: str, port: int, at: tuple[str, int] = ("127.0.0.1", 0), delay: float = 0,
+              silent: threading.Event | None = None):  # fmt: skip
     """The server can be reached at another address as well, where everything arrives `delay` seconds later, either way. Gives
-    that address.
+    that address. While `silent` is set, whatever is sent there is lost.
     """
 
     def copy(source, target):
         try:
             while data := source.recv(65536):
                 time.sleep(delay)
-                target.sendall(data)
+                if silent is None or not silent.is_set():
+                    target.sendall(data)
         except OSError:
             pass
         for end in source, target:

@@ -499,6 +499,7 @@ def test_a_login_that_is_refused_is_known_before_it_is_needed(moving, guard):
     balancer = guard(cluster_admin_database="auth_scram", cluster_admin_password="wrong")
     rest = RestClient(balancer.rest_port)
     obstacle = await_obstacle(balancer, "password authentication failed")
+    await_condition(lambda: logins(balancer).get("cluster_admin_user") == "0", what="the login is tried on node 1")
     health = rest.get("/api/v1/health").json
     assert health["status"] == "degraded" and "node 1: it refuses the login of cluster_admin_user" in health["reason"]
     assert "password" not in health["reason"], "anybody may ask"

@@ -169,8 +169,8 @@ void a_reason_of_its_own_is_no_refusal(void **) {
     assert_false(f.after(3).refuses_logins);
 }
 
-// The kept connection is lost, and a login is not answered, or by a postmaster that cannot fork: the workers'
-// connections tell whether the server lives.
+// The kept connection is lost, and a login is not answered: the workers' connections tell whether the server lives. A
+// postmaster that cannot fork has answered.
 void a_login_in_vain_is_no_death_while_others_get_answers(void **) {
     const std::string no_fork("Ecould not fork new process for connection: Resource temporarily unavailable\n\0", 78);
     for (int i = 0; i < 4; i++) {
@@ -187,8 +187,9 @@ void a_login_in_vain_is_no_death_while_others_get_answers(void **) {
             f.shared.node_counters(0, 0).durations.add(1);
         }
         const NodeObservation seen = f.after(2);
-        assert_true(seen.outcome == (answers ? ProbeOutcome::alive : ProbeOutcome::failed));
-        assert_true(seen.refuses_logins == answers);
+        const bool lives = answers || i >= 2;
+        assert_true(seen.outcome == (lives ? ProbeOutcome::alive : ProbeOutcome::failed));
+        assert_true(seen.refuses_logins == lives);
     }
 }
 

@@ -139,7 +139,7 @@ void faults(void **) {
         {"a second primary", member({up, primary}, 2, 7), false, false, NodeFault::second_primary},
         {"promoted behind our back", member({up, primary}, 3, 7), false, false, NodeFault::second_primary},
         {"a standby that is to follow", member({up, standby}, 1, 7), false, false, NodeFault::none},
-        {"one that does not", member({up, standby}, 1, 7), false, true, NodeFault::older_timeline},
+        {"one that does not", member({up, standby}, 1, 7), false, true, NodeFault::not_following},
         {"one that does, but cannot show it yet", receiving, false, true, NodeFault::none},
     };
     for (const auto &c : cases) {

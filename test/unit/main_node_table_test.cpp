@@ -33,7 +33,15 @@ struct Seen {
     uint64_t system_identifier = 5;
     bool receiving = false;
     const char *error = "";
+    StandbyHistory history = {};
 };
+// A standby, compared with node 0 on timeline 2.
+constexpr Seen judged(uint32_t timeline, HistoryVerdict verdict) {
+    return {.in_recovery = true,
+            .timeline = timeline,
+            .receiving = true,
+            .history = {.primary = 0, .timeline = 2, .verdict = verdict}};
+}
 constexpr Seen kPrimary{};
 constexpr Seen kStandby{.in_recovery = true, .receiving = true};
 constexpr Seen kGone{.outcome = ProbeOutcome::failed, .error = "refused"};
@@ -60,6 +68,7 @@ struct Fixture {
         seen.timeline = what.timeline;
         seen.system_identifier = what.system_identifier;
         seen.receiving = what.receiving;
+        seen.history = what.history;
         seen.last_check_us = wall_now_us() + 1000000; // later than whatever was promoted just now
         seen.last_error.set(what.error);
         shared.publish_observation(node, seen);
@@ -300,12 +309,47 @@ void a_standby_that_does_not_follow_is_not_used_for_long(void **) {
     const NodeStatus at_first = f.status(1);
     f.pass(11s);
     const NodeStatus later = f.status(1);
-    f.see(1, {.in_recovery = true, .timeline = 1, .receiving = true});
+    f.see(1, judged(1, HistoryVerdict::unknown));
+    const NodeStatus receiving = f.status(1);
+    f.see(1, judged(1, HistoryVerdict::follows));
     const NodeStatus following = f.status(1);
     assert_true(at_first == NodeStatus::up);
-    assert_true(later == NodeStatus::quarantined);
+    assert_true(later == NodeStatus::quarantined && receiving == NodeStatus::quarantined);
     assert_true(following == NodeStatus::up);
     assert_false(f.table.next_look().has_value());
+}
+
+void a_standby_gets_no_reads_until_it_is_seen_on_the_new_timeline(void **) {
+    Fixture f;
+    const bool on_the_first = f.begin().snapshot(1).unconfirmed;
+    f.see(0, {.timeline = 2});
+    const NodeSnapshot at_first = f.snapshot(1);
+    f.see(1, judged(2, HistoryVerdict::same_number));
+    assert_false(on_the_first);
+    assert_true(at_first.status == NodeStatus::up && at_first.unconfirmed);
+    assert_false(f.snapshot(1).unconfirmed);
+}
+
+void a_diverged_standby_is_remembered_until_it_follows(void **) {
+    Fixture f;
+    f.begin().see(0, {.timeline = 2});
+    f.see(1, judged(2, HistoryVerdict::diverged));
+    const NodeSnapshot found = f.snapshot(1);
+    Fixture restarted(two_nodes(), f.table.remember());
+    restarted.see(0, {.timeline = 2});
+    restarted.see(1, judged(2, HistoryVerdict::same_number));
+    const NodeSnapshot remembered = restarted.snapshot(1);
+    restarted.see(1, judged(2, HistoryVerdict::follows));
+    Fixture forced(two_nodes(), f.table.remember());
+    forced.see(0, {.timeline = 2});
+    forced.see(1, judged(2, HistoryVerdict::same_number));
+    const NodeAnswer refused = forced.table.attach(1, false);
+    const NodeAnswer attached = forced.table.attach(1, true);
+    assert_true(found.status == NodeStatus::quarantined && found.fault == NodeFault::diverged);
+    assert_true(remembered.status == NodeStatus::quarantined && remembered.fault == NodeFault::once_diverged);
+    assert_true(restarted.status(1) == NodeStatus::up);
+    assert_true(refused.code == AnswerCode::conflict && attached.code == AnswerCode::done);
+    assert_true(f.table.attach(1, true).code == AnswerCode::conflict);
 }
 
 void a_standby_to_which_nothing_comes_any_more(void **) {
@@ -332,7 +376,7 @@ void without_a_primary_there_is_nobody_to_follow(void **) {
     Fixture f;
     f.begin();
     f.see(0, {.timeline = 2});
-    f.see(1, {.in_recovery = true, .timeline = 1, .receiving = true});
+    f.see(1, judged(1, HistoryVerdict::follows));
     f.see(0, kGone);
     f.see(1, {.in_recovery = true, .timeline = 1});
     f.pass(1min);
@@ -705,6 +749,8 @@ int main() {
         cmocka_unit_test(a_promotion_counts_before_health_has_seen_it),
         cmocka_unit_test(a_former_primary_is_used_when_it_is_a_standby),
         cmocka_unit_test(a_standby_that_does_not_follow_is_not_used_for_long),
+        cmocka_unit_test(a_standby_gets_no_reads_until_it_is_seen_on_the_new_timeline),
+        cmocka_unit_test(a_diverged_standby_is_remembered_until_it_follows),
         cmocka_unit_test(a_standby_to_which_nothing_comes_any_more),
         cmocka_unit_test(without_a_primary_there_is_nobody_to_follow),
         cmocka_unit_test(starting_up_has_a_limit),

@@ -51,8 +51,8 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         node.up = snapshot.status == NodeStatus::up;
         node.silent = node.silent && node.up;
         node.refuses_logins = snapshot.refuses_logins;
-        node.standby =
-            node.up && snapshot.role == NodeRole::standby && i != primary_ && (!isolated_ || config.no_quorum_reads);
+        node.standby = node.up && snapshot.role == NodeRole::standby && !snapshot.unconfirmed && i != primary_ &&
+                       (!isolated_ || config.no_quorum_reads);
         // What is under way at one that takes no new connections may end, as at one that an operator detaches.
         const bool quarantined = snapshot.status == NodeStatus::quarantined;
         node.out = snapshot.status == NodeStatus::detached || (quarantined && !snapshot.refuses_logins) ||

@@ -27,6 +27,8 @@ struct NodeFacts {
     bool nosync = false;
     bool synchronous = false; // see NodeShm
     bool refuses_logins = false;
+    bool diverged = false;    // from the primary's history, now or earlier
+    bool unconfirmed = false; // see NodeSnapshot
     bool answered = false;
     std::string complaint = {}; // why it has not; empty: it has not been asked
     // It receives what the primary writes as it is written, and will have all of it by then.
@@ -47,11 +49,12 @@ struct SuccessionRules {
     uint64_t primary_lsn = 0;       // up to where the primary had written when it was last asked; 0 = not known
     uint32_t num_sync = 0;          // any acknowledged commit is on at least so many of the synchronous ones
     SynchronousDoubt doubt = SynchronousDoubt::none;
-    uint64_t require_lag_below = 0; // bytes; 0 = any
-    bool by_command = false;        // failover_command promotes: who asks needs no right to
-    bool orderly = false;           // the primary goes when its successor has everything
-    int wanted = -1;                // an operator has named it
-    bool force = false;             // writes may be lost
+    uint64_t require_lag_below = 0;              // bytes; 0 = any
+    bool by_command = false;                     // failover_command promotes: who asks needs no right to
+    bool orderly = false;                        // the primary goes when its successor has everything
+    int wanted = -1;                             // an operator has named it
+    bool force = false;                          // writes may be lost
+    std::vector<TimelineEnd> timeline_ends = {}; // where the cluster left its former timelines; empty = not known
 };
 
 // Why the node may not be promoted, whatever the other nodes are; empty = it may. A node that has not been asked is

@@ -51,6 +51,9 @@ class NodeConnection {
         std::string message;         // libpq's own, with the SQLSTATE in it (server_error.h)
         bool needs_password = false; // the server asked for one and there was none
         bool accepted = false;       // somebody listens there, whatever became of the login
+        // The login failed because of something that a PostgreSQL server sent, such as its certificate or a refusal
+        // of TLS. False if the other end only closed the connection, as a proxy without a server does.
+        bool answered = false;
     };
     // Any member of the connection may be called from within these.
     class Owner {
@@ -99,6 +102,7 @@ class NodeConnection {
     void log_in(const NodeTarget &target, const char *password);
     bool try_another_password(const Failure &failure);
     void on_io(short what);
+    void note_answer();
     void poll_login();
     void read_answer();
     void read_unasked();
@@ -114,6 +118,7 @@ class NodeConnection {
     int server_version_ = 0;
     bool looked_up_ = false;
     bool accepted_ = false;
+    bool answered_ = false;
     std::string address_;
     LibpqConnection connection_;
     std::unique_ptr<Asking> asking_; // null: the password is known

@@ -17,6 +17,9 @@ std::string_view find_sqlstate(std::string_view libpq_message);
 // A server that refuses is alive; one that says it cannot take connections now is `starting`; silence is `failed`.
 ProbeOutcome classify_refusal(std::string_view sqlstate);
 
+// The server, the database or the role has reached its limit (53300).
+bool has_too_many_connections(std::string_view libpq_message);
+
 // One line for people: without libpq's line about the server's source file, and nothing that commands a terminal.
 std::string tidy_message(std::string_view libpq_message);
 

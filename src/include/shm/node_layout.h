@@ -27,6 +27,21 @@ constexpr bool is_taken_out(NodeStatus status) {
 }
 enum class NodeRole : uint8_t { unknown, primary, standby };
 
+// Why a server that answers is not used (doc/NODES.md).
+enum class NodeFault : uint8_t {
+    none,
+    other_cluster,  // another system identifier
+    older_timeline, // a former primary: the cluster's history went on elsewhere
+    starved,        // a standby to which nothing comes any more: what it shows grows older and older
+    second_primary,
+    unsteady, // came back, and must stay up for a while first
+    refuses_logins,
+    not_following, // a standby that has not been seen on the primary's timeline
+    diverged,      // a standby that has replayed WAL which the primary has not written; it needs recovery
+    once_diverged, // a standby that had diverged earlier, and has not been seen following the primary since
+    wal_gone,      // a standby that needs WAL which the primary has removed; it needs recovery
+};
+
 // What the supervisor has decided about a node, and what routing goes by.
 struct NodeSnapshot {
     int32_t id = 0; // N of backend_*N
@@ -41,6 +56,9 @@ struct NodeSnapshot {
     FixedText<256> last_error;
     // It takes no new connections, while those that exist go on working; and nothing else is the matter with it.
     bool refuses_logins = false;
+    NodeFault fault = NodeFault::none;
+    // A standby that has not been seen on the primary's history. It gets no reads, even while it is up.
+    bool unconfirmed = false;
 
     // Where to connect to. Connections to elsewhere are to another server.
     std::string_view where() const { return address.view().empty() ? hostname.view() : address.view(); }
@@ -57,6 +75,26 @@ enum class ProbeOutcome : uint8_t {
     failed,   // nobody answered, or not in time, or not PostgreSQL
 };
 
+enum class HistoryVerdict : uint8_t {
+    unknown,
+    same_number, // its timeline has the number of the primary's, and nothing speaks against it
+    follows,     // it has replayed what the primary wrote on that timeline
+    diverged,
+};
+
+// Why a standby may not be receiving from the primary.
+enum class StandbyHindrance : uint8_t { unknown, no_source, other_source, slot_missing, wal_gone, replay_waits };
+
+// How a standby's history compares with a primary's (health/history_evidence.h).
+struct StandbyHistory {
+    int32_t primary = -1;  // index of the node that it was compared with; -1 = none
+    uint32_t timeline = 0; // of that node
+    HistoryVerdict verdict = HistoryVerdict::unknown;
+    StandbyHindrance hindrance = StandbyHindrance::unknown;
+
+    bool operator==(const StandbyHistory &) const = default;
+};
+
 // What the health process saw at a node: gossip, as far as the supervisor is concerned.
 struct NodeObservation {
     ProbeOutcome outcome = ProbeOutcome::none; // after retries
@@ -66,6 +104,10 @@ struct NodeObservation {
     uint32_t timeline = 0;          // 0 = not known
     bool receiving = false;         // a standby: write-ahead log streams in from some server
     bool refuses_logins = false;    // see NodeSnapshot; last_error says how
+    bool is_full = false;           // it has refused the last login because it has too many connections
+    StandbyHistory history;
+    // When the first of the checks began that have all failed since; 0 = the last check has not failed.
+    int64_t silent_since_monotonic_us = 0;
     uint32_t consecutive_failures = 0;
     uint64_t checks = 0;
     uint64_t successes = 0;

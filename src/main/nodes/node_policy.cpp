@@ -93,6 +93,15 @@ uint64_t find_successor(std::span<const Member> nodes, const Lineage &lineage) {
     return successor;
 }
 
+bool is_confirmed(const Member &standby, const Lineage &lineage, PrimaryKnown primary) {
+    if (standby.diverged || standby.verdict != HistoryVerdict::unknown) {
+        return !standby.diverged && standby.verdict != HistoryVerdict::diverged;
+    }
+    // There is only one first timeline, so its number is proof enough.
+    const bool same = standby.timeline == lineage.timeline || standby.timeline == 0 || lineage.timeline == 0;
+    return same && (primary == PrimaryKnown::absent || (primary == PrimaryKnown::compared && lineage.timeline <= 1));
+}
+
 NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary, bool following_late) {
     if (is_primary || node.server.status != NodeStatus::up) {
         return NodeFault::none;
@@ -104,8 +113,12 @@ NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary
     switch (node.server.role) {
     case NodeRole::primary: return older ? NodeFault::older_timeline : NodeFault::second_primary;
     case NodeRole::standby:
-        // One that receives is on the sender's timeline, whatever it could say of its own: it would be refused.
-        return older && !node.receiving && following_late ? NodeFault::older_timeline : NodeFault::none;
+        if (node.verdict == HistoryVerdict::diverged || node.diverged) {
+            return node.verdict == HistoryVerdict::diverged ? NodeFault::diverged : NodeFault::once_diverged;
+        }
+        // A receiver proves nothing: it may wait at the end of the old timeline, or receive from the old primary.
+        return older && (node.unconfirmed || !node.receiving) && following_late ? NodeFault::not_following
+                                                                                : NodeFault::none;
     case NodeRole::unknown: break;
     }
     return NodeFault::none;

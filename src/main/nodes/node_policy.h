@@ -39,8 +39,10 @@ struct Member {
     uint64_t system_identifier = 0; // 0 = not known
     uint32_t timeline = 0;          // 0 = not known
     bool receiving = false;         // a standby: WAL comes in from some server
-    bool diverged = false;          // was a primary beside the cluster's: neither has all that was committed
-    bool refuses_logins = false;    // see NodeSnapshot
+    bool diverged = false;          // has had WAL that the primary lacks, as a second primary or as a standby
+    bool refuses_logins = false;    // see NodeSnapshot, as the next one
+    bool unconfirmed = false;
+    HistoryVerdict verdict = HistoryVerdict::unknown; // a standby: compared with the cluster's primary
 };
 
 // What makes the cluster this one: its identity, and how far its history has got. Survives restarts.
@@ -61,15 +63,14 @@ int decide_primary(std::span<const Member> nodes, const Lineage &lineage, int cu
 // identifier, or 0.
 uint64_t find_successor(std::span<const Member> nodes, const Lineage &lineage);
 
-enum class NodeFault : uint8_t {
-    none,
-    other_cluster,  // another system identifier
-    older_timeline, // the cluster's history went on elsewhere, and it does not follow
-    starved,        // a standby to which nothing comes any more: what it shows grows older and older
-    second_primary,
-    unsteady, // came back, and must stay up for a while first
-    refuses_logins,
+// What is known of the primary that a standby's history is compared with.
+enum class PrimaryKnown : uint8_t {
+    compared,      // it answers as a primary
+    absent,        // there is none, or it cannot be asked
+    just_promoted, // its new timeline is not known yet
 };
+// Whether a standby counts as being on the cluster's history.
+bool is_confirmed(const Member &standby, const Lineage &lineage, PrimaryKnown primary);
 
 // `following_late`: a standby in use that has not followed to a newer timeline, and had time enough.
 NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary, bool following_late);

@@ -95,6 +95,10 @@ NodeAnswer NodeTable::attach(int index, bool force) {
         const std::string_view why = node.seen.last_error.view();
         return refuse("it does not answer" + (why.empty() ? "" : ": " + std::string(why)));
     }
+    // The operator says that the standby was made anew. If it still has other WAL, health will find that again.
+    if (force && node.server.role == NodeRole::standby && history_of(node).verdict == HistoryVerdict::same_number) {
+        node.diverged = false;
+    }
     const std::vector<Member> now = members();
     // It may be the primary that comes back.
     const NodeFault fault = fault_of(index, now, decide_primary(now, lineage_, primary_, named_primary()));

@@ -7,6 +7,22 @@
 
 namespace pgbalancer {
 
+namespace {
+
+std::string cause_of(StandbyHindrance hindrance) {
+    switch (hindrance) {
+    case StandbyHindrance::no_source: return "its primary_conninfo is empty";
+    case StandbyHindrance::other_source: return "its primary_conninfo names another node than the primary";
+    case StandbyHindrance::slot_missing: return "the slot in its primary_slot_name does not exist on the primary";
+    case StandbyHindrance::replay_waits: return "its replay is paused or delayed on an earlier timeline";
+    case StandbyHindrance::wal_gone:
+    case StandbyHindrance::unknown: break;
+    }
+    return "the cause is not known, see that server's log";
+}
+
+} // namespace
+
 std::string NodeTable::address_of(const NodeSnapshot &node) {
     return std::string(node.hostname.view()) + ":" + std::to_string(node.port);
 }
@@ -21,7 +37,14 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
     case NodeFault::older_timeline:
         return "it is on timeline " + std::to_string(node.seen.timeline) +
                ", but the cluster has gone on to timeline " + std::to_string(lineage_.timeline) + ": it needs recovery";
-    case NodeFault::starved: return "it has received nothing for a while, and shows ever older data";
+    case NodeFault::starved:
+        return "it has received nothing for a while, and shows ever older data: " +
+               cause_of(history_of(node).hindrance);
+    case NodeFault::not_following: return "it does not follow the primary: " + cause_of(history_of(node).hindrance);
+    case NodeFault::diverged: return "it has diverged from the primary's history: it needs recovery";
+    case NodeFault::once_diverged:
+        return "it has diverged from the primary's history, and has not followed the primary since: it needs recovery";
+    case NodeFault::wal_gone: return "the primary has removed WAL that this standby lacks: it needs recovery";
     case NodeFault::second_primary:
         if (leader_ >= 0 && leader_ != primary_) {
             return "it is a primary, but the cluster's leader is node " + std::to_string(at(leader_).shown.id);

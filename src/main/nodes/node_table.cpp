@@ -234,7 +234,24 @@ void NodeTable::take_back(Node &node) {
 
 // ---- Deciding ----
 
+// Empty if the standby was compared with another primary, or with an earlier timeline of this one.
+StandbyHistory NodeTable::history_of(const Node &node) const {
+    const StandbyHistory &history = node.seen.history;
+    const bool holds = history.primary >= 0 && history.primary == lineage_.last_primary &&
+                       history.timeline == at(history.primary).seen.timeline;
+    return holds ? history : StandbyHistory{};
+}
+
 std::vector<Member> NodeTable::members() const {
+    PrimaryKnown known = PrimaryKnown::absent;
+    if (primary_ >= 0) {
+        const NodeObservation &seen = at(primary_).seen;
+        if (seen.outcome == ProbeOutcome::answered && !seen.in_recovery) {
+            known = PrimaryKnown::compared;
+        } else if (seen.outcome == ProbeOutcome::none && seen.in_recovery) {
+            known = PrimaryKnown::just_promoted;
+        }
+    }
     std::vector<Member> members;
     for (const Node &node : nodes_) {
         members.push_back({.server = node.server,
@@ -244,7 +261,10 @@ std::vector<Member> NodeTable::members() const {
                            .timeline = node.seen.timeline,
                            .receiving = node.seen.receiving,
                            .diverged = node.diverged,
-                           .refuses_logins = node.seen.refuses_logins});
+                           .refuses_logins = node.seen.refuses_logins,
+                           .verdict = history_of(node).verdict});
+        members.back().unconfirmed =
+            node.server.role == NodeRole::standby && !is_confirmed(members.back(), lineage_, known);
     }
     return members;
 }
@@ -262,7 +282,7 @@ bool NodeTable::decide_again() {
             node.steady_at = 0ns;
         }
     }
-    const std::vector<Member> all = members();
+    std::vector<Member> all = members();
     if (const uint64_t successor = decides() ? find_successor(all, lineage_) : 0; successor != 0) {
         log_at(LogLevel::warning, "all servers belong to another cluster than before: system identifier %llu",
                static_cast<unsigned long long>(successor));
@@ -273,6 +293,7 @@ bool NodeTable::decide_again() {
     const bool new_primary = told != primary_;
     former_primary_ = told >= 0 ? told : former_primary_;
     find_diverged();
+    all = members(); // the primary and its timeline may have changed
     if (primary_ < 0) {
         end_probations();
     }
@@ -280,7 +301,8 @@ bool NodeTable::decide_again() {
     bool touched = new_primary;
     for (int i = 0; i < size(); i++) {
         Node &node = at(i);
-        look_whether_it_follows(node, now);
+        const bool unconfirmed = all[static_cast<size_t>(i)].unconfirmed;
+        look_whether_it_follows(node, unconfirmed, now);
         const NodeFault fault = fault_of(i, all, primary_);
         const NodeStatus status = node.removed ? NodeStatus::removed : decide_status(node.server, node.wish, fault);
         const bool taken_out = is_taken_out(status);
@@ -291,6 +313,8 @@ bool NodeTable::decide_again() {
         const bool refused = node.shown.refuses_logins;
         const bool refuses =
             node.seen.refuses_logins && (status == NodeStatus::up || fault == NodeFault::refuses_logins);
+        touched = std::exchange(node.shown.fault, fault) != fault || touched;
+        touched = std::exchange(node.shown.unconfirmed, unconfirmed) != unconfirmed || touched;
         touched = show(i, status, reason, refuses) || touched;
         changed = changed || before.status != node.shown.status || before.role != node.shown.role ||
                   refused != node.shown.refuses_logins;
@@ -307,13 +331,14 @@ bool NodeTable::decide_again() {
     return changed || new_primary;
 }
 
-void NodeTable::look_whether_it_follows(Node &node, std::chrono::nanoseconds now) const {
+void NodeTable::look_whether_it_follows(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {
     // While there is no primary, nobody can follow, and what a standby says of its timeline may be older than its data.
     const bool standby = node.server.role == NodeRole::standby && node.server.status == NodeStatus::up;
     const bool older = node.seen.timeline != 0 && node.seen.timeline < lineage_.timeline;
     node.was_fed = node.was_fed || (standby && node.seen.receiving);
     const bool missed = node.behind_since != 0ns && now - node.behind_since >= kFollowGrace; // and goes on doing so
-    const bool behind = standby && !node.seen.receiving && (missed || (primary_ >= 0 && (older || node.was_fed)));
+    const bool fed = node.seen.receiving && !(older && unconfirmed);
+    const bool behind = standby && !fed && (missed || (primary_ >= 0 && (older || node.was_fed)));
     node.behind_since = !behind ? 0ns : node.behind_since == 0ns ? now : node.behind_since;
 }
 
@@ -353,15 +378,36 @@ void NodeTable::find_diverged() {
         if (node.server.status != NodeStatus::up) {
             continue;
         }
-        if (i == primary_ || node.server.role == NodeRole::standby) {
+        if (i == primary_) {
             node.diverged = false;
             node.rival_since_us = 0;
+        } else if (node.server.role == NodeRole::standby) {
+            node.rival_since_us = 0;
+            judge_standby(node);
         } else if (primary_ >= 0 && node.server.role == NodeRole::primary && !node.diverged && decides()) {
             node.rival_since_us = node.rival_since_us == 0 ? node.seen.last_check_us : node.rival_since_us;
             node.diverged = checked && present.last_check_us - present.last_duration_us > node.rival_since_us;
             epoch_ += node.diverged ? 1 : 0; // to be remembered
         }
+        if (node.server.role == NodeRole::primary) {
+            node.diverged_timeline = node.diverged ? node.seen.timeline : 0;
+        }
     }
+}
+
+// A second primary that is restarted as a standby still has its own WAL. It can leave its timeline only by recovery.
+void NodeTable::judge_standby(Node &node) {
+    const HistoryVerdict verdict = history_of(node).verdict;
+    const bool recovered = node.diverged_timeline != 0 && node.seen.timeline != node.diverged_timeline &&
+                           node.seen.timeline == lineage_.timeline;
+    const bool before = node.diverged;
+    if (verdict == HistoryVerdict::diverged) {
+        node.diverged = node.diverged || decides();
+    } else if (verdict == HistoryVerdict::follows || recovered) {
+        node.diverged = false;
+        node.diverged_timeline = 0;
+    }
+    epoch_ += node.diverged != before && decides() ? 1 : 0; // to be remembered
 }
 
 // Without a primary, a standby that may take its place is needed more than a steady one.
@@ -391,6 +437,10 @@ NodeFault NodeTable::fault_of(int index, std::span<const Member> all, int primar
     const bool late = node.shown.status != NodeStatus::up || starves;
     const NodeFault fault =
         undecided ? NodeFault::none : find_fault(all[static_cast<size_t>(index)], lineage_, index == primary, late);
+    const bool idle = fault == NodeFault::not_following || (fault == NodeFault::none && starves && index != primary);
+    if (idle && !node.seen.receiving && history_of(node).hindrance == StandbyHindrance::wal_gone) {
+        return NodeFault::wal_gone;
+    }
     if (fault != NodeFault::none || index == primary) {
         return fault;
     }

@@ -162,7 +162,8 @@ class NodeTable {
         int losses = 0;        // each soon after the return before it
         // See Member::diverged. A check that was too early to tell is followed by another one.
         bool diverged = false;
-        int64_t rival_since_us = 0; // when it was first seen as a primary that is not the cluster's; 0 = it is none
+        uint32_t diverged_timeline = 0; // on which it was a second primary; 0 = not known
+        int64_t rival_since_us = 0;     // when it was first seen as a primary that is not the cluster's; 0 = it is none
     };
 
     Node &at(int index) { return nodes_[static_cast<size_t>(index)]; }
@@ -185,7 +186,9 @@ class NodeTable {
     bool decide_again();
     // Nobody else may be the primary; -1 = whoever qualifies.
     int named_primary() const { return always_primary_ >= 0 ? always_primary_ : leader_; }
-    void look_whether_it_follows(Node &node, std::chrono::nanoseconds now) const;
+    StandbyHistory history_of(const Node &node) const;
+    void look_whether_it_follows(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const;
+    void judge_standby(Node &node);
     void choose_primary(std::span<const Member> members);
     void end_probations();
     void find_diverged();

@@ -76,7 +76,7 @@ class RequestHandler {
     struct ReloadGaps {
         std::string outdated;             // processes that go on with the former one
         std::string unusable;             // a file that it names, and why
-        std::string missing;              // what it wants and a process could not have: a port
+        std::string missing;              // what it wants and a process could not have: a port, a login
         std::vector<std::string> pending; // parameters that take a restart
     };
     void on_reloaded(const ReloadGaps &gaps);

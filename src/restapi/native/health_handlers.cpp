@@ -28,7 +28,8 @@ bool any_worker_serves(const SharedState &shared) {
 }
 
 bool is_usable_standby(const NodeReport &node) {
-    return !node.is_primary && node.snapshot.status == NodeStatus::up && node.snapshot.role == NodeRole::standby;
+    return !node.is_primary && node.snapshot.status == NodeStatus::up && node.snapshot.role == NodeRole::standby &&
+           !node.snapshot.unconfirmed;
 }
 
 bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
@@ -58,6 +59,9 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
             const std::string_view why = snapshot.last_error.view();
             add("node " + std::to_string(snapshot.id) + " is " + std::string(name_of(snapshot.status)) +
                 (why.empty() ? "" : ": ") + std::string(why));
+        }
+        if (node.seen.is_full && snapshot.status == NodeStatus::up) {
+            add("node " + std::to_string(snapshot.id) + " refuses logins because it has too many connections");
         }
         // For anybody who asks, so nothing that a server has said of users.
         if (const std::string remark = login_remark(node.logins, false);

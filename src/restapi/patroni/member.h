@@ -31,7 +31,9 @@ struct ClusterMember {
     std::optional<uint64_t> replay_lag; // bytes behind the primary, or behind what is known of the last one
     std::optional<uint64_t> receive_lag;
 
-    bool is_replica() const { return !leads && snapshot.is_used() && snapshot.role == NodeRole::standby; }
+    bool is_replica() const {
+        return !leads && snapshot.is_used() && snapshot.role == NodeRole::standby && !snapshot.unconfirmed;
+    }
     // Answers; what it is used for is another question.
     bool is_running() const;
     bool is_standby() const { return is_running() && !leads && seen.in_recovery; }

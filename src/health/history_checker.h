@@ -1,0 +1,63 @@
+// history_checker.h: finds out whether a standby is on the primary's history, and why it receives nothing.
+//
+// Gathers what history_evidence.h judges. Checks and positions are read from shared memory. With cluster_admin_user the
+// WAL of the two servers is compared as well, over new connections: when the standby comes back, when the primary
+// changes, and every 10 s while the standby is not level with the primary. Health process only; one per node.
+#pragma once
+
+#include "common/event_loop.h"
+#include "config/config.h"
+#include "health/address_book.h"
+#include "health/history_evidence.h"
+#include "health/node_checker.h"
+#include "server/node_connection.h"
+#include "shm/shared_state.h"
+
+#include <optional>
+
+namespace pgbalancer {
+
+class HistoryChecker final : private NodeConnection::Owner {
+  public:
+    // `index` is the node's place in `config.backends`; `checker` publishes the result. All arguments must outlive it.
+    HistoryChecker(EventLoop &loop, const SharedState &shared, const AddressBook &addresses, const Config &config,
+                   int index, NodeChecker &checker);
+
+    // A health check has found something new: looks in the next turn of the loop.
+    void hurry();
+    // After a reload: a user that was not allowed to compare the WAL is tried again.
+    void configure() { forbidden_ = false; }
+
+  private:
+    void look();
+    void begin_anew(int primary, uint32_t timeline);
+    bool comparison_is_due(const NodeObservation &seen) const;
+    void connect(int node);
+    void on_connection_open() override;
+    void on_connection_answer(const PGresult &answer) override;
+    void on_connection_failed(const NodeConnection::Failure &) override { end_comparison(); }
+    void end_comparison();
+    void stop_comparison();
+    void note_hindrance(const StandbyWal &standby, const WalComparison &comparison);
+
+    EventLoop &loop_;
+    const SharedState &shared_;
+    const AddressBook &addresses_;
+    const Config &config_;
+    int index_;
+    NodeChecker &checker_;
+    StandbyHistory history_;
+    HistoryEvidence evidence_{0, 0};
+    bool forbidden_ = false;            // the user may not read the server's files
+    bool comparing_ = false;            // a comparison is under way
+    std::optional<StandbyWal> standby_; // its first half
+    int64_t compared_us_ = 0;           // monotonic: when the last comparison ended; 0 = none has
+    uint32_t compared_timeline_ = 0;    // what the health check said when it began, as the next one
+    bool compared_receiving_ = false;
+    TimerEvent period_;
+    TimerEvent soon_;
+    TimerEvent timeout_;
+    NodeConnection connection_;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,131 @@
+#include "health/wal_comparison.h"
+
+#include "common/number_text.h"
+
+#include <algorithm>
+#include <string_view>
+
+namespace pgbalancer {
+
+namespace {
+
+enum StandbyWalColumn : size_t {
+    kOwnReplayed,
+    kOwnReceived,
+    kOwnCheckpoint,
+    kOwnTimeline,
+    kOwnLastBytes,
+    kOwnConninfo,
+    kOwnSlot,
+    kOwnHasArchive,
+    kOwnReplayWaits,
+    kOwnColumns
+};
+
+enum PrimaryWalColumn : size_t {
+    kSourceFlushed,
+    kSourceLastBytes,
+    kSourceRecord,     // at the position of the standby's checkpoint
+    kSourceCheckpoint, // at the position of its own
+    kSourceHasSegment,
+    kSourceHasSlot,
+    kSourceColumns
+};
+
+constexpr const char *kWalFiles =
+    "WITH files AS MATERIALIZED (SELECT name FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'), "
+    "sizes AS (SELECT bytes_per_wal_segment::int8 AS segment, wal_block_size AS page FROM pg_control_init()) ";
+
+std::string lsn_number(const std::string &lsn) { return "pg_wal_lsn_diff(" + lsn + ", '0/0')::int8"; }
+
+// The files of all timelines for the segment in which the position `at` lies.
+std::string files_at(const std::string &at) {
+    return " FROM files WHERE substr(name, 9) = upper(lpad(to_hex(" + at + " >> 32), 8, '0') || lpad(to_hex((" + at +
+           " & 4294967295) / segment), 8, '0'))";
+}
+
+std::string hex_at(const std::string &at, int bytes) {
+    return "encode(pg_read_binary_file('pg_wal/' || name, " + at + " % segment, " + std::to_string(bytes) +
+           ", true), 'hex')";
+}
+
+// A segment may end with zeros, and begins with a header. Neither says anything about a history.
+std::string last_bytes_before(const std::string &at, const std::string &before, const std::string &after) {
+    return "(SELECT " + before + hex_at("(" + at + " - 64)", 64) + after + files_at(at) + " AND " + at +
+           " % segment >= 128";
+}
+
+// In the segment where a timeline begins, its file starts as a copy of the former timeline's file.
+constexpr const char *kNewestFile = " ORDER BY name DESC LIMIT 1)";
+
+// The header of a record and the byte after it, unless the header of a page interrupts them.
+std::string record_at(const std::string &at) {
+    return "(SELECT " + hex_at(at, 25) + files_at(at) + " AND " + at + " % page <= page - 32" + kNewestFile;
+}
+
+// See XLogRecord in PostgreSQL's access/xlogrecord.h. Byte 16 is XLOG_CHECKPOINT_SHUTDOWN or XLOG_CHECKPOINT_ONLINE,
+// byte 17 is RM_XLOG_ID, and byte 24 is XLR_BLOCK_ID_DATA_SHORT.
+bool is_checkpoint(std::string_view hex) {
+    return hex.size() == 50 && (hex.substr(32, 4) == "0000" || hex.substr(32, 4) == "1000") && hex.ends_with("ff");
+}
+
+uint64_t next_needed(const StandbyWal &standby) { return std::max(standby.replayed_lsn, standby.received_lsn); }
+
+} // namespace
+
+std::string standby_wal_question() {
+    return kWalFiles + ("SELECT replayed, received, (SELECT " + lsn_number("checkpoint_lsn")) +
+           " FROM pg_control_checkpoint()), (SELECT max(substr(name, 1, 8)) FROM files), " +
+           last_bytes_before("replayed", "string_agg(", ", ' ')") +
+           "), current_setting('primary_conninfo'), current_setting('primary_slot_name'), "
+           "current_setting('restore_command') <> '', received > replayed AND "
+           "(pg_is_wal_replay_paused() OR current_setting('recovery_min_apply_delay') <> '0') FROM sizes, (SELECT " +
+           lsn_number("pg_last_wal_replay_lsn()") + " AS replayed, " + lsn_number("pg_last_wal_receive_lsn()") +
+           " AS received OFFSET 0) positions WHERE pg_is_in_recovery()";
+}
+
+std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row) {
+    if (row.size() != kOwnColumns || number_or_zero<uint64_t>(row[kOwnReplayed]) == 0) {
+        return std::nullopt;
+    }
+    return StandbyWal{.replayed_lsn = number_or_zero<uint64_t>(row[kOwnReplayed]),
+                      .received_lsn = number_or_zero<uint64_t>(row[kOwnReceived]),
+                      .checkpoint_lsn = number_or_zero<uint64_t>(row[kOwnCheckpoint]),
+                      .timeline = number_or_zero<uint32_t>(row[kOwnTimeline], 16),
+                      .last_bytes = row[kOwnLastBytes],
+                      .conninfo = row[kOwnConninfo],
+                      .slot = row[kOwnSlot],
+                      .has_archive = row[kOwnHasArchive] == "t",
+                      .replay_waits = row[kOwnReplayWaits] == "t"};
+}
+
+std::string primary_wal_question() {
+    return kWalFiles + ("SELECT " + lsn_number("pg_current_wal_flush_lsn()")) + ", " +
+           last_bytes_before("$1::int8", "", "") + kNewestFile + ", " + record_at("$2::int8") + ", " +
+           record_at("own") + ", EXISTS (SELECT" + files_at("$3::int8") +
+           "), EXISTS (SELECT FROM pg_replication_slots WHERE slot_name::text = $4::text) FROM sizes, (SELECT " +
+           lsn_number("checkpoint_lsn") + " AS own FROM pg_control_checkpoint()) last WHERE NOT pg_is_in_recovery()";
+}
+
+std::vector<std::string> primary_wal_values(const StandbyWal &standby) {
+    return {std::to_string(standby.replayed_lsn), std::to_string(standby.checkpoint_lsn),
+            std::to_string(next_needed(standby)), standby.slot};
+}
+
+std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row) {
+    const uint64_t flushed = row.size() == kSourceColumns ? number_or_zero<uint64_t>(row[kSourceFlushed]) : 0;
+    if (flushed == 0) {
+        return std::nullopt;
+    }
+    // If the primary's own checkpoint does not look like one, its files are encrypted or have an unknown format.
+    const bool readable = is_checkpoint(row[kSourceCheckpoint]);
+    const bool other_bytes =
+        !standby.last_bytes.empty() && standby.last_bytes.find(row[kSourceLastBytes]) == std::string::npos;
+    const bool other_record = !row[kSourceRecord].empty() && !is_checkpoint(row[kSourceRecord]);
+    return WalComparison{.differs = standby.replayed_lsn > flushed || (readable && (other_bytes || other_record)),
+                         .level = standby.replayed_lsn == flushed,
+                         .wal_gone = next_needed(standby) < flushed && row[kSourceHasSegment] == "f",
+                         .slot_missing = !standby.slot.empty() && row[kSourceHasSlot] == "f"};
+}
+
+} // namespace pgbalancer

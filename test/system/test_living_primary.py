@@ -1,0 +1,139 @@
+"""A primary that pgbalancer cannot use may be alive. It is then not replaced, or it is stopped first."""
+
+import contextlib
+import threading
+
+import pytest
+
+from support.authority import Authority
+from support.balancer import PgBalancer
+from support.encrypted_server import EncryptedServer
+from support.moving_cluster import await_outcome, await_writes, outcomes, pid_in, primary_of, states
+from support.name_server import may_mount, with_files
+from support.network import forwarded
+from support.paths import pgbalancer_binary
+from support.ports import free_port
+from support.rest_client import RestClient
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+
+def health(balancer) -> dict:
+    return RestClient(balancer.rest_port).get("/api/v1/health").json
+
+
+def await_health(balancer, status: str, words: str = "") -> None:
+    def reached():
+        told = health(balancer)
+        assert told["status"] == status and words in told["reason"], told
+        return True
+
+    await_condition(reached, 30, f"health is {status}")
+
+
+def failed_checks(balancer) -> int:
+    return RestClient(balancer.rest_port).get("/api/v1/health/stats").json["nodes"][0]["failures"]
+
+
+def reload(balancer, **settings) -> str:
+    balancer.write_conf(**settings)
+    answer = balancer.command("ctl", "reload")
+    assert answer.returncode == 0, answer.stderr
+    return answer.stdout
+
+
+@pytest.mark.plain_only("the server must not offer TLS")
+def test_a_primary_that_answers_but_admits_nobody(moving, guard):
+    balancer = guard()
+    answer = reload(balancer, backend_sslmode0="require")
+    assert "no login works on node 0: " in answer and "does not support SSL" in answer
+    await_health(balancer, "degraded", "node 0 is up: it takes no new connections")
+    assert "no login works" not in reload(balancer, backend_sslmode0=None)
+    await_health(balancer, "ok")
+
+    # The superuser still gets in, as with superuser_reserved_connections.
+    moving.primary.query("ALTER ROLE health CONNECTION LIMIT 0")
+    moving.primary.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'health'")
+    await_health(balancer, "degraded", "node 0 refuses logins because it has too many connections")
+    moving.primary.query("ALTER ROLE health CONNECTION LIMIT -1")
+    await_health(balancer, "ok")
+
+    answer = reload(balancer, backend_hostname3=moving.primary.host, backend_port3=free_port())
+    assert "no login works on node 3: " in answer
+    answer = reload(balancer, backend_hostname3=None, backend_port3=None, health_check_user="nobody", cluster_admin_user="nobody")
+    assert "no login works on node 0, node 1, node 2: " in answer
+    assert outcomes(balancer, "failover") == [] and failed_checks(balancer) == 0
+
+
+def test_a_certificate_that_is_not_trusted(session_directory):
+    with contextlib.ExitStack() as stack:
+        server = EncryptedServer(session_directory)
+        stack.callback(server.cluster.stop)
+        trusted = server.directory / "trusted.crt"
+        trusted.write_text(server.authority.certificate.read_text())
+        balancer = PgBalancer(session_directory, server.cluster, backend_sslmode="verify-full", backend_ssl_ca_cert=trusted)
+        stack.callback(balancer.stop)
+        trusted.write_text(Authority(server.directory, "stranger").certificate.read_text())
+        assert "certificate verify failed" in reload(balancer)
+        assert "certificate verify failed" in reload(balancer, backend_sslmode="verify-ca")
+        await_health(balancer, "degraded", "certificate verify failed")
+        assert states(balancer) == ["up, primary"] and failed_checks(balancer) == 0
+
+
+@pytest.mark.skipif(not may_mount(), reason="needs a mount namespace")
+def test_the_first_of_two_addresses_falls_silent(session_directory, moving, guard):
+    program, _ = with_files(session_directory, pgbalancer_binary(), hosts="127.0.0.2 db.test\n127.0.0.3 db.test\n")
+    host, port, silent = moving.primary.host, moving.primary.port, threading.Event()
+    with forwarded(host, port, ("127.0.0.2", port), silent=silent), forwarded(host, port, ("127.0.0.3", port)):
+        balancer = guard(program=program, backend_hostname0="db.test", health_check_timeout="3s")
+        silent.set()
+        await_condition(lambda: "answers at 127.0.0.3" in balancer.log_text() or outcomes(balancer, "failover"), 30)
+        await_writes(balancer)
+        assert primary_of(balancer) == 0 and outcomes(balancer, "failover") == []
+
+
+@pytest.fixture
+def cut_off(moving, guard):
+    """cut_off(**settings): a pgbalancer whose way to the primary has fallen silent. The standbys get only keepalives."""
+    for standby in moving.standbys:
+        standby.set(wal_receiver_timeout="2s")  # after half of that it asks for a keepalive
+        standby.reload()
+    silent = threading.Event()
+    with forwarded(moving.primary.host, moving.primary.port, silent=silent) as (_, port):
+
+        def make(**settings):
+            balancer = guard(backend_port0=port, health_check_timeout="1s", failover_confirm_time="2s", **settings)
+            silent.set()
+            return balancer
+
+        yield make
+
+
+def test_a_silent_primary_that_feeds_a_standby_is_stopped_first(moving, cut_off):
+    balancer = cut_off(failover_require_stop="on")
+    assert "failover_require_stop is on, and demote_command is not set" in await_outcome(balancer, "failover")
+    moving.primary.query("INSERT INTO written VALUES (-1)")
+    lock_file = moving.primary.data / "postmaster.pid"
+    stop = f"[ %a = stop ] && kill -INT {pid_in(moving.primary)} && while [ -e {lock_file} ]; do sleep 0.01; done"
+    reload(balancer, demote_command=stop)
+    await_writes(balancer)
+    assert not lock_file.exists() and "it is stopped before a standby is promoted" in balancer.log_text()
+    assert moving.nodes[primary_of(balancer)].scalar("SELECT count(*) FROM written WHERE n < 0") == 1
+
+
+def test_the_log_says_that_a_living_primary_is_replaced(moving, cut_off):
+    balancer = cut_off(demote_command="false", backend_replication_port0=moving.primary.port)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    assert "still receives from it; it is replaced without being stopped" in balancer.log_text()
+
+
+def test_a_primary_that_sends_nothing_is_not_stopped(moving, guard):
+    """Its machine may be gone, and the command would wait for it."""
+    balancer = guard(demote_command="false", failover_require_stop="on", health_check_timeout="1s")
+    moving.primary.freeze()
+    try:
+        assert await_outcome(balancer, "failover").startswith("succeeded")
+    finally:
+        moving.primary.thaw()
+    assert "demote_command: started" not in balancer.log_text()
