@@ -31,7 +31,8 @@ class Recovery {
 
     int run() {
         // One that only looks for a former primary needs no more than to be told. One that receives is to be made anew.
-        if (!receives_from(bench_, node_, primary_)) {
+        const bool cannot_follow = bench_.force && bench_.snapshot(node_).fault == NodeFault::diverged;
+        if (!cannot_follow && !receives_from(bench_, node_, primary_)) {
             bench_.reporter.progress(0, "telling " + bench_.name(node_) + " to follow " + bench_.name(primary_));
             const std::string problem = follow(bench_, std::span(&node_, 1), primary_, Cascading::ends);
             if (problem.empty()) {
