@@ -90,6 +90,9 @@ def forwarded(host: str, port: int, at: tuple[str, int] = ("127.0.0.1", 0), dela
                 client = listener.accept()[0]
             except OSError:
                 return
+            if silent is not None and silent.is_set():  # the server hears nothing of this connection
+                threading.Thread(target=copy, args=(client, client), daemon=True).start()
+                continue
             try:
                 server = socket.create_connection((host, port))
             except OSError:

@@ -4,7 +4,20 @@ import signal
 
 import pytest
 
-from support.moving_cluster import await_obstacle, await_outcome, await_writes, end, primary_of, recovery, states, status_of
+from support import processes
+from support.moving_cluster import (
+    await_obstacle,
+    await_outcome,
+    await_writes,
+    data_directories,
+    end,
+    outcomes,
+    primary_of,
+    states,
+    status_of,
+    writes,
+)
+from support.paths import ROOT
 from support.postgres import USERS
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -46,6 +59,7 @@ def point_at(standby, primary, **more) -> None:
     with open(standby.data / "postgresql.auto.conf", "a") as conf:
         conf.writelines(f"{name} = '{value}'\n" for name, value in settings.items())
     (standby.data / "standby.signal").touch()
+    processes.give_to_server_user(standby.data / "standby.signal")
 
 
 def test_a_standby_that_went_on_with_the_old_primary(moving, guard):
@@ -110,21 +124,22 @@ def test_without_any_privileged_login(moving, guard):
 def test_two_timelines_with_the_same_number(moving, guard):
     """pgbalancer has not seen the second promotion, and the standby is not ahead of the primary."""
     old, new, astray = moving.nodes
+    astray.query("SELECT pg_promote()")
     end(old, signal.SIGINT)
-    for server in astray, new:
-        server.query("SELECT pg_promote()")
+    new.query("SELECT pg_promote()")
     astray.query("INSERT INTO written VALUES (-1)")
     new.query("INSERT INTO written SELECT generate_series(1, 5000)")
     end(astray, signal.SIGINT)
     point_at(astray, new)
     astray.start()
     await_condition(lambda: "started streaming WAL" in astray.log_text().rsplit("entering standby mode", 1)[1], 20)
-    balancer = guard(**READ_ANYWHERE, **recovery(moving))
+    balancer = guard(**READ_ANYWHERE, **data_directories(moving), recovery_command=f"{ROOT}/scripts/server_command recover")
     assert dead_rows_read(balancer) == 0
     await_remark(balancer, 2, "diverged")
     await_obstacle(balancer, "diverged")
 
     assert balancer.command("ctl", "recover", "2").returncode == 0
+    await_condition(lambda: writes(balancer) and outcomes(balancer, "recovery"), 60)  # an idle primary would send nothing
     assert await_outcome(balancer, "recovery").startswith("succeeded")
     await_condition(lambda: is_read_from(balancer, 2), 20, "it is used again")
     assert dead_rows_read(balancer) == 0
