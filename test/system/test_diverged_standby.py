@@ -1,6 +1,7 @@
 """A standby that is not on the cluster's history gets no read and is not promoted; one that only lags is told apart."""
 
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -17,7 +18,7 @@ from support.moving_cluster import (
     status_of,
     writes,
 )
-from support.paths import ROOT
+from support.paths import ROOT, postgres_program
 from support.postgres import USERS
 from support.rest_client import RestClient
 from support.waiting import await_condition
@@ -133,7 +134,8 @@ def test_two_timelines_with_the_same_number(moving, guard):
     point_at(astray, new)
     astray.start()
     await_condition(lambda: "started streaming WAL" in astray.log_text().rsplit("entering standby mode", 1)[1], 20)
-    balancer = guard(**READ_ANYWHERE, **data_directories(moving), recovery_command=f"{ROOT}/scripts/server_command recover")
+    command = f"PGBALANCER_SERVER_BINDIR={Path(postgres_program('postgres')).parent} {ROOT}/scripts/server_command recover"
+    balancer = guard(**READ_ANYWHERE, **data_directories(moving), recovery_command=command)
     assert dead_rows_read(balancer) == 0
     await_remark(balancer, 2, "diverged")
     await_obstacle(balancer, "diverged")
