@@ -1,5 +1,6 @@
 #include "cluster/condition_table.h"
 
+#include "cluster/command_conditions.h"
 #include "common/number_text.h"
 #include "common/words.h"
 #include "server/synchronous_names.h"
@@ -221,6 +222,20 @@ constexpr Condition kConditions[] = {
      .warning = true,
      .problem = others_would_stop_replaying,
      .hint = "give the setting one value on all servers"},
+
+    {.name = "port", .question = "current_setting('port')"},
+    {.name = "data_directory", .question = "current_setting('data_directory')", .needs_superuser = true},
+    {.name = "configured_directory", .question = kConfiguredDirectoryQuestion, .needs_superuser = true, .costly = true},
+    {.name = "recovery_directory", .hinders = kHindersRecovery, .problem = wrong_directory_for_recovery},
+    {.name = "demotion_directory", .hinders = kHindersSwitchoverFrom, .problem = wrong_directory_for_demotion},
+    {.name = "restart_directory", .hinders = kHindersRestart, .problem = wrong_directory_for_restart},
+    {.name = "start_mistake",
+     .question = kStartMistakeQuestion,
+     .needs_superuser = true,
+     .costly = true,
+     .hinders = kHindersRestart | kHindersSwitchoverFrom | kHindersRecovery,
+     .problem = would_not_start,
+     .hint = "correct the server's configuration"},
 
     {.name = "allow_alter_system",
      .question = "current_setting('allow_alter_system', true)",

@@ -128,6 +128,7 @@ class Recovery {
 
     Status await_stream() {
         bench_.reporter.progress(99, "waiting for " + bench_.name(node_) + " to receive from the primary");
+        write_something(); // after a base backup a quiet primary has nothing to send for many seconds
         bool settled = false;
         const auto receives = [&] {
             settled = settled || settle_slot();
@@ -139,11 +140,15 @@ class Recovery {
         return Ok{};
     }
 
+    void write_something() {
+        (void)bench_.execute(primary_, "SELECT pg_catalog.set_config('synchronous_commit', 'local', true), "
+                                       "pg_catalog.pg_logical_emit_message(true, 'pgbalancer', '')");
+    }
+
     // A standby that receives from itself looks well, but gets nothing that the primary writes.
     bool gets_news() {
         const uint64_t before = feed_of(bench_, node_, primary_).received_lsn;
-        (void)bench_.execute(primary_, "SELECT pg_catalog.set_config('synchronous_commit', 'local', true), "
-                                       "pg_catalog.pg_logical_emit_message(true, 'pgbalancer', '')");
+        write_something();
         return await([&] { return feed_of(bench_, node_, primary_).received_lsn > before; }, kNewsTime, kRecoveryLook);
     }
 

@@ -1,5 +1,6 @@
 #include "cluster/restart.h"
 
+#include "cluster/condition_survey.h"
 #include "cluster/restart_policy.h"
 #include "common/number_text.h"
 
@@ -22,11 +23,6 @@ constexpr const char *kFactsQuestion =
     "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('server_version_num'), "
     "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE pending_restart), "
     "extract(epoch FROM pg_catalog.pg_postmaster_start_time())";
-
-// What would keep it from starting. A parameter that waits for the restart "could not be applied" either.
-constexpr const char *kMistakesQuestion =
-    "SELECT coalesce(min(pg_catalog.concat(sourcefile, ':', sourceline, ': ', error, ' ', name)), '') "
-    "FROM pg_catalog.pg_file_settings WHERE error <> 'setting could not be applied'";
 
 struct ServerState {
     RestartFacts facts;
@@ -77,15 +73,18 @@ class Restart {
     // A server that is down may be restarted, but of one that does not answer no condition is known to hold.
     std::string why_not(const Result<ServerState> &state) {
         const RestartConditions &conditions = bench_.restart.conditions;
-        if (!state) {
-            return conditions == RestartConditions{} ? "" : state.error().message;
+        if (!state && conditions != RestartConditions{}) {
+            return state.error().message;
         }
-        std::string unmet = unmet_condition(conditions, state->facts);
-        if (!unmet.empty() || bench_.force) {
+        if (std::string unmet = state ? unmet_condition(conditions, state->facts) : ""; !unmet.empty()) {
             return unmet;
         }
-        const auto mistakes = bench_.ask_row(node_, kMistakesQuestion, 1);
-        return !mistakes || mistakes->front().empty() ? "" : "it would not start again: " + mistakes->front();
+        std::vector<Problem> problems = survey_conditions(bench_, std::span(&node_, state ? 1 : 0));
+        // Force stops a server that may not start again, but never another server.
+        std::erase_if(problems, [&](const Problem &problem) {
+            return (bench_.force || !state) && problem.condition != "restart_directory";
+        });
+        return obstacle_of(problems, node_, kHindersRestart);
     }
 
     bool await_idle() {

@@ -33,6 +33,7 @@ void load_and_show(std::string_view text, const char *path) {
     config.health_check_password.clear();
     config.sr_check_password.clear();
     config.cluster_admin_password.clear();
+    config.replication_password.clear();
     for (BackendConfig &backend : config.backends) {
         backend.health_check_password.clear();
     }
