@@ -9,7 +9,7 @@ from pathlib import Path
 import psycopg
 
 from . import processes
-from .paths import ROOT
+from .paths import ROOT, pgbalancer_binary
 from .postgres import PostgresCluster, PostgresServer
 from .rest_client import RestClient
 from .waiting import await_condition
@@ -229,8 +229,24 @@ def held_ms(outcome: str) -> int:
 
 
 def sample(name: str) -> Path:
-    """A command that is shipped."""
-    return ROOT / "conf" / f"{name}.sample"
+    """A sample that version 5.0.0 shipped, unchanged. Users have copies of these."""
+    return ROOT / "test" / "support" / "samples" / f"{name}.sample"
+
+
+def sample_line(name: str) -> str:
+    """The value of the parameter `name` that runs its sample."""
+    arguments = {"recovery_command": "%h %D %H %r %A", "demote_command": "%a %h %D", "restart_command": "%h %D"}
+    return f"{sample(name)} {arguments[name]}"
+
+
+def server_command() -> Path:
+    return pgbalancer_binary().with_name("pgbalancer-server")
+
+
+def installed(name: str) -> str:
+    """The value of the parameter `name` that runs the installed command, or the sample for a version that has none."""
+    action = {"recovery_command": "recover", "demote_command": "%a", "restart_command": "restart"}[name]
+    return f"{server_command()} {action}" if server_command().exists() else sample_line(name)
 
 
 def data_directories(cluster) -> dict:
@@ -239,18 +255,18 @@ def data_directories(cluster) -> dict:
 
 
 def recovery(cluster) -> dict:
-    """The settings for recovery_command's sample."""
-    return {"recovery_command": f"{sample('recovery_command')} %h %D %H %r %A"} | data_directories(cluster)
+    """The settings for a recovery by the installed command."""
+    return {"recovery_command": installed("recovery_command")} | data_directories(cluster)
 
 
 def restarting(cluster) -> dict:
-    """The settings for restart_command's sample."""
-    return {"restart_command": f"{sample('restart_command')} %h %D"} | data_directories(cluster)
+    """The settings for a restart by the installed command."""
+    return {"restart_command": installed("restart_command")} | data_directories(cluster)
 
 
 def demotion(cluster, directory: Path, before_stop: str) -> dict:
-    """The settings for demote_command's sample, and something that happens when it is to stop the primary."""
+    """The settings for a switchover by the installed command, and something that happens when it is to stop the primary."""
     script = directory / "demote"
-    script.write_text(f'#!/bin/sh\n[ "$1" != stop ] || {{ {before_stop}; }}\nexec {sample("demote_command")} "$@"\n')
+    script.write_text(f'#!/bin/sh\n[ "$1" != stop ] || {{ {before_stop}; }}\nshift\nexec "$@"\n')
     script.chmod(0o755)
-    return {"demote_command": f"{script} %a %h %D"} | data_directories(cluster)
+    return {"demote_command": f"{script} %a {installed('demote_command')}"} | data_directories(cluster)

@@ -1,69 +1,69 @@
-"""The commands that are shipped, with servers on other machines, or of other accounts."""
+"""The installed command, with servers on other machines or of other accounts."""
 
 import os
+import shutil
 import signal
-import stat
-import subprocess
 
 import pytest
 
 from support import processes
-from support.moving_cluster import end, role_of, sample
+from support.moving_cluster import end, role_of, server_command
+from support.server_command import missing, run, variables
 
 pytestmark = pytest.mark.pooler_only
 
-ELSEWHERE = "db2.example"
+ELSEWHERE = "db2.invalid"
 # What sshd does with what it is sent: the user's shell gets the words, joined, and nothing of this environment.
 SSH = f"""#!/bin/sh
-[ "$1 $2 $3" = "-o BatchMode=yes postgres@{ELSEWHERE}" ] || exit 255
-shift 3
+while [ "$1" = -o ]; do shift 2; done
+[ "$1" = postgres@{ELSEWHERE} ] || {{ echo "$1: Permission denied (publickey)." >&2; exit 255; }}
+shift
 exec %s env -i PATH=/usr/bin:/bin sh -c "$*"
 """
 
 
-@pytest.fixture
-def run(session_directory):
-    directory = session_directory.make("ssh")
-    ssh = directory / "ssh"
-    user = processes.server_user()
-    ssh.write_text(SSH % (f"runuser -u {user} --" if user else ""))
-    ssh.chmod(ssh.stat().st_mode | stat.S_IXUSR)
-    environment = os.environ | {"PATH": f"{directory}:{os.environ['PATH']}", "PGUSER": "postgres"}
-
-    def run(command, *arguments):
-        words = [sample(command), *map(str, arguments)]
-        done = subprocess.run(words, env=environment, capture_output=True, text=True, timeout=60)
-        assert done.returncode == 0, done.stderr + done.stdout
-        return done.stdout
-
-    return run
+def with_program(directory, name: str, text: str) -> dict:
+    (directory / name).write_text(text)
+    (directory / name).chmod(0o755)
+    return {"PATH": f"{directory}:{os.environ['PATH']}"}
 
 
-def test_restart_demotion_and_recovery(moving, run):
+def test_restart_demotion_and_recovery_in_a_directory_with_spaces_and_quotes(moving, session_directory):
     old, new = moving.nodes[:2]
-    began = "SELECT pg_postmaster_start_time()"
-    before = new.scalar(began)
-    run("restart_command", ELSEWHERE, new.data)
-    assert new.scalar(began) > before
-    assert "Latest checkpoint location" in run("demote_command", "stop", ELSEWHERE, old.data)
-    run("demote_command", "resume", ELSEWHERE, old.data)
+    user = processes.server_user()
+    path = with_program(session_directory.make("ssh"), "ssh", SSH % (f"runuser -u {user} --" if user else ""))
+    old.stop()
+    odd = old.data.rename(old.directory / """o'brien's "pg" $data""")
+    old.data.symlink_to(odd)
+    old.start()
+    there = variables(old, new, NODE_HOST=ELSEWHERE, NODE_DIRECTORY=odd) | path
+
+    before = old.scalar("SELECT pg_postmaster_start_time()")
+    run("restart", there)
+    assert old.scalar("SELECT pg_postmaster_start_time()") > before
+    assert "Latest checkpoint location" in run("stop", there)
+    run("resume", there)
     assert role_of(old) == "primary"
     new.query("SELECT pg_promote()")
     old.query("INSERT INTO written VALUES (0)")
-    end(old, signal.SIGINT)
+    end(old, signal.SIGKILL)
     new.query("CHECKPOINT")
-    run("recovery_command", ELSEWHERE, old.data, "127.0.0.1", new.port, "server0")
-    assert role_of(old) == "standby"
+    assert "pg_rewind: Done!" in run("recover", there)
+    moving.await_roles("standby", "primary", role_of(moving.nodes[2]))
+
+    stranger = there | {"PGBALANCER_SERVER_USER": "other"}
+    problem, remedy = missing(stranger)["access"]
+    assert "Permission denied" in problem and remedy.endswith(f"ssh-copy-id other@{ELSEWHERE}")
+    assert remedy in run("restart", stranger, status=1)
 
 
 def test_the_servers_account_is_taken_by_sudo(session_directory):
-    """The package's service is not who the servers on its machine belong to."""
-    sudo = session_directory.make("sudo", for_server=True) / "sudo"
-    environment = os.environ | {"PATH": f"{sudo.parent}:{os.environ['PATH']}"}
-    restart = [sample("restart_command"), "localhost", "/"]  # which is root's
-    sudo.write_text('#!/bin/sh\n[ "$5" = -c ] || echo "$3 $7 $8"\n')
-    sudo.chmod(0o755)
-    assert processes.run_as_server_user(restart, env=environment).stdout == "root --here /\n"
-    sudo.write_text("#!/bin/sh\nexit 1\n")
-    with pytest.raises(RuntimeError, match="may not act as root on this machine"):
-        processes.run_as_server_user(restart, env=environment)
+    """The package's service does not run as the owner of the servers on its machine."""
+    directory = session_directory.make("sudo", for_server=True)
+    restart = [shutil.copy(server_command(), directory), "restart"]
+    node = os.environ | {"PGBALANCER_NODE_HOST": "localhost", "PGBALANCER_SERVER_USER": "owner"}
+    allowed = with_program(directory, "sudo", '#!/bin/sh\n[ "$5" = -c ] || { cat >/dev/null; echo "$*"; }\n')
+    assert processes.run_as_server_user(restart, env=node | allowed).stdout == "-n -u owner sh -s -- --work\n"
+    refused = with_program(directory, "sudo", "#!/bin/sh\nexit 1\n")
+    with pytest.raises(RuntimeError, match=r"echo '\S+ ALL=\(owner\) NOPASSWD: /bin/sh, /usr/bin/sh' >>/etc/sudoers.d/pgbalancer"):
+        processes.run_as_server_user(restart, env=node | refused)

@@ -57,7 +57,7 @@ if mkdir {directory}/begun 2>/dev/null; then
     touch {directory}/stopped
     exec sleep 600
 fi
-exec {settings["recovery_command"].split()[0]} "$@"
+exec {settings["recovery_command"]}
 """
     )
     script.chmod(0o755)

@@ -17,11 +17,12 @@ from support.moving_cluster import (
     primary_of,
     recovery,
     role_of,
-    sample,
+    server_command,
     slots,
     status_of,
     use_slots,
 )
+from support.server_command import variables
 from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
@@ -54,7 +55,7 @@ def test_the_old_primary_comes_back_as_a_standby(moving, guard, hints, program):
     await_condition(lambda: status_of(balancer, 0) == "up", 60, "it is used again")
     moving.await_same_rows("written")
     log = balancer.log_text()
-    assert ("recovery_command: pg_basebackup" in log) == (program == "pg_basebackup")
+    assert ("neither data checksums nor wal_log_hints" in log) == (program == "pg_basebackup")
 
 
 @pytest.mark.long
@@ -70,20 +71,20 @@ def test_a_standby_whose_wal_the_primary_has_no_more(moving, guard):
     recover(balancer, 2)
     assert await_outcome(balancer, "recovery").startswith("succeeded")
     moving.await_roles("primary", "standby", "standby")
-    assert "recovery_command: pg_basebackup" in balancer.log_text()
+    assert "the primary has removed the WAL" in balancer.log_text()
 
 
 def test_the_command_may_be_killed_half_way(moving):
-    """By the loss of the pgbalancer that has begun it. The next one finds the server with the new primary's own files."""
+    """By the loss of the pgbalancer that has begun it. The next one finds the data half rewound, and the server's own files set aside."""
     old, new = moving.nodes[:2]
     new.query("SELECT pg_promote()")
     old.query("INSERT INTO written VALUES (0)")
     end(old, signal.SIGINT)
     new.query("CHECKPOINT")
-    command = [sample("recovery_command"), "127.0.0.1", old.data, "127.0.0.1", str(new.port), "server0"]
-    login = os.environ | {"PGUSER": "postgres"}
+    command = [server_command(), "recover"]
+    login = variables(old, new)
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True, env=login) as begun:
-        assert any(line.strip() == b"pg_rewind: Done!" for line in begun.stdout)
+        assert any(b"need to copy" in line for line in begun.stdout)
         os.killpg(begun.pid, signal.SIGKILL)
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True, env=login)
     assert old.scalar("SHOW port") == str(old.port)

@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from support.moving_cluster import data_directories, end, recovery, sample
+from support.moving_cluster import data_directories, end, installed, recovery
 from support.ports import free_port
 from support.rest_client import RestClient, read_answer
 from support.waiting import await_condition
@@ -195,7 +195,7 @@ def test_refusals(alone):
 def members(moving, guard):
     """The APIs of a primary and two standbys that may be changed."""
     port = free_port(3)
-    restart = {"restart_command": f"{sample('restart_command')} %h %D"}
+    restart = {"restart_command": installed("restart_command")}
     guard(
         rest_api_patroni_port=port,
         switchover_via_sql="on",

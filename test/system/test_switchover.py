@@ -15,6 +15,7 @@ from support.moving_cluster import (
     data_directories,
     demotion,
     end,
+    installed,
     pid_in,
     primary_of,
     role_of,
@@ -36,7 +37,7 @@ def means(request, moving) -> dict:
     """What stops the old primary."""
     if request.param == "over SQL":
         return {"switchover_via_sql": "on"}
-    return {"demote_command": f"{sample('demote_command')} %a %h %D"} | data_directories(moving)
+    return {"demote_command": installed("demote_command")} | data_directories(moving)
 
 
 def promote(balancer, *arguments: str) -> None:

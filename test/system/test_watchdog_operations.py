@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.lab.leader import Leader
-from support.moving_cluster import pid_in, role_of, sample, worker_process
+from support.moving_cluster import installed, pid_in, role_of, worker_process
 from support.waiting import await_condition
 
 pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(300)]
@@ -55,7 +55,7 @@ def test_leadership_is_handed_over_during_a_switchover(laboratory, step):
 
 def test_leadership_is_handed_over_during_a_restart(laboratory):
     """Of the primary: it is down, and that is no reason to replace it."""
-    lab = laboratory(3, restart_command=f"{sample('restart_command')} %h %D")
+    lab = laboratory(3, restart_command=installed("restart_command"))
     with lab.writing() as writers:
         writers.await_success()
         leader = Leader(lab)
@@ -103,7 +103,7 @@ CONTRADICTIONS = {
 @pytest.mark.parametrize("requests", CONTRADICTIONS.values(), ids=CONTRADICTIONS)
 def test_two_operators_contradict_each_other(laboratory, requests):
     """At two machines in the same moment: one is done, and the other is refused, with the reason."""
-    lab = laboratory(3, restart_command=f"{sample('restart_command')} %h %D")
+    lab = laboratory(3, restart_command=installed("restart_command"))
     with lab.writing() as writers, ThreadPoolExecutor() as operators:
         writers.await_success()
         asked = [operators.submit(lab.balancers[station].command, "ctl", *what) for station, what in enumerate(requests, 1)]

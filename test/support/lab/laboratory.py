@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from .. import processes
-from ..moving_cluster import ADMIN, sample, states
+from ..moving_cluster import ADMIN, installed, states
 from ..postgres import USERS
 from ..tempdirs import SessionDirectory
 from ..waiting import await_condition
@@ -97,7 +97,7 @@ class Laboratory:
         self._writers: list[HostWriters] = []
         try:
             self._start_servers(servers, replication | dict(server_settings or {}))
-            self.settings |= {"recovery_command": f"{sample('recovery_command')} %h %D %H %r %A"}
+            self.settings |= {"recovery_command": installed("recovery_command")}
             self.settings |= {f"backend_data_directory{station}": server.data for station, server in self.servers.items()}
             for host in self.hosts:
                 host.balancer = HostBalancer(session, host.namespace, host.station, self.settings, self.directory)
