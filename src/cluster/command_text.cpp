@@ -1,7 +1,9 @@
 #include "cluster/command_text.h"
 
+#include "common/words.h"
+
 #include <charconv>
-#include <optional>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -12,43 +14,43 @@ std::string host_of(const BackendConfig *node) { return node == nullptr ? "" : n
 std::string port_of(const BackendConfig *node) { return node == nullptr ? "" : std::to_string(node->port); }
 std::string directory_of(const BackendConfig *node) { return node == nullptr ? "" : node->data_directory; }
 
-std::optional<std::string> value_of(char placeholder, const CommandNodes &nodes, std::string_view action) {
-    switch (placeholder) {
-    case 'd': return number_of(nodes.node);
-    case 'h': return host_of(nodes.node);
-    case 'p': return port_of(nodes.node);
-    case 'D': return directory_of(nodes.node);
-    case 'm': return number_of(nodes.new_primary);
-    case 'H': return host_of(nodes.new_primary);
-    case 'r': return port_of(nodes.new_primary);
-    case 'R': return directory_of(nodes.new_primary);
-    case 'M':
-    case 'P': return number_of(nodes.old_primary);
-    case 'N': return host_of(nodes.old_primary);
-    case 'S': return port_of(nodes.old_primary);
-    case 'a': return std::string(action);
-    case 'A': return nodes.node == nullptr ? "" : nodes.node->application_name;
-    default: return std::nullopt;
-    }
-}
+// Followed by the placeholder's letter.
+constexpr std::string_view kValueVariable = "PGBALANCER_VALUE_";
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
 } // namespace
 
-std::string fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action) {
+ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action) {
+    const std::pair<char, std::string> values[] = {
+        {'d', number_of(nodes.node)},
+        {'h', host_of(nodes.node)},
+        {'p', port_of(nodes.node)},
+        {'D', directory_of(nodes.node)},
+        {'A', nodes.node == nullptr ? "" : nodes.node->application_name},
+        {'m', number_of(nodes.new_primary)},
+        {'H', host_of(nodes.new_primary)},
+        {'r', port_of(nodes.new_primary)},
+        {'R', directory_of(nodes.new_primary)},
+        {'M', number_of(nodes.old_primary)},
+        {'P', number_of(nodes.old_primary)},
+        {'N', host_of(nodes.old_primary)},
+        {'S', port_of(nodes.old_primary)},
+        {'a', std::string(action)},
+    };
+    std::vector<Placeholder> placeholders;
+    for (const auto &[letter, value] : values) {
+        placeholders.push_back(
+            {.text = {'%', letter}, .variable = std::string(kValueVariable) + letter, .value = value});
+    }
+    return with_values(command, placeholders);
+}
+
+std::string values_for_log(const ShellCommand &command) {
     std::string text;
-    for (size_t i = 0; i < command.size(); i++) {
-        if (command[i] != '%' || i + 1 == command.size()) {
-            text += command[i];
-            continue;
-        }
-        const char placeholder = command[++i];
-        if (const auto value = value_of(placeholder, nodes, action)) {
-            text += value->empty() ? "\"\"" : *value;
-        } else {
-            text += placeholder == '%' ? "%" : std::string{'%', placeholder};
-        }
+    for (const auto &[variable, value] : command.environment) {
+        text += (text.empty() ? " with %" : ", %") + variable.substr(kValueVariable.size()) + " = \"" + visible(value) +
+                "\"";
     }
     return text;
 }

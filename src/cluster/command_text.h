@@ -3,10 +3,10 @@
 // The placeholders are pgpool's: %d %h %p %D = number, host name, port and data directory of the node it is run for; %m
 // %H %r %R = the same of the new primary; %P %N %S = number, host name and port of the old one; %M = number of the old
 // main node, which is the old primary here; %% = %. Ours: %a = what is to be done (demote_command), %A = the
-// backend_application_name of the node it is run for. As with pgpool an empty value becomes "", so that it stays an
-// argument of its own; nothing is quoted.
+// backend_application_name of the node it is run for. Each arrives as exactly its value: see common/shell_command.h.
 #pragma once
 
+#include "common/shell_command.h"
 #include "config/config.h"
 
 #include <string>
@@ -22,7 +22,10 @@ struct CommandNodes {
 };
 
 // A % before any other letter stays as it is.
-std::string fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action = {});
+ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action = {});
+
+// ` with %h = "db1", %p = "5432"` for a result of fill_in(); empty if the command has no placeholder.
+std::string values_for_log(const ShellCommand &command);
 
 // The last "NN%" in a line in which a program shows how far it has got; -1 = there is none.
 int percent_in(std::string_view line);

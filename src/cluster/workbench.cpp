@@ -155,7 +155,7 @@ Status Workbench::execute(int node, const std::string &statement) {
 }
 
 Result<std::vector<std::string>> Workbench::run(const Command &command) {
-    const std::string text = fill_in(command.text, command.nodes, command.action);
+    const ShellCommand filled = fill_in(command.text, command.nodes, command.action);
     const std::string name(command.parameter);
     Answers answers = answers_of(*this, command.nodes.node);
     // Checked here as well, because a forced switchover and a failover go on in spite of a node's problems.
@@ -165,7 +165,8 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
                                 "\" is another server's data directory",
                      .sqlstate = {}};
     }
-    log_at(LogLevel::notice, "%s: started", name.c_str()); // its text may hold a password
+    // Not its text, which may hold a password.
+    log_at(LogLevel::notice, "%s: started%s", name.c_str(), values_for_log(filled).c_str());
     CommandLog log(command, reporter);
     Environment environment = environment_;
     // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
@@ -178,8 +179,9 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
                                                                .listen_port = number_or_zero<int>(answers["port"]),
                                                                .force = stops_anyway});
     environment.insert(environment.end(), variables.begin(), variables.end()); // the last one counts
+    environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
     const Status ended =
-        commands_.run({.text = text, .environment = std::move(environment), .timeout = command.timeout}, log);
+        commands_.run({.text = filled.text, .environment = std::move(environment), .timeout = command.timeout}, log);
     std::vector<std::string> lines = log.lines();
     if (!ended) {
         if (!lines.empty() && lines.back().size() > kShortLine) {

@@ -27,17 +27,18 @@ void placeholders(void **) {
     const struct {
         const char *command;
         const CommandNodes &nodes;
-        const char *text;
+        const char *values;
     } cases[] = {
-        {"failover.sh %d %h %p %D %m %H %M %P %r %R %N %S", failover,
-         "failover.sh 0 db0 5432 /data/0 3 db3 0 0 5433 \"\" db0 5432"},
-        {"%a %A 100%% %x %", failover, "stop server0 100% %x %"},
-        {"%d %m %H %r %P %N %S", alone, "3 -1 \"\" \"\" -1 \"\" \"\""},
+        {"failover.sh %d %h %p %D", failover, R"( with %d = "0", %h = "db0", %p = "5432", %D = "/data/0")"},
+        {"%m %H %r %R", failover, R"( with %m = "3", %H = "db3", %r = "5433", %R = "")"},
+        {"%M %P %N %S", failover, R"( with %M = "0", %P = "0", %N = "db0", %S = "5432")"},
+        {"%a %A %a 100%% %x %", failover, R"( with %a = "stop", %A = "server0")"},
+        {"%d %m %H %P %S", alone, R"( with %d = "3", %m = "-1", %H = "", %P = "-1", %S = "")"},
         {"", failover, ""},
-        {"%%d", failover, "%d"},
+        {"%%d", failover, ""},
     };
     for (const auto &c : cases) {
-        assert_string_equal(fill_in(c.command, c.nodes, "stop").c_str(), c.text);
+        assert_string_equal(values_for_log(fill_in(c.command, c.nodes, "stop")).c_str(), c.values);
     }
 }
 

@@ -15,21 +15,12 @@ void names_are_no_part_of_the_command(void **) {
     const PasswordQuestion question{.user = "a'b$(x)", .host = "db1", .port = 5433, .database = "shop"};
     struct Case {
         const char *command;
-        const char *text;
         size_t variables;
     };
-    const Case cases[] = {
-        {"token", "token", 0},
-        {"token --user %u", "token --user \"$PGBALANCER_USER\"", 1},
-        {"t %u%u %h:%p/%d",
-         "t \"$PGBALANCER_USER\"\"$PGBALANCER_USER\" \"$PGBALANCER_HOST\":\"$PGBALANCER_PORT\"/"
-         "\"$PGBALANCER_DATABASE\"",
-         4},
-        {"date +%%s %x 5%", "date +%s %x 5%", 0},
-    };
+    const Case cases[] = {{"token", 0}, {"token --user %u", 1}, {"t %u%u %h:%p/%d", 4}, {"date +%%s %x 5%", 0}};
     for (const Case &c : cases) {
         const PasswordCommand command = password_command_for(c.command, question);
-        assert_string_equal(command.text.c_str(), c.text);
+        assert_true(command.text.find(question.user) == std::string::npos);
         assert_int_equal(command.environment.size(), c.variables);
     }
     const PasswordCommand command = password_command_for("%p %u", question);

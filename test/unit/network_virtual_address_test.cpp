@@ -354,11 +354,6 @@ void who_lacks_the_right_leaves_it_to_others(void **) {
 
 // ---- Commands ----
 
-void commands_are_told_the_address(void **) {
-    const std::string text = with_address("ip addr add $_IP_$/24 dev eth0 label $_IP_$ $_IP_", "10.0.0.5");
-    assert_string_equal(text.c_str(), "ip addr add 10.0.0.5/24 dev eth0 label 10.0.0.5 $_IP_");
-}
-
 // Each says what it does in a file.
 struct Commanded : Instance {
     explicit Commanded(std::string up = "ip address add $_IP_$/24 dev here && echo up $_IP_$ >> $SAID")
@@ -555,13 +550,9 @@ void who_reaches_no_trusted_server_leaves_leadership_to_others(void **) {
 } // namespace
 
 int main() {
-    const CMUnitTest anywhere[] = {
-        cmocka_unit_test(commands_are_told_the_address),
-    };
-    const int failed = cmocka_run_group_tests(anywhere, nullptr, nullptr);
     if (!make_machine()) {
-        puts("the others are skipped: only root can make a network namespace, and not everywhere");
-        return failed;
+        puts("the tests are skipped: only root can make a network namespace, and not everywhere");
+        return 0;
     }
     const CMUnitTest tests[] = {
         cmocka_unit_test(it_comes_when_it_is_free_stays_and_goes_with_the_lease),
@@ -584,5 +575,5 @@ int main() {
         cmocka_unit_test(pings_are_answered),
         cmocka_unit_test(who_reaches_no_trusted_server_leaves_leadership_to_others),
     };
-    return failed + cmocka_run_group_tests(tests, nullptr, nullptr);
+    return cmocka_run_group_tests(tests, nullptr, nullptr);
 }

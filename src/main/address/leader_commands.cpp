@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
+#include "common/shell_command.h"
 #include "main/address/address_connections.h"
 #include "main/address/interface_addresses.h"
 #include "main/process/attendant.h"
@@ -78,7 +79,10 @@ class LeaderDuty {
             return true;
         }
         Output output(*this, parameter, to_its_end);
-        const Status ended = CommandProcess().run({.text = text, .environment = {}, .timeout = limit}, output);
+        const Placeholder address{.text = "$_IP_$", .variable = "PGBALANCER_ADDRESS", .value = commands_.address};
+        const ShellCommand command = with_values(text, {&address, 1});
+        const Status ended =
+            CommandProcess().run({.text = command.text, .environment = command.environment, .timeout = limit}, output);
         if (!ended) {
             log_at(LogLevel::error, "%s %s%s%s", parameter, ended.error().message.c_str(),
                    output.last.empty() ? "" : ": ", output.last.c_str());
@@ -147,23 +151,14 @@ class LeaderDuty {
 
 } // namespace
 
-std::string with_address(std::string command, const std::string &address) {
-    constexpr std::string_view kPlaceholder = "$_IP_$";
-    for (size_t at = command.find(kPlaceholder); at != std::string::npos; at = command.find(kPlaceholder, at)) {
-        command.replace(at, kPlaceholder.size(), address);
-        at += address.size();
-    }
-    return command;
-}
-
 LeaderCommands LeaderCommands::from(const Config &config) {
     const std::string &ip = config.delegate_ip;
     const bool address = !ip.empty();
-    return {.bring_address = address ? with_address(config.if_up_cmd, ip) : "",
-            .remove_address = address ? with_address(config.if_down_cmd, ip) : "",
-            .announce_address = address ? with_address(config.arping_cmd, ip) : "",
-            .gained = with_address(config.wd_escalation_command, ip),
-            .lost = with_address(config.wd_de_escalation_command, ip),
+    return {.bring_address = address ? config.if_up_cmd : "",
+            .remove_address = address ? config.if_down_cmd : "",
+            .announce_address = address ? config.arping_cmd : "",
+            .gained = config.wd_escalation_command,
+            .lost = config.wd_de_escalation_command,
             .address = ip,
             .left_file = config.work_dir + "/pgbalancer.address"};
 }

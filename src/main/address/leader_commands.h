@@ -14,7 +14,7 @@
 namespace pgbalancer {
 
 struct LeaderCommands {
-    std::string bring_address; // complete, for /bin/sh, as the others; empty = none
+    std::string bring_address; // for /bin/sh, as the others; $_IP_$ is the address; empty = none
     std::string remove_address;
     std::string announce_address;
     std::string gained;
@@ -27,9 +27,6 @@ struct LeaderCommands {
     bool left_something() const;
     bool any() const { return !(bring_address + announce_address + gained + lost).empty(); }
 };
-
-// $_IP_$ becomes the address.
-std::string with_address(std::string command, const std::string &address);
 
 // The process. `order` closes when it is dismissed. Returns 0 if the address was there for as long as it was to be.
 int run_leader_commands(const LeaderCommands &commands, WatchdogShm &watchdog, int order);

@@ -1,10 +1,12 @@
 #include "main/process/passphrase.h"
 
 #include "common/private_keys.h"
+#include "common/shell_command.h"
 #include "common/system_error.h"
 
 #include <array>
 #include <cstdio>
+#include <cstdlib>
 #include <memory>
 #include <sys/wait.h>
 
@@ -18,19 +20,13 @@ bool is_encrypted(const std::string &path) {
     return file && file->text.view().find("ENCRYPTED") != std::string_view::npos;
 }
 
-// %p is the question, %% a percent sign.
-std::string with_question(const std::string &command, const std::string &question) {
-    std::string out;
-    for (size_t i = 0; i < command.size(); i++) {
-        const char next = command[i] == '%' && i + 1 < command.size() ? command[i + 1] : '\0';
-        if (next == 'p') {
-            out += question;
-        } else {
-            out += command[i];
-        }
-        i += next == 'p' || next == '%' ? 1 : 0;
-    }
-    return out;
+// The command keeps our terminal, where it may ask a person. %p is the question.
+FILE *open_passphrase_command(const std::string &text) {
+    const Placeholder question{.text = "%p", .variable = "PGBALANCER_PROMPT", .value = "Enter PEM pass phrase:"};
+    setenv(question.variable.c_str(), question.value.c_str(), 1);
+    FILE *output = popen(with_values(text, {&question, 1}).text.c_str(), "re");
+    unsetenv(question.variable.c_str());
+    return output;
 }
 
 } // namespace
@@ -42,8 +38,7 @@ Status learn_passphrase(Config &config) {
     const auto failure = [](const std::string &why) {
         return Error{.message = "ssl_passphrase_command " + why, .sqlstate = {}};
     };
-    const std::string command = with_question(config.ssl_passphrase_command, "Enter PEM pass phrase:");
-    FILE *said = popen(command.c_str(), "re");
+    FILE *said = open_passphrase_command(config.ssl_passphrase_command);
     if (said == nullptr) {
         return failure(system_error("could not be run").message);
     }

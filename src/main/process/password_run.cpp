@@ -45,34 +45,11 @@ Error run_failed(std::string how) { return {.message = std::move(how), .sqlstate
 } // namespace
 
 PasswordCommand password_command_for(std::string_view command, const PasswordQuestion &question) {
-    struct Placeholder {
-        char letter;
-        const char *variable;
-        std::string value;
-    };
-    const Placeholder placeholders[] = {{'u', "PGBALANCER_USER", question.user},
-                                        {'h', "PGBALANCER_HOST", question.host},
-                                        {'p', "PGBALANCER_PORT", std::to_string(question.port)},
-                                        {'d', "PGBALANCER_DATABASE", question.database}};
-    PasswordCommand out;
-    for (size_t i = 0; i < command.size(); i++) {
-        const char next = command[i] == '%' && i + 1 < command.size() ? command[i + 1] : '\0';
-        const auto *found = std::ranges::find(placeholders, next, &Placeholder::letter);
-        if (next == '%') {
-            out.text += '%';
-            i++;
-        } else if (found == std::end(placeholders)) {
-            out.text += command[i];
-        } else {
-            out.text += std::string("\"$") + found->variable + "\"";
-            if (std::ranges::find(out.environment, found->variable, &std::pair<std::string, std::string>::first) ==
-                out.environment.end()) {
-                out.environment.emplace_back(found->variable, found->value);
-            }
-            i++;
-        }
-    }
-    return out;
+    const Placeholder placeholders[] = {{"%u", "PGBALANCER_USER", question.user},
+                                        {"%h", "PGBALANCER_HOST", question.host},
+                                        {"%p", "PGBALANCER_PORT", std::to_string(question.port)},
+                                        {"%d", "PGBALANCER_DATABASE", question.database}};
+    return {with_values(command, placeholders)};
 }
 
 Result<SecretText> printed_password(std::string_view output) {

@@ -4,22 +4,19 @@
 #include "common/auth_crypto.h"
 #include "common/event_loop.h"
 #include "common/result.h"
+#include "common/shell_command.h"
 #include "common/unique_fd.h"
 
 #include <chrono>
 #include <string>
 #include <string_view>
 #include <sys/types.h>
-#include <utility>
 #include <vector>
 
 namespace pgbalancer {
 
-// The command with the login it is run for. Names are not part of its text, where a shell might take them for more
-// than names, but in variables: %u becomes "$PGBALANCER_USER".
-struct PasswordCommand {
-    std::string text;
-    std::vector<std::pair<std::string, std::string>> environment; // what the command does not mention is not in it
+// The command with the login it is run for. Logins that differ only in what the command does not mention are equal.
+struct PasswordCommand : ShellCommand {
     bool operator<(const PasswordCommand &other) const { return environment < other.environment; }
 };
 struct PasswordQuestion;
