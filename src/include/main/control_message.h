@@ -180,7 +180,7 @@ struct RequestBody {
     int32_t leader = -1;
     // restart: when they do not hold, the operation fails and says which. They count when the time has come.
     RestartConditions conditions = {};
-    uint64_t schedule = 0; // unschedule: Schedule::id
+    uint64_t schedule = 0; // unschedule: Schedule::id. show_operations: Operation::id, for its outcome alone
     bool patient = false;  // detach: the answer comes when the node is detached, however long that takes
 };
 

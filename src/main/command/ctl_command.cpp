@@ -1,5 +1,6 @@
 #include "main/command/ctl_command.h"
 
+#include "common/clock.h"
 #include "main/command/ctl_request.h"
 #include "main/command/instance_command.h"
 #include "main/control_channel.h"
@@ -8,13 +9,20 @@
 #include <cstdio>
 #include <cstring>
 #include <poll.h>
+#include <thread>
+#include <unistd.h>
 
 namespace pgbalancer {
 
 namespace {
 
+using namespace std::chrono_literals;
+
 constexpr int kRefused = 1;
 constexpr int kNotUnderstood = 2;
+// A missing right or a wrong path ends an operation within this time.
+constexpr std::chrono::seconds kFirstMoments = 2s;
+constexpr auto kOutcomePause = 50ms;
 
 // Waits for as long as the service takes: it answers when what was asked for is in force, or ends.
 Result<ControlMessage> ask(ControlChannel &channel, const CtlRequest &request) {
@@ -40,6 +48,45 @@ Result<ControlMessage> ask(ControlChannel &channel, const CtlRequest &request) {
             return std::move(**received);
         }
     }
+}
+
+void print_answer(const AnswerBody &answer, FILE *out) {
+    fprintf(out, "%.*s\n", static_cast<int>(strnlen(answer.message, sizeof answer.message)), answer.message);
+}
+
+// Nothing: the operation still runs after that time, or pgbalancer does not say how it has ended.
+std::optional<AnswerBody> await_outcome(ControlChannel &channel, uint64_t operation, std::chrono::seconds patience) {
+    CtlRequest question;
+    question.body.kind = RequestKind::show_operations;
+    question.body.schedule = operation;
+    for (const auto deadline = monotonic_now() + patience; monotonic_now() < deadline;) {
+        std::this_thread::sleep_for(kOutcomePause);
+        const auto message = ask(channel, question);
+        const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
+        if (!answer || answer->operation != operation) { // it has ended, or is of an earlier release
+            break;
+        }
+        if (answer->code != AnswerCode::begun) {
+            return answer;
+        }
+    }
+    return std::nullopt;
+}
+
+// Without --wait, exit code and standard output say only that the operation has begun. A script that moves or restarts
+// a server that is in use is not delayed either.
+int tell_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t operation) {
+    fflush(stdout);
+    const bool watches = request.body.kind == RequestKind::recover || isatty(STDERR_FILENO) != 0;
+    const auto outcome = await_outcome(channel, operation, request.wait.value_or(watches ? kFirstMoments : 0s));
+    const bool succeeded = outcome && outcome->code == AnswerCode::done;
+    if (outcome) {
+        print_answer(*outcome, succeeded && request.wait ? stdout : stderr);
+    } else {
+        fprintf(stderr, "The outcome is not known yet: \"pgbalancer ctl operations\" shows it, under number %llu.\n",
+                static_cast<unsigned long long>(operation));
+    }
+    return succeeded || request.wait.value_or(0s) == 0s ? 0 : kRefused;
 }
 
 } // namespace
@@ -79,8 +126,10 @@ int run_ctl(const Config &config, std::span<const std::string> words) {
         const auto text = read_sealed_text(message->fd);
         fputs(text ? text->c_str() : text.error().message.c_str(), stdout);
     } else {
-        const int size = static_cast<int>(strnlen(answer->message, sizeof answer->message));
-        fprintf(good ? stdout : stderr, "%.*s\n", size, answer->message);
+        print_answer(*answer, good ? stdout : stderr);
+    }
+    if (answer->code == AnswerCode::begun && answer->operation != 0) {
+        return tell_outcome(channel, *request, answer->operation);
     }
     return good ? 0 : kRefused;
 }

@@ -43,6 +43,9 @@ const char *const kCtlHelp = R"(Requests to the running pgbalancer (N is a node'
   logrotate                          reopen log files
   stop [smart|fast|immediate]
 
+promote, recover and restart are done when the operation has begun; `operations` shows its outcome. With --wait SECS
+they wait for the outcome, and have failed if the operation has failed or still runs after SECS.
+
 Exit code: 0 done, 1 refused or failed, 2 not understood, 3 pgbalancer does not run.
 )";
 
@@ -107,7 +110,10 @@ bool take_term(RequestKind kind, const std::string &word, const std::string &val
 
 // Takes the options out of `words`. Returns what is wrong with them.
 std::optional<std::string> take_options(const RequestWord &request, std::vector<std::string> &words,
-                                        RequestBody &body) {
+                                        CtlRequest &parsed) {
+    RequestBody &body = parsed.body;
+    const bool begins_operation = request.kind == RequestKind::promote || request.kind == RequestKind::recover ||
+                                  request.kind == RequestKind::restart;
     std::vector<std::string> rest;
     std::string wrong;
     for (size_t i = 0; i < words.size(); i++) {
@@ -121,6 +127,12 @@ std::optional<std::string> take_options(const RequestWord &request, std::vector<
             }
             body.seconds = *seconds;
             body.patient = request.kind == RequestKind::detach;
+        } else if (begins_operation && word == "--wait") {
+            const auto seconds = i + 1 < words.size() ? parse_number<uint32_t>(words[++i]) : std::nullopt;
+            if (!seconds) {
+                return word + " takes a number of seconds";
+            }
+            parsed.wait = std::chrono::seconds(*seconds);
         } else if (request.kind == RequestKind::restart && word == "--if-pending") {
             body.conditions.pending = 1;
         } else if (take_term(request.kind, word, i + 1 < words.size() ? words[i + 1] : "", body, wrong)) {
@@ -259,7 +271,7 @@ Result<CtlRequest> parse_ctl_request(std::span<const std::string> words) {
     }
     request.body.kind = found->kind;
     std::vector<std::string> rest(words.begin() + 1, words.end());
-    auto wrong = take_options(*found, rest, request.body);
+    auto wrong = take_options(*found, rest, request);
     if (!wrong) {
         wrong = take_arguments(found->needs, rest, request);
     }

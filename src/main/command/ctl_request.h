@@ -4,6 +4,8 @@
 #include "common/result.h"
 #include "main/control_message.h"
 
+#include <chrono>
+#include <optional>
 #include <span>
 #include <string>
 
@@ -13,6 +15,7 @@ struct CtlRequest {
     RequestBody body{};
     std::string text; // of configure
     bool help = false;
+    std::optional<std::chrono::seconds> wait; // promote, recover, restart: for the outcome
 };
 
 Result<CtlRequest> parse_ctl_request(std::span<const std::string> words);

@@ -426,6 +426,19 @@ void RequestHandler::look_again() {
 // ---- Reports ----
 
 void RequestHandler::show(const RequestBody &request, Requester &from) const {
+    if (request.kind == RequestKind::show_operations && request.schedule != 0) {
+        Operation operation; // one that another pgbalancer has begun may not be known yet
+        const bool ended =
+            shared_.read_operation(request.schedule, operation) && operation.state != OperationState::running;
+        answer(from, request.tag,
+               {.code = !ended                                         ? AnswerCode::begun
+                        : operation.state == OperationState::succeeded ? AnswerCode::done
+                                                                       : AnswerCode::unavailable,
+                .message = std::string(name_of(operation.kind)) + " " + std::string(name_of(operation.state)) + ": " +
+                           std::string(operation.message.view()),
+                .operation = request.schedule});
+        return;
+    }
     const std::string report = request.kind == RequestKind::show_nodes       ? report_nodes(shared_)
                                : request.kind == RequestKind::show_history   ? report_history(shared_)
                                : request.kind == RequestKind::show_forecast  ? operations_.forecast()
