@@ -170,6 +170,9 @@ std::string has_unlogged_tables(const Subject &subject) {
                              : "a switchover or failover empties the unlogged tables in these databases: " + databases;
 }
 
+constexpr unsigned kHindersNewStandby = kHindersRecovery | kHindersSwitchoverFrom;
+constexpr unsigned kHindersServerCommand = kHindersNewStandby | kHindersRestart;
+
 constexpr unsigned kHindersPromotion = kHindersFailoverTo | kHindersSwitchoverTo;
 constexpr std::string_view kSynchronousHint =
     "list every server on every server, as in ANY 1 (server0, server1, server2)";
@@ -288,6 +291,28 @@ constexpr Condition kConditions[] = {
      .warning = true,
      .problem = has_unlogged_tables,
      .hint = "ALTER TABLE ... SET LOGGED keeps a table's rows"},
+
+    // `init` and `check --online` get these answers from `pgbalancer-server check`: the message, a tab and the hint.
+    {.name = "access",
+     .hinders = kHindersServerCommand,
+     .problem = [](const Subject &subject) { return std::string(subject.answer("access")); }},
+    {.name = "directory",
+     .hinders = kHindersServerCommand,
+     .problem = [](const Subject &subject) { return std::string(subject.answer("directory")); }},
+    {.name = "start",
+     .hinders = kHindersServerCommand,
+     .problem = [](const Subject &subject) { return std::string(subject.answer("start")); }},
+    {.name = "replication_login",
+     .hinders = kHindersNewStandby,
+     .problem = [](const Subject &subject) { return std::string(subject.answer("replication_login")); }},
+    {.name = "admin_password",
+     .hinders = kHindersNewStandby,
+     .warning = true,
+     .problem = [](const Subject &subject) { return std::string(subject.answer("admin_password")); }},
+    {.name = "rewind",
+     .hinders = kHindersNewStandby,
+     .warning = true,
+     .problem = [](const Subject &subject) { return std::string(subject.answer("rewind")); }},
 };
 
 } // namespace

@@ -44,7 +44,7 @@ struct Condition {
     bool warning = false;
     // The message; empty if the condition holds or is not known. Null if the answer only serves other rows.
     std::string (*problem)(const Subject &) = nullptr;
-    std::string_view hint = {};
+    std::string_view hint = {}; // empty: the message may end with a tab and its own hint
 };
 
 std::span<const Condition> condition_table();

@@ -144,13 +144,16 @@ std::vector<Problem> find_problems(const AskedCluster &cluster) {
         const unsigned possible = subject.backend().removed ? 0 : possible_hindrances(subject);
         for (const Condition &condition : condition_table()) {
             const unsigned hinders = condition.hinders & possible;
-            if (std::string message = hinders == 0 ? std::string() : condition.problem(subject); !message.empty()) {
+            if (const std::string message = hinders == 0 ? std::string() : condition.problem(subject);
+                !message.empty()) {
+                std::string_view rest = message;
+                const std::string_view text = condition.hint.empty() ? take_until(rest, '\t') : rest;
                 problems.push_back({.node = node,
                                     .condition = condition.name,
                                     .hinders = hinders,
                                     .warning = condition.warning,
-                                    .message = std::move(message),
-                                    .hint = std::string(condition.hint)});
+                                    .message = std::string(text),
+                                    .hint = std::string(condition.hint.empty() ? rest : condition.hint)});
             }
         }
     }

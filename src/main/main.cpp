@@ -5,6 +5,7 @@
 #include "config/config_loader.h"
 #include "main/address/held_address.h"
 #include "main/command/check_command.h"
+#include "main/command/cluster_check.h"
 #include "main/command/command_line.h"
 #include "main/command/ctl_command.h"
 #include "main/command/hba_test_command.h"
@@ -85,7 +86,13 @@ int check(const Config &config, bool online) {
     for (const std::string &text : shortcomings) {
         fprintf(stderr, "%s: %s\n", config.source_path.c_str(), text.c_str());
     }
-    if (online && !try_logins(config)) {
+    bool works = !online || try_logins(config);
+    fflush(stdout);
+    for (const ClusterFinding &finding : online ? check_cluster(config) : std::vector<ClusterFinding>()) {
+        fprintf(stderr, "%s\n", finding.text.c_str());
+        works = works && !finding.prevents;
+    }
+    if (!works) {
         return kExitDoNotRestart;
     }
     printf("%s: %s\n", config.source_path.c_str(), shortcomings.empty() ? "no errors" : "can be read, but see above");

@@ -3,6 +3,7 @@
 #include "common/number_text.h"
 #include "common/own_machine.h"
 #include "common/words.h"
+#include "setup/server_commands.h"
 
 #include <algorithm>
 
@@ -38,6 +39,16 @@ bool has_node(const Config &config, const ServerAddress &address) {
     });
 }
 
+void add_missing_directories(const Config &config, std::span<const ServerPortrait> servers, DraftPart &part) {
+    for (const BackendConfig &backend : config.backends) {
+        const ServerAddress address{.host = backend.hostname, .port = backend.port};
+        const auto server = std::ranges::find(servers, address, &ServerPortrait::address);
+        if (server != servers.end() && !server->data_directory.empty()) {
+            part.settings.emplace_back("backend_data_directory" + std::to_string(backend.id), server->data_directory);
+        }
+    }
+}
+
 } // namespace
 
 // Without any node it is no mistake yet.
@@ -71,6 +82,11 @@ DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draf
         part.comment += "\nWhich of them is the primary is decided by " + draft.manager +
                         ": pgbalancer follows, and promotes nobody (DISALLOW_TO_FAILOVER).";
     }
+    const bool manages = manages_servers(present, draft.manager);
+    if (manages) {
+        add_missing_directories(present.config, draft.members, part);
+        add_missing_directories(present.config, draft.former, part);
+    }
     int number = 0;
     for (const ServerPortrait &member : draft.members) {
         if (has_node(present.config, member.address)) {
@@ -85,6 +101,9 @@ DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draf
         };
         set("backend_hostname", member.address.host);
         set("backend_port", std::to_string(member.address.port));
+        if (manages && !member.data_directory.empty()) {
+            set("backend_data_directory", member.data_directory);
+        }
         if (const ServerPortrait *other = member_elsewhere(draft.members, member);
             other != nullptr && !member.in_recovery) {
             set("backend_replication_hostname", other->source.host);
@@ -98,6 +117,23 @@ DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draf
         }
     }
     return part;
+}
+
+DraftPart draft_commands(const PresentConfiguration &present, const std::string &program) {
+    DraftPart part{.comment = "How pgbalancer recovers, demotes and restarts a server: pgbalancer-server(8).\n"
+                              "With auto_recovery = on, an old primary that comes back is recovered without a request.",
+                   .settings = {{"recovery_command", server_command(program, "recover")},
+                                {"restart_command", server_command(program, "restart")}}};
+    if (!present.config.switchover_via_sql) {
+        part.settings.emplace_back("demote_command", server_command(program, "%a"));
+    }
+    return part;
+}
+
+bool manages_servers(const PresentConfiguration &present, const std::string &manager) {
+    const std::vector<BackendConfig> &nodes = present.config.backends;
+    return manager.empty() && present.config.backend_discovery.empty() &&
+           (nodes.empty() || std::ranges::any_of(nodes, &BackendConfig::allow_to_failover));
 }
 
 Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts) {

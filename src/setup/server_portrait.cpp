@@ -13,6 +13,7 @@ const char *const kPortraitQuestion =
     "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
     "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr(), "
     "pg_catalog.current_setting('is_superuser') = 'on', pg_catalog.host(pg_catalog.inet_client_addr()), "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'data_directory'), "
     "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'hba_file'), "
     "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'listen_addresses'), "
     "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'unix_socket_directories'), "
@@ -28,6 +29,7 @@ enum PortraitColumn : size_t {
     kIsHere,
     kBySuperuser,
     kOwnAddress,
+    kDataDirectory,
     kHbaFile,
     kListenAddresses,
     kSocketDirectories,
@@ -93,6 +95,7 @@ Result<ServerPortrait> portray(const ServerLink &link) {
                             .is_here = row[kIsHere] == "t",
                             .asked_by_superuser = row[kBySuperuser] == "t",
                             .own_address = row[kOwnAddress],
+                            .data_directory = row[kDataDirectory],
                             .hba_file = row[kHbaFile],
                             .listen_addresses = row[kListenAddresses],
                             .socket_directories = {},

@@ -7,6 +7,7 @@
 #include "config/config_loader.h"
 #include "setup/member_search.h"
 
+#include <span>
 #include <string>
 #include <utility>
 #include <vector>
@@ -30,12 +31,19 @@ struct DraftPart {
     std::vector<std::pair<std::string, std::string>> settings;
 };
 
-// The servers that are not in it yet.
+// The servers that are not in it yet, and the data directories that it lacks.
 struct NodeDraft {
     const std::vector<ServerPortrait> &members;
-    std::string manager; // who else decides which server is the primary; empty: pgbalancer
+    std::string manager;                         // who else decides which server is the primary; empty: pgbalancer
+    std::span<const ServerPortrait> former = {}; // configured nodes that are old primaries
 };
 DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft);
+
+// The commands for recovery, switchover and restart. `program`: the path of pgbalancer-server.
+DraftPart draft_commands(const PresentConfiguration &present, const std::string &program);
+
+// Whether pgbalancer is to change servers: no other program is seen or configured to decide about them.
+bool manages_servers(const PresentConfiguration &present, const std::string &manager);
 
 // Names that several standbys have cannot tell them apart.
 bool is_name_of_one(const std::vector<ServerPortrait> &members, const std::string &name);

@@ -23,7 +23,8 @@ struct ServerPortrait {
     bool in_recovery = false;
     bool is_here = false; // on this machine
     bool asked_by_superuser = false;
-    std::string own_address; // from which this machine connects to it
+    std::string own_address;    // from which this machine connects to it
+    std::string data_directory; // empty: the login may not see it
     std::string hba_file;
     std::string listen_addresses;
     std::vector<std::string> socket_directories;

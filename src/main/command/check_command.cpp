@@ -128,6 +128,9 @@ std::vector<std::string> find_shortcomings(const Config &config) {
             "nobody can log in: there is no auth_user to ask the servers for passwords, and pool_passwd lists "
             "nobody (pgbalancer passwd --plain USER, then pgbalancer reload)");
     }
+    if (config.auto_recovery && config.recovery_command.empty()) {
+        found.emplace_back("auto_recovery is on, but recovery_command is not set: pgbalancer init sets it");
+    }
     if (has_nobody_to_promote(config)) {
         found.emplace_back(config.health_check_user.empty()
                                ? "no standby can take a lost primary's place: cluster_admin_user is not set"

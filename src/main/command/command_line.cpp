@@ -18,7 +18,7 @@ Usage:
   pgbalancer [-f FILE] stop [-m MODE] [-t SECS]   stop the running one
   pgbalancer [-f FILE] reload                     make it read its configuration again
   pgbalancer [-f FILE] status                     tell whether it runs (exit code 0 or 3)
-  pgbalancer [-f FILE] check [--online]           validate the configuration; try every login at the servers, too
+  pgbalancer [-f FILE] check [--online]           validate the configuration; try what it needs at the servers, too
   pgbalancer [-f FILE] hba-test USER DATABASE ADDRESS [ssl]
                                                   tell which line of pool_hba_file decides about such a client
   pgbalancer [-f FILE] passwd USER                make the user's line in pool_passwd; "passwd --help" says more

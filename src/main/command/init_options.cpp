@@ -8,7 +8,8 @@ const char *const kInitHelp =
     R"(pgbalancer [-f FILE] init [OPTION] [CONNECTION]
 
 Sets pgbalancer up for an existing cluster: finds its servers, makes the roles it needs there, writes its configuration,
-starts it, and says what was done and what is left to decide. Can be repeated: what is right stays as it is.
+tries what failover, switchover, recovery and restart will need, starts it, and says what was done and what is left to
+decide or to mend. Can be repeated: what is right stays as it is.
 
 CONNECTION leads to a server as a superuser, once, and is not kept: postgresql://postgres@db1, or whatever psql takes.
 Several servers may be named: postgresql://postgres@db1,db2:5433. Passwords come from where psql finds them, or are asked for.

@@ -5,6 +5,7 @@
 #include "common/own_machine.h"
 #include "config/config_loader.h"
 #include "main/command/check_command.h"
+#include "main/command/cluster_check.h"
 #include "main/command/typed_password.h"
 #include "server/login_check.h"
 #include "server/server_error.h"
@@ -133,6 +134,7 @@ Status Initialisation::run() {
         return written;
     }
     check_logins();
+    check_operations();
     tell_of_silent_strangers();
     tell_what_is_left();
     return options_.start ? start() : Status(Ok{});
@@ -208,15 +210,24 @@ Status Initialisation::name_servers_only() {
 
 bool Initialisation::may_make_superuser() const { return cluster_.members.front().asked_by_superuser; }
 
+// Not before a superuser has told where the data directories are.
+bool Initialisation::wants_commands() const {
+    return manages_servers(present_, cluster_.manager) && may_make_superuser() &&
+           !cluster_.members.front().data_directory.empty();
+}
+
 std::vector<DraftPart> Initialisation::parts() const {
     const bool has_places = is_usual_file(config_file_) || present_.says("work_dir");
     std::vector<DraftPart> parts{
-        draft_nodes(present_, {.members = cluster_.members, .manager = cluster_.manager}),
+        draft_nodes(present_, {.members = cluster_.members, .manager = cluster_.manager, .former = former_nodes_}),
         draft_logins(present_, own_, cluster_.manager.empty() && may_make_superuser()),
         draft_server_tls(tls_),
         draft_clients(present_, own_, cluster_.passwords),
         draft_api(present_, has_places ? present_.config.work_dir : "state", api_secret_),
     };
+    if (wants_commands() && access(server_program_path().c_str(), X_OK) == 0) {
+        parts.push_back(draft_commands(present_, server_program_path()));
+    }
     if (!options_.listen.empty()) {
         parts.push_back({.comment = "Whom clients find it at.", .settings = {{"listen_addresses", options_.listen}}});
     }
@@ -306,14 +317,20 @@ void Initialisation::recognise_configured() {
         } else if (std::ranges::find(cluster_.former, portrait->instance, &ServerPortrait::instance) ==
                    cluster_.former.end()) {
             report_.left(node_name(backend) + " is no standby of " + name_of(cluster_.members.front().address) + ": " +
-                         way_back(present_.config, backend));
+                         way_back(config_, backend));
+            if (portrait->cluster == cluster_.members.front().cluster) {
+                former_nodes_.push_back(*portrait);
+            }
         }
     }
     for (const ServerPortrait &former : cluster_.former) {
         const BackendConfig *node = node_at(present_.config, former.address);
+        if (node != nullptr) {
+            former_nodes_.emplace_back(former).address = place_of(*node);
+        }
         report_.left((node != nullptr ? node_name(*node) : name_of(former.address)) + " was the primary before " +
                      name_of(cluster_.members.front().address) +
-                     (node != nullptr ? ": " + way_back(present_.config, *node)
+                     (node != nullptr ? ": " + way_back(config_, *node)
                                       : ", and is left out. Run this again when it is a standby"));
     }
 }
@@ -382,6 +399,18 @@ void Initialisation::check_logins() {
                 break; // it is the same for all
             }
         }
+    }
+}
+
+void Initialisation::check_operations() {
+    if (wants_commands() && !present_.says("recovery_command") && config_.recovery_command.empty()) {
+        report_.left(server_program_path() + " is missing, so no command for recovery, switchover and restart is set" +
+                     "\n    Install it, and run this again");
+    }
+    Config answering = config_; // a silent server has cost its time already
+    std::erase_if(answering.backends, [&](const BackendConfig &node) { return silence_of(place_of(node)) != nullptr; });
+    for (const ClusterFinding &finding : check_cluster_as(owner_, answering)) {
+        report_.left(finding.text);
     }
 }
 

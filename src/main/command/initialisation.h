@@ -36,6 +36,7 @@ class Initialisation {
     Status write_companions();
     const SilentServer *silence_of(const ServerAddress &server) const;
     void check_logins();
+    void check_operations();
     void tell_of_silent_strangers();
     void tell_what_is_left();
     void look_for_unreadable();
@@ -43,6 +44,7 @@ class Initialisation {
     std::vector<DraftPart> parts() const;
     Result<ServerLink> open_as_admin(const ServerAddress &server) const;
     bool may_make_superuser() const;
+    bool wants_commands() const;
 
     InitOptions options_;
     std::string config_file_;
@@ -52,6 +54,7 @@ class Initialisation {
     ServiceOwner owner_;
     PresentConfiguration present_;
     GivenCluster cluster_;
+    std::vector<ServerPortrait> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
     std::string new_roles_; // in words
     std::string discovery_; // backend_discovery, if its servers are to be asked for the nodes

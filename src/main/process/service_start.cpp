@@ -2,12 +2,14 @@
 
 #include "config.h"
 #include "main/process/lock_file.h"
+#include "setup/server_commands.h"
 
 #include <algorithm>
 #include <array>
 #include <cerrno>
 #include <climits>
 #include <csignal>
+#include <filesystem>
 #include <initializer_list>
 #include <spawn.h>
 #include <string_view>
@@ -76,6 +78,11 @@ ServiceStarter service_starter(const std::string &config_file) {
         return ServiceStarter::systemd;
     }
     return access(kInitScript, X_OK) == 0 ? ServiceStarter::init_script : ServiceStarter::nobody;
+}
+
+std::string server_program_path() {
+    std::error_code error;
+    return std::filesystem::read_symlink("/proc/self/exe", error).replace_filename(kServerProgram);
 }
 
 bool is_running(const Config &config) {

@@ -14,6 +14,9 @@ enum class ServiceStarter : uint8_t { systemd, init_script, nobody };
 // Who would start the one with this configuration file.
 ServiceStarter service_starter(const std::string &config_file);
 
+// Where pgbalancer-server is installed: beside this program.
+std::string server_program_path();
+
 bool is_running(const Config &config);
 // Starts it, or has the running one read its configuration again. What it says goes to standard error. False: it
 // failed.
