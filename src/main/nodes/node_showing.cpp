@@ -74,7 +74,9 @@ bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bo
     shown.role = decide_role(node.server, primary_ >= 0 && primary_ != index);
     node.was_used = node.was_used || status == NodeStatus::up;
     if (!reason.empty()) {
-        shown.last_error.set(shortened(reason, shown.last_error.kMost));
+        const bool recoverable = reason.ends_with("needs recovery") && primary_ >= 0 && leader_ < 0;
+        const std::string hint = recoverable ? " (pgbalancer ctl recover " + std::to_string(shown.id) + ")" : "";
+        shown.last_error.set(shortened(reason + hint, shown.last_error.kMost));
     } else if (node.seen.outcome != ProbeOutcome::none) {
         shown.last_error = node.seen.last_error;
     }
