@@ -106,6 +106,9 @@ inline constexpr Parameter kCluster[] = {
     {"recovery_timeout", failover, seconds(&Config::recovery_timeout, 0ms, kLongest), "0", kReload,
      "A recovery_command that takes longer is ended.",
      "0 means no limit."},
+    {"auto_recovery", failover, BoolType{&Config::auto_recovery}, "off", kGuardedReload,
+     "Make an old primary that comes back a standby without a request, by recovery_command.",
+     "Also a standby that has diverged. The server must be running. See 'Recovery without a request' in FAILOVER.md."},
     {"restart_command", failover, TextType{&Config::restart_command, TextKind::command}, "", kGuardedReload,
      "Command that restarts a server.",
      "%d %h %p %D %A are the server and its backend_application_nameN, %m %H %r %R the primary. "

@@ -11,6 +11,8 @@
 #include "main/process/command_process.h"
 #include "main/process/lock_file.h"
 #include "main/process/outside_command.h"
+#include "main/process/service_start.h"
+#include "setup/server_commands.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -53,6 +55,11 @@ std::string_view text_of_report(const OperationReportBody &report) {
 
 int64_t microseconds(std::chrono::nanoseconds time) {
     return std::chrono::duration_cast<std::chrono::microseconds>(time).count();
+}
+
+std::string way_to_set(const std::string &command, std::string_view action) {
+    return ". Run \"pgbalancer init\", or set " + command + "_command = '" +
+           server_command(server_program_path(), action) + "' and each backend_data_directoryN, and reload";
 }
 
 } // namespace
@@ -112,9 +119,11 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
         if (!std::exchange(withheld_, now) && now) {
             log_at(LogLevel::error, "no failover: the primary is lost, but maintenance is on");
         }
+        tell_of_withheld_recovery();
         return now ? std::nullopt : due;
     }
     withheld_ = false;
+    recovery_withheld_ = false;
     if (running()) {
         // Its end brings us here again. A recovery may take hours, and has lost the primary it was from. A standby that
         // is being restarted may be the one that is needed now.
@@ -126,8 +135,10 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
         }
     } else if (now) {
         begin_unasked(OperationKind::failover, -1, former_primary_);
-    } else if (!due && shared_.primary_node() >= 0 && parts_.config.auto_failback) {
-        return look_for_stragglers();
+    } else if (!due && shared_.primary_node() >= 0) {
+        const auto returned = look_for_returned();
+        const auto straggler = parts_.config.auto_failback && !running() ? look_for_stragglers() : std::nullopt;
+        return returned && straggler ? std::min(returned, straggler) : returned ? returned : straggler;
     }
     return now ? std::nullopt : due;
 }
@@ -153,6 +164,55 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_stragglers()
         begin_unasked(OperationKind::recovery, decision.node, primary);
     }
     return decision.look_at;
+}
+
+// Empty unless auto_recovery is on and there is a primary.
+std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
+    const int primary = shared_.primary_node();
+    if (!parts_.config.auto_recovery || primary < 0) {
+        return {};
+    }
+    const Lineage &lineage = parts_.nodes.lineage();
+    const std::vector<BackendConfig> &backends = parts_.config.backends;
+    std::vector<ReturnedNode> nodes;
+    for (const NodeSnapshot &shown : snapshots()) {
+        const size_t index = nodes.size();
+        ReturnedNode &node = nodes.emplace_back(ReturnedNode{.status = shown.status});
+        NodeObservation seen;
+        if (shared_.read_observation(static_cast<int>(index), seen) && seen.outcome == ProbeOutcome::answered) {
+            node.role = seen.in_recovery ? NodeRole::standby : NodeRole::primary;
+            node.of_this_cluster = seen.system_identifier != 0 && seen.system_identifier == lineage.system_identifier;
+            node.may_be_changed =
+                backends[index].allow_to_failover && backends[static_cast<size_t>(primary)].allow_to_failover;
+            node.newer_timeline = seen.timeline > lineage.timeline;
+        }
+    }
+    return nodes;
+}
+
+std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_returned() {
+    const std::vector<ReturnedNode> nodes = returned_nodes();
+    const AutoRecoveryDecision decision = auto_recovery_.look(nodes, monotonic_now());
+    if (decision.node < 0) {
+        return decision.look_at;
+    }
+    log_at(LogLevel::notice, "auto_recovery makes node %d a standby, attempt %d: %s", parts_.nodes.id(decision.node),
+           decision.attempt, std::string(reason_to_recover(nodes[static_cast<size_t>(decision.node)])).c_str());
+    const Begun begun = recover(decision.node, false);
+    if (begun.code == AnswerCode::begun) {
+        return std::nullopt; // its end brings us here again
+    }
+    log_at(LogLevel::error, "auto_recovery: %s", begun.message.c_str());
+    return monotonic_now(); // the next look begins the pause
+}
+
+void ClusterOperations::tell_of_withheld_recovery() {
+    const std::vector<ReturnedNode> nodes = returned_nodes();
+    const auto due = std::ranges::find_if(nodes, [](const auto &node) { return !reason_to_recover(node).empty(); });
+    if (!std::exchange(recovery_withheld_, due != nodes.end()) && recovery_withheld_) {
+        log_at(LogLevel::warning, "auto_recovery leaves node %d as it is, because maintenance is on",
+               parts_.nodes.id(static_cast<int>(due - nodes.begin())));
+    }
 }
 
 void ClusterOperations::begin_unasked(OperationKind kind, int node, int old_primary) {
@@ -197,10 +257,13 @@ std::string ClusterOperations::missing_means(OperationKind kind, bool force) con
     case OperationKind::failover: return {};
     case OperationKind::switchover:
         return config.demote_command.empty() && !config.switchover_via_sql && !force
-                   ? "nothing can stop the primary: set demote_command or switchover_via_sql"
+                   ? "nothing can stop the primary: set demote_command or switchover_via_sql" +
+                         way_to_set("demote", "%a")
                    : "";
-    case OperationKind::recovery: return config.recovery_command.empty() ? "recovery_command is not set" : "";
-    case OperationKind::restart: return config.restart_command.empty() ? "restart_command is not set" : "";
+    case OperationKind::recovery:
+        return config.recovery_command.empty() ? "recovery_command is not set" + way_to_set("recovery", "recover") : "";
+    case OperationKind::restart:
+        return config.restart_command.empty() ? "restart_command is not set" + way_to_set("restart", "restart") : "";
     }
     return {};
 }

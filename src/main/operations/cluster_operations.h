@@ -15,6 +15,7 @@
 #include "main/agreement/agreed_text.h"
 #include "main/agreement/council.h"
 #include "main/nodes/node_table.h"
+#include "main/operations/auto_recovery_policy.h"
 #include "main/operations/operations.h"
 #include "main/operations/rejoin_policy.h"
 #include "main/process/child_link.h"
@@ -52,9 +53,9 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     Begun recover(int node, bool force) override;
     Begun restart(const Restart &asked) override;
 
-    // Node state has changed, or may have: begins what is due without being asked for, which is a failover, or telling
-    // a standby that does not know the present primary; nothing in maintenance. Returns when to look again if nothing
-    // changes.
+    // Node state has changed, or may have: begins what is due without being asked for, which is a failover,
+    // auto_recovery, or telling a standby that does not know the present primary; nothing in maintenance. Returns when
+    // to look again if nothing changes.
     std::optional<std::chrono::nanoseconds> look();
     // True if that was the process of an operation; look() then.
     bool reap(pid_t pid, int wait_status);
@@ -86,6 +87,9 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void on_link_lost(const Error &why) override;
 
     std::optional<std::chrono::nanoseconds> look_for_stragglers();
+    std::vector<ReturnedNode> returned_nodes() const;
+    std::optional<std::chrono::nanoseconds> look_for_returned();
+    void tell_of_withheld_recovery();
     void begin_unasked(OperationKind kind, int node, int old_primary);
     // When, if nothing changes; a time that has passed = now.
     std::optional<std::chrono::nanoseconds> failover_due();
@@ -141,6 +145,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     PrimaryWatch watch_;
     int watched_ = -1; // the former primary whose loss it is about
     RejoinWatch rejoin_;
+    AutoRecoveryWatch auto_recovery_;
+    bool recovery_withheld_ = false;          // auto_recovery would act, but for maintenance
     int former_primary_ = -1;                 // the node that takes writes, or was the last to do so
     bool alone_ = false;                      // the primary is lost, and nobody could take its place
     bool in_maintenance_ = false;             // as last seen

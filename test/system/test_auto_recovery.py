@@ -1,0 +1,46 @@
+"""auto_recovery: an old primary that comes back is made a standby without a request."""
+
+import signal
+
+import pytest
+
+from support.moving_cluster import await_outcome, await_writes, data_directories, end, outcomes, status_of
+from support.paths import pgbalancer_binary
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+RECOVER = f"{pgbalancer_binary().with_name('pgbalancer-server')} recover"
+
+
+def replace_primary(moving, balancer):
+    end(moving.nodes[0], signal.SIGKILL)
+    assert await_outcome(balancer, "failover").startswith("succeeded")
+    await_writes(balancer)
+
+
+def test_an_old_primary_is_recovered_but_not_in_maintenance(moving, guard):
+    balancer = guard(auto_recovery="on", recovery_command=RECOVER, **data_directories(moving))
+    replace_primary(moving, balancer)
+    assert balancer.command("ctl", "maintenance", "on").returncode == 0
+    moving.nodes[0].start()
+    await_condition(lambda: "auto_recovery leaves node 0" in balancer.log_text(), 20, "a recovery would be due")
+    assert status_of(balancer, 0) == "quarantined" and "recovery begins" not in balancer.log_text()
+
+    assert balancer.command("ctl", "maintenance", "off").returncode == 0
+    assert await_outcome(balancer, "recovery").startswith("succeeded")
+    assert "another node has taken its place" in balancer.log_text()
+    await_condition(lambda: status_of(balancer, 0) == "up")
+    assert moving.await_same_rows("written") == 1 and len(outcomes(balancer, "recovery")) == 1
+
+
+@pytest.mark.long
+def test_a_failed_recovery_is_tried_again(moving, guard, session_directory):
+    tried = session_directory.make("tried", for_server=True) / "tried"
+    command = f"test -e {tried} || {{ touch {tried}; exit 1; }}; {RECOVER}"
+    balancer = guard(auto_recovery="on", recovery_command=command, **data_directories(moving))
+    replace_primary(moving, balancer)
+    moving.nodes[0].start()
+    assert await_outcome(balancer, "recovery").startswith("failed")
+    assert await_outcome(balancer, "recovery", 2).startswith("succeeded")
+    assert "attempt 2" in balancer.log_text()
