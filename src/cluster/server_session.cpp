@@ -33,9 +33,9 @@ Rows rows_of(const PGresult &answer) {
 
 } // namespace
 
-ServerSession::ServerSession(const BackendConfig &server, std::string address, ServerLogin login)
+ServerSession::ServerSession(const BackendConfig &server, std::string address, ServerLogin login, int server_version)
     : host_(server.hostname), address_(std::move(address)), port_(std::to_string(server.port)),
-      login_(std::move(login)), tls_(tls_to(server)) {}
+      login_(std::move(login)), tls_(tls_to(server)), options_(server_version) {}
 
 Result<Rows> ServerSession::ask(const std::string &statement, std::chrono::milliseconds timeout) {
     Question question{.server = this, .statement = statement};
@@ -121,14 +121,15 @@ void ServerSession::read_password() {
 void ServerSession::log_in(const char *password) {
     const std::string user = login_name(login_.user);
     const std::string key = tls_.key_name();
+    const std::string options = options_.text();
     // Empty values count as not given.
     const char *keywords[] = {"host",   "hostaddr",         "port",       "user",    "password",
                               "dbname", "application_name", "gssencmode", "sslmode", "sslrootcert",
-                              "sslcrl", "sslcert",          "sslkey",     nullptr};
+                              "sslcrl", "sslcert",          "sslkey",     "options", nullptr};
     const char *values[] = {
         host_.c_str(),           address_.c_str(),       port_.c_str(), user.c_str(),     password,
         login_.database.c_str(), "pgbalancer operation", "disable",     tls_.mode_name(), tls_.ca_cert.c_str(),
-        tls_.crl_file.c_str(),   tls_.cert.c_str(),      key.c_str(),   nullptr};
+        tls_.crl_file.c_str(),   tls_.cert.c_str(),      key.c_str(),   options.c_str(),  nullptr};
     connection_.reset(PQconnectStartParams(keywords, values, 0));
     stage_ = Stage::connecting;
     wanted_ = POLLOUT;
@@ -152,12 +153,28 @@ void ServerSession::poll_login() {
     case PGRES_POLLING_READING: wanted_ = POLLIN; break;
     case PGRES_POLLING_WRITING: wanted_ = POLLOUT; break;
     case PGRES_POLLING_OK:
+        if (options_.note_login(PQserverVersion(connection_.get()))) {
+            log_in_again();
+            break;
+        }
         PQsetNoticeProcessor(
             connection_.get(), [](void *, const char *) {}, nullptr);
         send();
         break;
-    default: fail(); break;
+    default:
+        if (options_.note_refusal(PQerrorMessage(connection_.get()))) {
+            log_in_again();
+        } else {
+            fail();
+        }
+        break;
     }
+}
+
+// With the options that fit this server.
+void ServerSession::log_in_again() {
+    close();
+    begin(*question_);
 }
 
 // Statements are short: a socket's buffer holds them.

@@ -7,6 +7,7 @@
 #include "server/asked_password.h"
 #include "server/logins.h"
 #include "server/server_tls.h"
+#include "server/session_options.h"
 
 #include <chrono>
 #include <libpq-fe.h>
@@ -22,7 +23,8 @@ using Rows = std::vector<std::vector<std::string>>; // NULL is empty
 class ServerSession {
   public:
     // `address`: what the server's host name stands for, so that it need not be looked up again; empty = not known.
-    ServerSession(const BackendConfig &server, std::string address, ServerLogin login);
+    // `server_version`: as seen last, which saves a login; 0 = not known.
+    ServerSession(const BackendConfig &server, std::string address, ServerLogin login, int server_version = 0);
 
     // Connects first where there is no connection. After a failure there is none.
     Result<Rows> ask(const std::string &statement, std::chrono::milliseconds timeout);
@@ -50,6 +52,7 @@ class ServerSession {
     // To be waited for; -1: there is nothing to wait for.
     int awaited() const { return stage_ == Stage::awaiting_password ? password_.fd() : PQsocket(connection_.get()); }
     void poll_login();
+    void log_in_again();
     void send();
     void read_answer();
     void finish();
@@ -61,6 +64,7 @@ class ServerSession {
     ServerLogin login_;
     AskedPassword password_;
     ServerTls tls_;
+    SessionOptions options_;
     std::unique_ptr<PGconn, Finish> connection_;
     Stage stage_ = Stage::idle;
     short wanted_ = 0; // poll()'s events

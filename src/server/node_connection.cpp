@@ -102,9 +102,10 @@ void NodeConnection::log_in(const NodeTarget &target, const char *password) {
                               "sslrootcert", "sslcrl",           "sslcert", "sslkey",     nullptr};
     const ServerTls &tls = target.tls;
     const std::string key = tls.key_name();
+    const std::string options = options_ != nullptr ? options_ : usual_options_.text();
     const char *values[] = {
         hosts.c_str(),           target.addresses.c_str(), port.c_str(),     user.c_str(), password,
-        target.database.c_str(), application_name_,        options_,         "disable",    tls.mode_name(),
+        target.database.c_str(), application_name_,        options.c_str(),  "disable",    tls.mode_name(),
         tls.ca_cert.c_str(),     tls.crl_file.c_str(),     tls.cert.c_str(), key.c_str(),  nullptr};
     connection_ = begin_login(keywords, values);
     if (PQstatus(connection_.get()) == CONNECTION_BAD) {
@@ -150,6 +151,7 @@ void NodeConnection::poll_login() {
     case PGRES_POLLING_OK:
         PQsetnonblocking(connection_.get(), 1);
         server_version_ = PQserverVersion(connection_.get());
+        usual_options_.note_login(server_version_); // for the next login, should a timeout end this connection
         address_ = looked_up_ ? PQhostaddr(connection_.get()) : "";
         stage_ = Stage::idle;
         asking_.reset();
@@ -233,6 +235,9 @@ void NodeConnection::fail() {
                     .needs_password = connection_ && PQconnectionNeedsPassword(connection_.get()) != 0,
                     .accepted = accepted_,
                     .answered = stage_ == Stage::connecting && answered_};
+    if (stage_ == Stage::connecting) {
+        usual_options_.note_refusal(failure.message);
+    }
     if (try_another_password(failure)) {
         return;
     }

@@ -10,6 +10,7 @@
 #include "server/asked_password.h"
 #include "server/libpq_handles.h"
 #include "server/server_tls.h"
+#include "server/session_options.h"
 
 #include <chrono>
 #include <cstdint>
@@ -68,8 +69,8 @@ class NodeConnection {
         ~Owner() = default;
     };
 
-    // `options`: settings for each login, as psql takes them in PGOPTIONS.
-    NodeConnection(EventLoop &loop, const char *application_name, Owner &owner, const char *options = "")
+    // `options`: settings for each login, as psql takes them in PGOPTIONS; null = those of session_options.h.
+    NodeConnection(EventLoop &loop, const char *application_name, Owner &owner, const char *options = nullptr)
         : loop_(loop), application_name_(application_name), options_(options), owner_(owner) {}
 
     // Closed only. May report a failure from within.
@@ -113,6 +114,7 @@ class NodeConnection {
     EventLoop &loop_;
     const char *application_name_;
     const char *options_;
+    SessionOptions usual_options_;
     Owner &owner_;
     Stage stage_ = Stage::closed;
     int server_version_ = 0;

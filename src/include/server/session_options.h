@@ -1,0 +1,30 @@
+// session_options.h: the settings with which pgbalancer's own connections to a server log in. Pure.
+//
+// Timeouts and other defaults in a server's file, or of a role or database, are meant for applications. They must not
+// fail a health check or an operation. libpq's `options` override all of them from the first statement on.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+// One object for the successive connections to one server: a server refuses a login that names a setting of a later
+// PostgreSQL, so the text depends on what the last login has shown.
+class SessionOptions {
+  public:
+    // `server_version` as in server_version_num; 0 = not known.
+    explicit SessionOptions(int server_version = 0) : server_version_(server_version) {}
+
+    std::string text() const;
+
+    // Both return true if text() has changed.
+    bool note_login(int server_version);
+    bool note_refusal(std::string_view message);
+
+  private:
+    int server_version_;
+    bool refused_ = false; // a pooler stands before the server, and takes no options
+};
+
+} // namespace pgbalancer
