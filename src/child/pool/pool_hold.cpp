@@ -89,8 +89,11 @@ void Pools::take_up_hold() {
 void Pools::leave_primary() {
     for (size_t i = 0; i < slots_.size(); i++) {
         ServerConnection *server = slots_[i].get();
-        if (server != nullptr && server->node() == primary_ && server->state() == ServerConnection::State::idle &&
-            !server->cancel_in_flight()) {
+        if (server == nullptr || server->node() != primary_) {
+            continue;
+        }
+        const bool idle = server->state() == ServerConnection::State::idle && !server->cancel_in_flight();
+        if (idle || server->runs_dispensable_query()) {
             server->close();
         }
     }

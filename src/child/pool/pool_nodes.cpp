@@ -29,7 +29,8 @@ void Pools::on_nodes_changed() {
     for (const auto &server : slots_) {
         if (server != nullptr && (!serves(server->node()) || has_moved(*server))) {
             server->mark_stale();
-            if (server->state() == ServerConnection::State::idle && !server->cancel_in_flight()) {
+            const bool idle = server->state() == ServerConnection::State::idle && !server->cancel_in_flight();
+            if (idle || (nodes[server->node()].leaving && server->runs_dispensable_query())) {
                 server->close();
             }
         }

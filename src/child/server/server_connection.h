@@ -143,6 +143,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
         return state_ == State::internal ||
                (state_ == State::leased && !pass_through_ && (!quiet() || transaction_status() != 'I'));
     }
+    // It runs a query of the pool that may be given up. Such a query may wait for a lock. A session's sequence values
+    // are worth waiting for.
+    bool runs_dispensable_query() const { return state_ == State::internal && !expected().owes(Purpose::numbers); }
     // The client has got only part of a message: whatever is told to it now is taken for the rest.
     bool mid_reply() const { return pass_through_ || (rest_bytes_ > 0 && forward_rest_); }
 
