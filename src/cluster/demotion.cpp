@@ -2,7 +2,10 @@
 
 #include "cluster/following.h"
 #include "cluster/promotion.h"
+#include "cluster/recovery_targets.h"
+#include "cluster/replication_login.h"
 #include "cluster/replication_slots.h"
+#include "common/log.h"
 #include "common/number_text.h"
 #include "server/lsn_text.h"
 
@@ -22,6 +25,7 @@ constexpr auto kStreamTime = 30000ms;
 constexpr std::chrono::milliseconds kFirstPatience = 100ms;
 // After this the old primary is asked as well: it may write its log in a form that is not known here.
 constexpr auto kSuccessorAlone = 500ms;
+constexpr auto kCommandAlone = 1000ms; // after this, the end of demote_command is not waited for
 constexpr std::string_view kAdminShutdown = "57P01";
 constexpr uint64_t kEndBytes = 256; // more than the checkpoint of a shutdown takes
 
@@ -76,16 +80,15 @@ Status Demotion::prepare() {
     if (means_ == Means::none) {
         return Ok{};
     }
-    // The successor is a standby: it knows how one logs in.
-    const auto row = bench_.ask_row(successor_, "SELECT pg_catalog.current_setting('primary_conninfo')", 1);
-    if (!row) {
-        return row.error();
+    const auto login = replication_login(bench_, primary_, successor_);
+    if (!login) {
+        return login.error();
     }
     const auto address = bench_.address_for(primary_, successor_);
     if (!address) {
         return address.error();
     }
-    const auto conninfo = redirect_conninfo(row->front(), *address, bench_.backend(primary_).application_name);
+    const auto conninfo = redirect_conninfo(*login, *address, bench_.backend(primary_).application_name);
     if (!conninfo) {
         return conninfo.error();
     }
@@ -93,28 +96,40 @@ Status Demotion::prepare() {
     if (!name) {
         return name.error();
     }
+    if (Status cleared = clear_recovery_targets(bench_, primary_); !cleared) {
+        return cleared;
+    }
     return set_primary(bench_, primary_, *conninfo,
                        provide_slot(bench_, primary_, successor_, *name, HoldWal::when_used));
 }
 
-Status Demotion::get_ready() {
-    if (means_ != Means::sql) {
-        return Ok{};
-    }
+Status Demotion::ask_wal_layout() {
     const auto row = bench_.ask_row(primary_,
-                                    "SELECT (SELECT setting FROM pg_catalog.pg_config() WHERE name = 'BINDIR'), "
-                                    "pg_catalog.current_setting('logging_collector'), "
-                                    "pg_catalog.current_setting('data_directory'), "
-                                    "pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), "
+                                    "SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), "
                                     "bytes_per_wal_segment, wal_block_size FROM pg_catalog.pg_control_init()",
-                                    6);
+                                    3);
     if (!row) {
         return row.error();
     }
     // A file's name begins with its timeline.
-    wal_ = {.timeline = static_cast<uint32_t>(number_or_zero<uint64_t>((*row)[3].substr(0, 8), 16)),
-            .segment_bytes = number_or_zero<uint64_t>((*row)[4]),
-            .page_bytes = number_or_zero<uint64_t>((*row)[5])};
+    wal_ = {.timeline = static_cast<uint32_t>(number_or_zero<uint64_t>((*row)[0].substr(0, 8), 16)),
+            .segment_bytes = number_or_zero<uint64_t>((*row)[1]),
+            .page_bytes = number_or_zero<uint64_t>((*row)[2])};
+    return Ok{};
+}
+
+Status Demotion::get_ready() {
+    if (Status known = ask_wal_layout(); !known || means_ != Means::sql) {
+        return known;
+    }
+    const auto row = bench_.ask_row(primary_,
+                                    "SELECT (SELECT setting FROM pg_catalog.pg_config() WHERE name = 'BINDIR'), "
+                                    "pg_catalog.current_setting('logging_collector'), "
+                                    "pg_catalog.current_setting('data_directory')",
+                                    3);
+    if (!row) {
+        return row.error();
+    }
     const std::string order = "pgbalancer.order." + std::to_string(bench_.operation.started_us);
     const auto patience = bench_.config.failover_command_timeout + bench_.config.switchover_drain_timeout;
     const std::string script = restart_script(order, patience, (*row)[0], (*row)[1] == "on");
@@ -137,24 +152,45 @@ void Demotion::call_off() {
     }
 }
 
-Result<std::vector<std::string>> Demotion::run(std::string_view action) {
+Result<std::vector<std::string>> Demotion::run(std::string_view action, std::function<void()> meanwhile) {
     return bench_.run({.parameter = "demote_command",
                        .text = bench_.config.demote_command,
                        .nodes = {.node = &bench_.backend(primary_),
                                  .new_primary = &bench_.backend(successor_),
                                  .old_primary = &bench_.backend(primary_)},
                        .action = action,
-                       .timeout = bench_.config.failover_command_timeout});
+                       .timeout = bench_.config.failover_command_timeout,
+                       .meanwhile = std::move(meanwhile)});
 }
 
-Result<std::string> Demotion::stop() {
-    if (means_ == Means::sql) {
-        return restart_as_standby();
+Result<std::string> Demotion::stop(const std::function<void()> &successor_is_ready) {
+    switch (means_) {
+    case Means::sql: return restart_as_standby();
+    case Means::command: return stop_by_command(successor_is_ready);
+    case Means::none: break;
     }
-    if (means_ == Means::command) {
-        const auto lines = run("stop");
-        return lines ? Result<std::string>(checkpoint_in(*lines)) : lines.error();
+    return flushed_position();
+}
+
+Result<std::string> Demotion::stop_by_command(const std::function<void()> &successor_is_ready) {
+    // For a command that does not print the last checkpoint. A server that does not answer is stopped all the same.
+    const Result<std::string> flushed = flushed_position();
+    const auto began = monotonic_now();
+    bool ready = false;
+    const auto lines = run("stop", [&] {
+        if (!ready && monotonic_now() - began >= kCommandAlone && successor_has_all()) {
+            ready = true;
+            successor_is_ready();
+        }
+    });
+    if (!lines) {
+        return lines.error();
     }
+    const std::string checkpoint = checkpoint_in(*lines);
+    return checkpoint.empty() && flushed ? *flushed : checkpoint;
+}
+
+Result<std::string> Demotion::flushed_position() {
     // Everybody is held: what it has written by now is all that counts. PostgreSQL 13 cannot take a number from a
     // position.
     const auto row =
@@ -227,13 +263,28 @@ Status Demotion::start() {
     asked_since_ = monotonic_now();
     bool receives = false;
     const auto over = [&] {
-        receives = ask_role() == Role::standby && receives_from(bench_, primary_, successor_);
-        return receives || bench_.is_lost(successor_);
+        const Role role = ask_role();
+        came_back_as_primary_ = role == Role::primary;
+        receives = role == Role::standby && receives_from(bench_, primary_, successor_);
+        return receives || came_back_as_primary_ || bench_.is_lost(successor_);
     };
-    if (!await(over, kStreamTime, kDemotionLook) || !receives) {
+    (void)await(over, kStreamTime, kDemotionLook);
+    if (came_back_as_primary_) {
+        return stop_second_primary();
+    }
+    if (!receives) {
         return Error{.message = bench_.name(primary_) + " does not receive from the new primary", .sqlstate = {}};
     }
     return Ok{};
+}
+
+// pgbalancer sends it nothing, but other clients may write there.
+Error Demotion::stop_second_primary() {
+    const std::string fact = bench_.name(primary_) + " has come back as a primary instead of a standby";
+    log_at(LogLevel::error, "%s: two servers take writes", fact.c_str());
+    const bool stopped = means_ == Means::command && run("stop");
+    return {.message = fact + (stopped ? ", and was stopped: recover it" : ": stop it at once, and recover it"),
+            .sqlstate = {}};
 }
 
 Status Demotion::resume() {

@@ -1,6 +1,9 @@
 #include "cluster/following.h"
 
+#include "cluster/replication_login.h"
 #include "cluster/replication_slots.h"
+#include "cluster/restore_command.h"
+#include "common/log.h"
 #include "common/number_text.h"
 
 namespace pgbalancer {
@@ -30,11 +33,15 @@ Status follow_by_command(Workbench &bench, int node, int new_primary) {
 
 struct Follower {
     int node = -1;
+    RestoreWatch restore;
+    bool noticed_hang = false; // in its restore_command
     uint64_t received_lsn = 0; // when it was looked at last
     bool comes_closer = false; // it receives what it still lacks of an older timeline
 };
 
-// Those that have arrived are taken out.
+bool newly_hangs(const Follower &follower) { return follower.restore.hangs() && !follower.noticed_hang; }
+
+// Those that have arrived are taken out. Returns early if one of the others is found to hang.
 void await_followers(Workbench &bench, std::vector<Follower> &told, int new_primary) {
     if (told.empty()) {
         return;
@@ -53,11 +60,26 @@ void await_followers(Workbench &bench, std::vector<Follower> &told, int new_prim
                     (void)bench.execute(follower.node, "SELECT pg_catalog.pg_reload_conf()");
                 }
             }
+            follower.restore.look();
             return feed.works && feed.timeline >= timeline;
         });
-        return told.empty() || bench.is_lost(new_primary);
+        return told.empty() || std::ranges::any_of(told, newly_hangs) || bench.is_lost(new_primary);
     };
     (void)await(all_receive, kFollowTime, kFollowLook);
+}
+
+// A recovery may have begun without a request, and is repeated. So it restarts no server here.
+void bypass_restore_command(Workbench &bench, Follower &follower) {
+    follower.noticed_hang = true;
+    log_at(LogLevel::warning, "%s, and cannot follow the new primary", follower.restore.cause().c_str());
+    if (bench.operation.kind == OperationKind::recovery || !follower.restore.can_bypass()) {
+        return;
+    }
+    Status restarted = follower.restore.set_aside();
+    restarted = restarted ? follower.restore.restart() : restarted;
+    if (!restarted) {
+        log_at(LogLevel::warning, "%s: %s", follower.restore.cause().c_str(), restarted.error().message.c_str());
+    }
 }
 
 // One that receives from another standby goes on doing so.
@@ -73,11 +95,11 @@ bool follows_a_standby(const Workbench &bench, const ServerAddress &source) {
 
 // False: it goes on as it was.
 Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascading cascading) {
-    const auto row =
-        bench.ask_row(node,
-                      "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('primary_conninfo'), "
-                      "pg_catalog.current_setting('primary_slot_name')",
-                      3);
+    const auto row = bench.ask_row(
+        node,
+        "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('primary_conninfo'), "
+        "pg_catalog.current_setting('restore_command') <> '', pg_catalog.current_setting('primary_slot_name')",
+        4);
     if (!row) {
         return row.error();
     }
@@ -85,6 +107,15 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         return Error{.message = bench.name(node) + " is no standby", .sqlstate = {}};
     }
     const std::string &conninfo = (*row)[1];
+    const bool recovery = bench.operation.kind == OperationKind::recovery;
+    if (conninfo.empty() && (*row)[2] == "t" && !(recovery && bench.force)) {
+        const std::string fact = bench.name(node) + " gets its WAL from the archive alone, and is left as it is";
+        if (recovery) {
+            return Error{.message = fact, .sqlstate = {}};
+        }
+        log_at(LogLevel::notice, "%s", fact.c_str());
+        return false;
+    }
     const auto source = address_in(conninfo);
     if (cascading == Cascading::goes_on && source && *source != bench.address(new_primary) &&
         follows_a_standby(bench, *source)) {
@@ -94,7 +125,12 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
     if (!address) {
         return address.error();
     }
-    const auto redirected = redirect_conninfo(conninfo, *address);
+    const auto login = conninfo.empty() ? replication_login(bench, node, new_primary) : Result<std::string>(conninfo);
+    if (!login) {
+        return login.error();
+    }
+    const auto redirected =
+        redirect_conninfo(*login, *address, conninfo.empty() ? bench.backend(node).application_name : "");
     if (!redirected) {
         return Error{.message = bench.name(node) + ": " + redirected.error().message, .sqlstate = {}};
     }
@@ -174,6 +210,7 @@ std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary
     std::string problems;
     const auto complain = [&](const std::string &problem) { problems += (problems.empty() ? "" : "; ") + problem; };
     std::vector<Follower> told;
+    std::vector<int> redirected = {new_primary}; // an earlier operation may have set its restore_command aside
     for (const int node : nodes) {
         if (!bench.config.follow_primary_command.empty()) {
             if (Status done = follow_by_command(bench, node, new_primary); !done) {
@@ -182,12 +219,23 @@ std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary
         } else if (const Result<bool> done = follow_over_sql(bench, node, new_primary, cascading); !done) {
             complain(done.error().message);
         } else if (*done) {
-            told.push_back({.node = node});
+            redirected.push_back(node);
+            told.push_back({.node = node, .restore = RestoreWatch(bench, node)});
         }
     }
     await_followers(bench, told, new_primary);
+    while (std::ranges::any_of(told, newly_hangs)) {
+        Follower &follower = *std::ranges::find_if(told, newly_hangs);
+        bypass_restore_command(bench, follower);
+        await_followers(bench, told, new_primary);
+    }
+    for (const int node : redirected) {
+        put_back_restore_command(bench, node);
+    }
     for (const Follower &follower : told) {
-        if (!follower.comes_closer) {
+        if (follower.restore.hangs()) {
+            complain(follower.restore.cause());
+        } else if (!follower.comes_closer) {
             complain(bench.name(follower.node) + " does not receive from the new primary");
         }
     }

@@ -1,5 +1,9 @@
 #include "cluster/promotion.h"
 
+#include "cluster/following.h"
+#include "cluster/restore_command.h"
+#include "common/log.h"
+
 namespace pgbalancer {
 
 namespace {
@@ -8,6 +12,8 @@ using namespace std::chrono_literals;
 
 constexpr auto kPromotionLook = 2ms; // everybody waits
 constexpr int kLooksPerNudge = 10;
+constexpr auto kBriefRestore = 500ms; // a restore_command that works may take as long
+constexpr auto kRejoinTime = 10000ms;
 constexpr auto kClockMargin = 10ms; // for clocks that are set at that moment
 
 // Right after a crash the server may be sleeping out wal_retrieve_retry_interval, and would see the request only then.
@@ -17,28 +23,6 @@ enum class Nudge { no, yes };
 Error lost_lead(Workbench &bench, int node) {
     return {.message = bench.name(node) + " is not promoted: this pgbalancer leads the others no longer",
             .sqlstate = {}};
-}
-
-// One that is lost has forgotten the request when it comes back.
-Status await_promotion(Workbench &bench, int node, std::chrono::milliseconds timeout, Nudge nudge) {
-    int looks = 0;
-    bool promoted = false;
-    const auto ended = [&] {
-        const bool nudges = nudge == Nudge::yes && looks++ % kLooksPerNudge == 0;
-        const auto row = bench.ask_row(node,
-                                       nudges ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
-                                              : "SELECT pg_catalog.pg_is_in_recovery()",
-                                       1);
-        promoted = row && row->front() == "f";
-        return promoted || bench.is_lost(node);
-    };
-    const bool in_time = await(ended, timeout, kPromotionLook);
-    if (promoted) {
-        return Ok{};
-    }
-    return Error{.message = bench.name(node) + " was told to leave recovery, but " +
-                            (in_time ? "is lost" : "has not within " + std::to_string(timeout.count()) + " ms"),
-                 .sqlstate = {}};
 }
 
 // Only as long as no other pgbalancer can lead. The server looks at its own clock when it is to do it: the request may
@@ -65,6 +49,157 @@ Status ask_within_lease(Workbench &bench, int node) {
     return lost_lead(bench, node);
 }
 
+Status ask_to_promote(Workbench &bench, int node) {
+    const Status asked =
+        bench.asks_leave ? ask_within_lease(bench, node) : bench.execute(node, "SELECT pg_catalog.pg_promote(false)");
+    if (!asked) {
+        return Error{.message = asked.error().message + " (see cluster_admin_user)",
+                     .sqlstate = asked.error().sqlstate};
+    }
+    return Ok{};
+}
+
+// Waits for a standby that was told to leave recovery.
+class PromotionWait {
+  public:
+    PromotionWait(Workbench &bench, int node, std::chrono::milliseconds timeout, Nudge nudge)
+        : bench_(bench), node_(node), timeout_(timeout), nudge_(nudge), restore_(bench, node) {}
+
+    Status run() {
+        Status promoted = await_end();
+        if (noticed_hang_) {
+            put_back_restore_command(bench_, node_);
+        }
+        return promoted;
+    }
+
+  private:
+    enum class Event { timeout, promoted, lost, hangs, primary_is_back };
+
+    Status await_end() {
+        Event event = await_event();
+        if (event == Event::hangs) {
+            noticed_hang_ = true;
+            log_at(LogLevel::warning, "%s, and cannot leave recovery", restore_.cause().c_str());
+            bench_.reporter.progress(restore_.cause());
+            if (Status asked = bypass_command(); !asked) {
+                return asked;
+            }
+            event = await_event();
+        }
+        if (event == Event::promoted) {
+            return Ok{};
+        }
+        if (event == Event::primary_is_back || (event == Event::timeout && waits_for_command())) {
+            return withdraw();
+        }
+        // One that is lost has forgotten the request when it comes back.
+        return Error{.message = bench_.name(node_) + " was told to leave recovery, but " +
+                                (event == Event::lost ? "is lost"
+                                                      : "has not within " + std::to_string(timeout_.count()) + " ms"),
+                     .sqlstate = {}};
+    }
+
+    Event await_event() {
+        Event event = Event::timeout;
+        const auto happened = [&] {
+            if (has_left_recovery()) {
+                event = Event::promoted;
+                return true;
+            }
+            restore_.look();
+            event = bench_.is_lost(node_)                      ? Event::lost
+                    : waits_for_command() && primary_is_back() ? Event::primary_is_back
+                    : restore_.hangs() && !noticed_hang_       ? Event::hangs
+                                                               : Event::timeout;
+            return event != Event::timeout;
+        };
+        (void)await(happened, timeout_, kPromotionLook);
+        return event;
+    }
+
+    bool has_left_recovery() {
+        const bool nudges = nudge_ == Nudge::yes && looks_++ % kLooksPerNudge == 0;
+        const auto row = bench_.ask_row(node_,
+                                        nudges ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
+                                               : "SELECT pg_catalog.pg_is_in_recovery()",
+                                        1);
+        return row && row->front() == "f";
+    }
+
+    bool waits_for_command() const { return restore_.running_for() >= kBriefRestore; }
+
+    bool primary_is_back() const {
+        const int old_primary = bench_.operation.old_primary;
+        if (bench_.operation.kind != OperationKind::failover || old_primary < 0 || old_primary == node_) {
+            return false;
+        }
+        const NodeSnapshot seen = bench_.snapshot(old_primary);
+        return seen.status == NodeStatus::up && seen.role == NodeRole::primary;
+    }
+
+    // Where that is not possible, the wait goes on: the command may still end.
+    Status bypass_command() {
+        if (!restore_.can_bypass()) {
+            log_at(LogLevel::warning, "%s could be restarted without the command if restart_command were set",
+                   bench_.name(node_).c_str());
+            return Ok{};
+        }
+        Status restarted = restore_.set_aside();
+        restarted = restarted ? restore_.restart() : restarted;
+        if (!restarted) {
+            log_at(LogLevel::warning, "%s: %s", restore_.cause().c_str(), restarted.error().message.c_str());
+        }
+        if (has_left_recovery()) {
+            return Ok{};
+        }
+        if (restarted && primary_is_back()) {
+            bench_.reporter.release();
+            return withdrawn(true);
+        }
+        if (const Status asked = ask_to_promote(bench_, node_); !asked) {
+            return Error{.message = restore_.cause() + "; " + (restarted ? asked : restarted).error().message,
+                         .sqlstate = {}};
+        }
+        return Ok{};
+    }
+
+    // Otherwise the standby would become a primary whenever the command ends, perhaps beside the old one.
+    Status withdraw() {
+        noticed_hang_ = true;
+        const bool back = primary_is_back();
+        if (back) {
+            bench_.reporter.release();
+            (void)restore_.set_aside(); // so that it gets to connect to the primary
+        }
+        if (const Status restarted = restore_.restart(); !restarted) {
+            return Error{.message = restore_.cause() +
+                                    ", and may become a primary when that ends: " + restarted.error().message,
+                         .sqlstate = {}};
+        }
+        // If the command has ended at the last moment while the old primary is in use, the standby is quarantined.
+        return !back && has_left_recovery() ? Status(Ok{}) : withdrawn(back);
+    }
+
+    Error withdrawn(bool primary_is_back) {
+        if (primary_is_back) {
+            const auto receives = [this] { return receives_from(bench_, node_, bench_.operation.old_primary); };
+            (void)await(receives, kRejoinTime, kPromotionLook);
+        }
+        return {.message =
+                    restore_.cause() + ", and is not promoted" + (primary_is_back ? "; the primary is back" : ""),
+                .sqlstate = std::string(kPromotionWithdrawn)};
+    }
+
+    Workbench &bench_;
+    int node_;
+    std::chrono::milliseconds timeout_;
+    Nudge nudge_;
+    RestoreWatch restore_;
+    int looks_ = 0;
+    bool noticed_hang_ = false;
+};
+
 Status promote_by_command(Workbench &bench, int node) {
     if (bench.asks_leave && (!bench.reporter.await_leave(node) || !bench.leads())) {
         return lost_lead(bench, node);
@@ -72,14 +207,17 @@ Status promote_by_command(Workbench &bench, int node) {
     const int old_primary = bench.operation.old_primary;
     const BackendConfig *old = old_primary < 0 ? nullptr : &bench.backend(old_primary);
     const auto timeout = bench.config.failover_command_timeout;
+    RestoreWatch restore(bench, node);
     const auto ended = bench.run({.parameter = "failover_command",
                                   .text = bench.config.failover_command,
                                   .nodes = {.node = old, .new_primary = &bench.backend(node), .old_primary = old},
-                                  .timeout = timeout});
-    if (!ended) {
+                                  .timeout = timeout,
+                                  .meanwhile = [&] { restore.look(); }});
+    // A command such as pg_ctl promote waits for the promotion, and fails when it gives up.
+    if (!ended && !restore.hangs()) {
         return ended.error();
     }
-    return await_promotion(bench, node, timeout, Nudge::no);
+    return PromotionWait(bench, node, timeout, Nudge::no).run();
 }
 
 } // namespace
@@ -88,13 +226,10 @@ Status promote_over_sql(Workbench &bench, int node, std::chrono::milliseconds ti
     if (bench.asks_leave && !bench.reporter.await_leave(node)) {
         return lost_lead(bench, node);
     }
-    const Status asked =
-        bench.asks_leave ? ask_within_lease(bench, node) : bench.execute(node, "SELECT pg_catalog.pg_promote(false)");
-    if (!asked) {
-        return Error{.message = asked.error().message + " (see cluster_admin_user)",
-                     .sqlstate = asked.error().sqlstate};
+    if (Status asked = ask_to_promote(bench, node); !asked) {
+        return asked;
     }
-    return await_promotion(bench, node, timeout, Nudge::yes);
+    return PromotionWait(bench, node, timeout, Nudge::yes).run();
 }
 
 Status promote(Workbench &bench, int node) {

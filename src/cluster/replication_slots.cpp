@@ -1,5 +1,6 @@
 #include "cluster/replication_slots.h"
 
+#include "cluster/failover_slots.h"
 #include "common/log.h"
 #include "common/number_text.h"
 
@@ -138,6 +139,7 @@ void tidy_slots(Workbench &bench, int primary) {
         if (!standby.standby) {
             continue;
         }
+        drop_stale_failover_slots(bench, standby.node, primary);
         const auto idle =
             bench.server(standby.node)
                 .ask("SELECT slot_name, pg_catalog.pg_wal_lsn_diff(greatest("

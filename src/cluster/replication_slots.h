@@ -1,8 +1,8 @@
 // replication_slots.h: the physical replication slots of standbys, which are on the server that they receive from and
 // have to change with it.
 //
-// A standby that uses a slot keeps its name (primary_slot_name); one without stays without. Logical slots are nobody's
-// business here.
+// A standby that uses a slot keeps its name (primary_slot_name); one without stays without. For logical slots see
+// failover_slots.h.
 #pragma once
 
 #include "cluster/workbench.h"
@@ -30,7 +30,7 @@ Status set_slot(Workbench &bench, int node, const std::string &name);
 void drop_unused_slot(Workbench &bench, int source, const std::string &name);
 
 // Slots on standbys that only keep write-ahead log from being removed: those of servers that receive from the primary
-// now are dropped, the log warns of others.
+// now are dropped, the log warns of others. A former primary's failover slots are dropped, too.
 void tidy_slots(Workbench &bench, int primary);
 
 } // namespace pgbalancer

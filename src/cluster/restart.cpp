@@ -1,7 +1,10 @@
 #include "cluster/restart.h"
 
+#include "cluster/altered_setting.h"
+#include "cluster/archiver.h"
 #include "cluster/condition_survey.h"
 #include "cluster/restart_policy.h"
+#include "cluster/wal_senders.h"
 #include "common/number_text.h"
 
 #include <optional>
@@ -42,10 +45,34 @@ class Restart {
         }
         if (before) {
             start_time_ = before->start_time;
-            // While everybody works: what the server would otherwise do while it stops. It may take longer without.
             bench_.reporter.progress(10, "preparing " + bench_.name(node_));
-            (void)bench_.server(node_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
+            if (const Status ready = prepare(); !ready) {
+                return bench_.reporter.fail("not restarted: " + ready.error().message);
+            }
         }
+        const int exit_code = hold_and_restart();
+        if (before && is_primary_ && exit_code != 0) {
+            (void)reload_server(bench_, node_); // ends the pause of its archiver
+        }
+        return exit_code;
+    }
+
+  private:
+    // While everybody works: what the server would otherwise do while it stops. It may take longer without.
+    Status prepare() {
+        if (is_primary_) {
+            if (Status paused = pause_slow_archiver(bench_, node_); !paused && !bench_.force) {
+                return paused;
+            }
+        }
+        (void)bench_.server(node_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
+        if (is_primary_) {
+            limit_senders_at_shutdown(bench_, node_);
+        }
+        return Ok{};
+    }
+
+    int hold_and_restart() {
         bench_.reporter.hold(30, "waiting for transactions to end");
         if (!await_idle() && !bench_.force) {
             return bench_.reporter.fail("not restarted: transactions on " + bench_.name(node_) +
@@ -58,7 +85,6 @@ class Restart {
         return restart();
     }
 
-  private:
     Result<ServerState> ask(std::chrono::milliseconds patience) {
         const auto row = bench_.ask_row(node_, kFactsQuestion, 4, patience);
         if (!row) {

@@ -1,10 +1,16 @@
 #include "cluster/switchover.h"
 
+#include "cluster/archiver.h"
 #include "cluster/demotion.h"
+#include "cluster/failover_slots.h"
 #include "cluster/following.h"
 #include "cluster/promotion.h"
 #include "cluster/replication_slots.h"
 #include "cluster/standby_survey.h"
+#include "cluster/wal_senders.h"
+#include "common/log.h"
+
+#include <optional>
 
 namespace pgbalancer {
 
@@ -14,6 +20,8 @@ using namespace std::chrono_literals;
 
 constexpr auto kSwitchoverLook = 1ms; // everybody waits
 constexpr auto kCatchUpTime = 10000ms;
+constexpr auto kSlotCopyTime = 15000ms;    // a slot sync worker that has failed is started again after 10 s
+constexpr auto kLastSlotCopyTime = 1000ms; // everybody waits
 
 Error error(std::string message) { return {.message = std::move(message), .sqlstate = {}}; }
 
@@ -34,14 +42,12 @@ class Switchover {
             bench_.reporter.release();
             return call_off(idle.error().message);
         }
+        copy_last_confirmations();
         bench_.reporter.progress(50, "stopping " + bench_.name(primary_));
         if (Status changed = change_places(); !changed) {
             return go_back(changed.error().message);
         }
-        const std::vector<int> others = followers(bench_, successor_);
-        bench_.reporter.promoted(successor_);
-        bench_.reporter.progress(80, "the others follow " + bench_.name(successor_));
-        return finish(others);
+        return finish();
     }
 
   private:
@@ -49,6 +55,17 @@ class Switchover {
     Status prepare() {
         if (Status told = demotion_.prepare(); !told) {
             return told;
+        }
+        if (!demotion_.leaves_it_running()) {
+            if (Status archived = unless_forced(await_archiver(bench_, primary_), "the archive would keep a gap");
+                !archived) {
+                return archived;
+            }
+        }
+        if (Status copied = unless_forced(await_failover_slots(bench_, primary_, successor_, kSlotCopyTime),
+                                          "its consumer would lose its place");
+            !copied) {
+            return copied;
         }
         if (Status done = checkpoint(); !done) {
             return done;
@@ -60,11 +77,33 @@ class Switchover {
         if (Status replayed = await_position("pg_last_wal_replay_lsn() >= ", written->front()); !replayed) {
             return replayed;
         }
+        if (!demotion_.leaves_it_running()) {
+            limit_senders_at_shutdown(bench_, primary_);
+        }
         if (Status ready = demotion_.get_ready(); !ready) {
             return ready;
         }
         // What was changed since the first would be left to the one at the server's end.
         return checkpoint();
+    }
+
+    Status unless_forced(const Status &checked, const std::string &consequence) const {
+        if (checked) {
+            return Ok{};
+        }
+        const std::string problem = checked.error().message + ", so " + consequence;
+        if (!bench_.force) {
+            return error(problem + "; mend that, or force the switchover");
+        }
+        log_at(LogLevel::warning, "%s; the switchover is forced", problem.c_str());
+        return Ok{};
+    }
+
+    // What consumers have confirmed while transactions ended.
+    void copy_last_confirmations() {
+        if (const Status copied = await_failover_slots(bench_, primary_, successor_, kLastSlotCopyTime); !copied) {
+            log_at(LogLevel::warning, "%s; its consumer may get changes again", copied.error().message.c_str());
+        }
     }
 
     Status checkpoint() {
@@ -84,7 +123,14 @@ class Switchover {
         if (!bench_.leads()) {
             return others_decide();
         }
-        const Result<std::string> last = demotion_.stop();
+        std::optional<Status> taken_over;
+        const Result<std::string> last = demotion_.stop([&] { taken_over = take_over(); });
+        if (taken_over) {
+            if (!last) {
+                log_at(LogLevel::warning, "%s", last.error().message.c_str());
+            }
+            return *taken_over;
+        }
         if (!last) {
             return last.error();
         }
@@ -93,17 +139,30 @@ class Switchover {
                 return received;
             }
         }
+        return take_over();
+    }
+
+    // The successor has all that the old primary has written.
+    Status take_over() {
         if (!bench_.reporter.supervisor_lives()) {
             return error("the supervisor is gone");
         }
         bench_.reporter.progress(60, "promoting " + bench_.name(successor_));
         Status promoted = promote(bench_, successor_);
         // One that has been told to, and is still there, will leave recovery: there is no way back then.
-        while (!promoted && bench_.leads() && bench_.ask_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()", 1) &&
+        while (!promoted && promoted.error().sqlstate != kPromotionWithdrawn && bench_.leads() &&
+               bench_.ask_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()", 1) &&
                bench_.config.failover_command.empty()) {
             promoted = promote(bench_, successor_);
         }
-        return promoted;
+        if (!promoted) {
+            return promoted;
+        }
+        const std::vector<int> others = followers(bench_, successor_);
+        bench_.reporter.promoted(successor_);
+        bench_.reporter.progress(80, "the others follow " + bench_.name(successor_));
+        problems_of_followers_ = follow(bench_, others, successor_, Cascading::goes_on);
+        return Ok{};
     }
 
     Status await_position(const std::string &condition, const std::string &lsn) {
@@ -148,18 +207,19 @@ class Switchover {
                                                    : "; " + resumed.error().message));
     }
 
-    int finish(const std::vector<int> &others) {
+    int finish() {
         std::string outcome = bench_.name(successor_) + " is the primary";
-        if (const std::string problems = follow(bench_, others, successor_, Cascading::goes_on); !problems.empty()) {
-            outcome += "; " + problems;
-        }
         if (demotion_.leaves_it_running()) {
             outcome += "; " + bench_.name(primary_) + " was left running and needs recovery";
         } else if (Status started = demotion_.start(); !started) {
             outcome += "; " + started.error().message;
         }
+        if (!problems_of_followers_.empty()) {
+            outcome += "; " + problems_of_followers_;
+        }
         tidy_slots(bench_, successor_);
-        return bench_.reporter.succeed(outcome + warnings_);
+        outcome += warnings_;
+        return demotion_.came_back_as_primary() ? bench_.reporter.fail(outcome) : bench_.reporter.succeed(outcome);
     }
 
     Workbench &bench_;
@@ -167,6 +227,7 @@ class Switchover {
     int successor_;
     std::string warnings_;
     Demotion demotion_;
+    std::string problems_of_followers_;
 };
 
 } // namespace

@@ -34,7 +34,12 @@ class CommandLog final : public CommandRunner::Listener {
             reporter_.progress(std::string(command_.parameter) + ": " + std::string(line));
         }
     }
-    bool go_on() override { return command_.worth_ending || reporter_.supervisor_lives(); }
+    bool go_on() override {
+        if (command_.meanwhile) {
+            command_.meanwhile();
+        }
+        return command_.worth_ending || reporter_.supervisor_lives();
+    }
 
     std::vector<std::string> lines() { return std::move(lines_); }
 
@@ -72,7 +77,9 @@ Workbench::Workbench(OperationContext &context)
       timeline(context.timeline), restart(context.restart), asks_leave(context.asks_leave), resumes(context.resumes),
       environment_(forget_libpq_environment()), commands_(context.commands) {
     for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
-        servers_.emplace_back(backend(node), std::string(snapshot(node).address.view()), admin_login(config));
+        NodeObservation seen;
+        const int version = shared.read_observation(node, seen) ? seen.server_version : 0;
+        servers_.emplace_back(backend(node), std::string(snapshot(node).address.view()), admin_login(config), version);
     }
 }
 

@@ -13,6 +13,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <functional>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -73,6 +74,7 @@ class Workbench {
         std::chrono::milliseconds timeout{0}; // 0 = none
         bool worth_ending = true;             // also when the supervisor has died
         std::string standby_conninfo = {};    // see CommandSubject
+        std::function<void()> meanwhile = {}; // called about ten times a second while it runs
     };
     // What it writes goes to the log, and shows how far it has got. The last lines of it.
     Result<std::vector<std::string>> run(const Command &command);
