@@ -48,6 +48,7 @@ int Supervisor::run() {
     make_questions();
     make_bells();
     passwords_.serve(config_);
+    address_.begin(); // before the watchdog can tell the others that this machine has no address
     for (const auto &child : children_.all()) {
         if (child->wanted) {
             spawn(*child);
@@ -61,7 +62,6 @@ int Supervisor::run() {
     if (!seat_) {
         scheduler_.drop_missed(); // another pgbalancer may have seen to them
     }
-    address_.begin();
     if (config_.use_watchdog) {
         leadership_.begin();
     }

@@ -103,6 +103,11 @@ void Participant::hear(int number, Pulse pulse) {
     if (!related) {
         return;
     }
+    // Only the leader's own pulse says whose term it is. The engine may name the leader of the term before.
+    if (said.leads && said.term > former_.term) {
+        former_ = {.term = said.term, .heard_of_us = now_us_};
+        former_leader_ = number;
+    }
     const Consensus *engine = enrolment_.engine();
     if (said.leads && engine != nullptr && engine->leader() == said.member && engine->term() == said.term) {
         promises_.make(said.member, now_us_ + promise_us());

@@ -51,9 +51,6 @@ void Participant::follow_engine() {
     }
     if (elected && !lead_.begun()) {
         lead_.begin(engine->term(), now_us_);
-    } else if (!elected && engine->leader() != 0 && former_.term != engine->term()) {
-        former_ = {.term = engine->term(), .heard_of_us = now_us_};
-        former_leader_ = peer_of(engine->leader());
     }
 }
 
@@ -87,7 +84,7 @@ void Participant::renew_lead() {
 
 int64_t Participant::address_free_now() const {
     FormerLead former = former_;
-    if (former_leader_ >= 0 && former_leader_ != peers_.self()) {
+    if (former_leader_ >= 0) {
         const Pulse &said = peers_[former_leader_].said;
         former.has_address = said.address || said.leads || said.term < lead_.term();
     }
@@ -188,6 +185,9 @@ void Participant::lead() {
     if (!roster_.is_busy()) {
         resignation_.turn(engine, resignation_view(), [this](int peer) { return peers_[peer].said.member; });
     }
+    if (resignation_.resigns()) {
+        shm_.leads_until_us = 0; // before the engine's request for a successor leaves this process
+    }
 }
 
 Resignation::View Participant::resignation_view() const {
@@ -202,7 +202,7 @@ Resignation::View Participant::resignation_view() const {
                            .confirm_us = std::chrono::microseconds(config_.failover_confirm_time).count(),
                            .operation = shm_.hold_revision != 0,
                            .recovery = recovery,
-                           .address_here = shm_.address_here,
+                           .address_here = shm_.may_have_address(),
                            .lease_until_us = lead_.until_us(),
                            .now_us = now_us_};
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
@@ -295,7 +295,7 @@ Pulse Participant::common_pulse() const {
         pulse.gap = gap.view();
     }
     pulse.witness = peers_.own_config().witness;
-    pulse.address = shm_.address_here;
+    pulse.address = shm_.may_have_address();
     pulse.unfit = shm_.is_unfit(now_us_);
     pulse.leaving = leaving_;
     pulse.founder = enrolment_.founder();

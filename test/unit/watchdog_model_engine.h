@@ -258,7 +258,7 @@ class ModelEngine final : public Consensus {
                                                                       : message.last_index >= last_index();
         if (!message.trial) {
             if (message.term > disk_.term) {
-                follow(message.term, 0);
+                follow(message.term, role_ == Role::follower ? leader_ : 0); // as C-Raft: see Consensus::leader()
             }
             if (!newer || (disk_.vote != 0 && disk_.vote != message.from)) {
                 return;

@@ -491,6 +491,59 @@ void the_address_goes_along(void **) {
     assert_in_range(took_longer, 2000 * kMs, 3500 * kMs);
 }
 
+// Each letter is what happens to the leader of that moment. h: it hands over. s: it stops in good order, and starts
+// again. k: it is killed, and starts when another leads. r: it is killed, and starts at once. c: it is cut off.
+bool befall(Simulation &world, char what) {
+    const int leader = world.leader();
+    const auto replaced = [&] { return world.until([&] { return world.leader() >= 0 && world.leader() != leader; }); };
+    bool done = true;
+    switch (what) {
+    case 'h':
+        world[leader].ask(RequestKind::transfer_lead, (leader + 1 + static_cast<int>(world.chance() % 2)) % 3);
+        return replaced();
+    case 's':
+        world[leader].leave();
+        done = world.until([&] { return !world[leader].is_up(); });
+        world[leader].start();
+        return done;
+    case 'c':
+        world.separate(voter(leader), true);
+        done = replaced();
+        world.heal();
+        return done;
+    default:
+        world[leader].kill();
+        done = what == 'r' || replaced();
+        world[leader].start();
+        return done;
+    }
+}
+
+void the_address_is_never_at_two_in_any_order_of_changes(void **) {
+    const char *const orders[] = {"hk", "hc", "hr", "sk", "sc", "sr", "hhk", "khk", "chc", "rhk", "hsk", "shc"};
+    std::string problems;
+    uint64_t seed = 0;
+    for (const std::string_view order : orders) {
+        for (const int64_t pause_ms : {0, 600, 3000, 3100}) { // shorter and longer than an address lives
+            Simulation world(3, ++seed);
+            world.promotes = false;
+            world.start_all();
+            const auto settle = [&] {
+                return world.until([&] { return world.is_whole() && has_voters(world, 0b111); }) &&
+                       world.until([&] { return world.leader() >= 0 && world[world.leader()].has_address(); });
+            };
+            bool well = settle();
+            for (const char what : order) {
+                well = well && world.run_for(pause_ms * kMs) && world.leader() >= 0 && befall(world, what) && settle();
+            }
+            if (!well) {
+                problems += std::string(order) + " with " + std::to_string(pause_ms) + " ms: " + world.problem + "\n";
+            }
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
 void an_operation_is_finished_before_leadership_is_handed_over(void **) {
     Simulation world(3, 8);
     world.promotes = false;
@@ -612,6 +665,7 @@ int main() {
         cmocka_unit_test(who_sees_the_primary_alone_leaves_it_to_the_others),
         cmocka_unit_test(the_unfit_leads_only_where_nobody_else_can),
         cmocka_unit_test(the_address_goes_along),
+        cmocka_unit_test(the_address_is_never_at_two_in_any_order_of_changes),
         cmocka_unit_test(an_operation_is_finished_before_leadership_is_handed_over),
         cmocka_unit_test(requests_reach_the_leader_or_are_answered_in_time),
         cmocka_unit_test(who_will_not_come_back_is_removed),

@@ -97,6 +97,9 @@ struct alignas(kCacheLineBytes) WatchdogShm {
     std::atomic<int64_t> address_free_us{kForEver};
     // Written by the supervisor.
     std::atomic<bool> address_here{false};
+    // Written by the supervisor: the kernel may have the address, whatever `address_here` says. Set before the lease is
+    // read for the last time, so the watchdog sees it when it has ended the lease.
+    std::atomic<bool> address_possible{false};
     // Written by the supervisor: this instance is to hand leadership to a peer of which that is not true, and not to
     // stand beside one. It is going down, cannot set the virtual address, or is cut off. Where it is true of all,
     // anybody leads.
@@ -128,6 +131,8 @@ struct alignas(kCacheLineBytes) WatchdogShm {
                    ? until_us
                    : 0;
     }
+
+    bool may_have_address() const { return address_possible || address_here; }
 
     bool is_unfit(int64_t now_us) const {
         constexpr int64_t kStandsStillUs = 1'500'000;

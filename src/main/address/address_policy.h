@@ -18,6 +18,8 @@ namespace pgbalancer {
 // The kernel takes the address away so long after it was last asked for, whatever has become of this process. Another
 // machine takes it only after that; see WatchdogShm::address_free_us.
 inline constexpr std::chrono::seconds kAddressLifetime{2};
+// The lifetime as the kernel keeps it at worst: it rounds up, and its timers are late.
+inline constexpr std::chrono::milliseconds kAddressLongestLife{2600};
 inline constexpr std::chrono::milliseconds kAddressRefresh{500};
 // After one that has failed.
 inline constexpr std::chrono::seconds kAddressRetry{1};

@@ -18,6 +18,8 @@ constexpr std::chrono::microseconds kLookAgain = 5s;
 // So long a machine that could not take the address leaves it to the others.
 constexpr std::chrono::microseconds kOutOfReach = 60s;
 
+int64_t latest_expiry_us() { return monotonic_now_us() + std::chrono::microseconds(kAddressLongestLife).count(); }
+
 constexpr const char *kRightsHint =
     "pgbalancer needs CAP_NET_ADMIN and CAP_NET_RAW. Its systemd unit and its init script give it both; by hand it is "
     "setpriv "
@@ -69,6 +71,7 @@ HeldAddress::HeldAddress(const PeerAddress &address, const Config &config, const
         if (const InterfaceAddress *own = find_address(*all, address_); own != nullptr && !own->is_lasting()) {
             here_ = true;
             device_ = own->device;
+            expires_us_ = latest_expiry_us();
         }
     }
 }
@@ -128,6 +131,7 @@ bool HeldAddress::set() {
         fail(may_set_ ? done.error().message : kRightsHint);
         return false;
     }
+    expires_us_ = latest_expiry_us();
     if (const auto all = list_addresses(); all && find_address(*all, address_) == nullptr) {
         fail("the kernel has taken it, and does not have it");
         return false;
@@ -146,6 +150,7 @@ void HeldAddress::drop(const char *why) {
                static_cast<long long>(kAddressLifetime.count()), done.error().message.c_str());
         return;
     }
+    expires_us_ = 0;
     log_at(LogLevel::notice, "virtual address %s has gone: %s", config_.delegate_ip.c_str(), why);
 }
 

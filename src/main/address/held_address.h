@@ -24,6 +24,8 @@ class HeldAddress {
     void look(bool wanted);
 
     bool is_here() const { return here_; }
+    // The kernel may still have it, also after a renewal or a removal that has failed.
+    bool may_linger(int64_t now_us) const { return now_us < expires_us_; }
     // By somebody else, for good, on this machine. It is left alone.
     bool is_configured() const { return configured_; }
     // It could not be taken lately, or could not now.
@@ -43,10 +45,11 @@ class HeldAddress {
     int device_ = 0; // that has it, or had it last
     bool here_ = false;
     bool configured_ = false;
-    int64_t looked_us_ = 0; // at the devices
-    int64_t tried_us_ = 0;  // to set it
-    bool failed_ = false;   // the last time
-    std::string complaint_; // why, as it was logged
+    int64_t expires_us_ = 0; // when the kernel drops it at the latest; 0 = it was removed
+    int64_t looked_us_ = 0;  // at the devices
+    int64_t tried_us_ = 0;   // to set it
+    bool failed_ = false;    // the last time
+    std::string complaint_;  // why, as it was logged
 };
 
 // What stands in the way of delegate_ip on this machine, for a person.

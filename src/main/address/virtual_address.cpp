@@ -55,16 +55,23 @@ void VirtualAddress::give_up() {
 void VirtualAddress::look() {
     const int64_t now_us = monotonic_now_us();
     watchdog_.supervisor_seen_us.store(now_us, std::memory_order_relaxed);
-    if (held_ && (!by_command() || held_->is_here())) {
-        held_->look(now_us < ends_us_ && !by_command());
+    // Announced first, and the lease is read again afterwards: no pulse denies an address that is just being set.
+    const bool may_take = address_ && now_us < watchdog_.leads_until_us && now_us >= watchdog_.address_free_us;
+    if (may_take) {
+        watchdog_.address_possible = true;
     }
-    run_commands(is_due(now_us), now_us);
+    if (held_ && (!by_command() || held_->is_here())) {
+        held_->look(now_us < ends_us_ && !by_command() && (may_take || held_->is_here()));
+    }
+    run_commands(is_due(now_us) && (may_take || !address_ || commands_.running()), now_us);
     trusted_.ask(now_us < ends_us_ ? parts_.config.trusted_servers : std::vector<std::string>(), now_us);
 
     // What commands have brought is reported by their process.
     const bool present = by_command() || left_ ? watchdog_.address_here.load(std::memory_order_acquire)
                                                : held_ && (held_->is_here() || held_->is_configured());
     watchdog_.address_here.store(present, std::memory_order_release);
+    // if_up_cmd sets the address before it ends, and so before its process reports it.
+    watchdog_.address_possible = address_ && (held_->may_linger(now_us) || (commands_.running() && commands_bring_));
     limit_life(now_us);
     tell_neighbours(present, now_us);
     look_for_rivals(now_us);

@@ -56,6 +56,7 @@ class Consensus {
     virtual Status start() = 0;
     virtual void stop(std::function<void()> done) = 0;
 
+    // After a vote for a successor that the leader has asked for, term() is the new term and leader() the old leader.
     virtual Role role() const = 0;
     virtual uint64_t term() const = 0;               // the latest in which this one has voted, or heard from somebody
     virtual uint64_t leader() const = 0;             // identity; 0 = none is known

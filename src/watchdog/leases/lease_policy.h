@@ -34,7 +34,9 @@
 // The address. The kernel takes it away at most 2.6 s after it was last set, which happened during a lease: it is asked
 // for 2 s, rounds that up by as much as 0.25 s, and its timers of that length may be 0.26 s late (CONFIG_HZ=250). Each
 // lease before this one had ended when a majority of the peers was bound to nobody else any more, which they tell the
-// new leader.
+// new leader. The new leader need not wait for the leader of the term just before, if that peer has said since the
+// election that it has no address. It is known to be the leader of that term only from a pulse in which it said so
+// itself. "No address" is said only when the kernel has none and the supervisor is not about to set it.
 #pragma once
 
 #include "shm/watchdog_layout.h"

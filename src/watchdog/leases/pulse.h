@@ -58,7 +58,7 @@ struct Pulse {
 
     // The machine.
     bool witness = false;
-    bool address = false;           // it has the virtual address
+    bool address = false;           // it has the virtual address, or may have it
     bool unfit = false;             // it should not lead while another can
     bool leaving = false;           // it wants to stop in good order
     int founder = -1;               // who is to found a cluster, if the sender is asked
