@@ -65,6 +65,7 @@ void forget(WatchdogView &view, std::string_view why) {
     view.since_us = 0;
     view.reason.set(why);
     view.kept_out.set("");
+    view.hindrance.set("");
     for (PeerView &peer : view.peers) {
         peer.state = peer.state == PeerState::none ? PeerState::none : PeerState::unknown;
     }
@@ -100,6 +101,7 @@ WatchdogReport read_watchdog(const SharedState &shared, bool enabled) {
                           .state_name = name_of(view.state),
                           .reason = view.leader < 0 ? std::string(view.reason.view()) : std::string(),
                           .kept_out = std::string(view.kept_out.view()),
+                          .hindrance = std::string(view.hindrance.view()),
                           .quorum = view.quorum,
                           .self = view.self,
                           .term = view.term,

@@ -43,6 +43,7 @@ void Participant::turn() {
     peers_.note_silence(now_us_);
     enrolment_.turn(now_us_);
     follow_engine();
+    replace_old_log();
     remember_agreed();
     renew_leases();
     if (lead_.begun()) {
@@ -109,7 +110,8 @@ void Participant::hear(int number, Pulse pulse) {
         former_leader_ = number;
     }
     const Consensus *engine = enrolment_.engine();
-    if (said.leads && engine != nullptr && engine->leader() == said.member && engine->term() == said.term) {
+    if (said.leads && !joins_anew_ && engine != nullptr && engine->leader() == said.member &&
+        engine->term() == said.term) {
         promises_.make(said.member, now_us_ + promise_us());
         enrolment_.engine()->abstain(promises_.bound_until_us());
         promised_[static_cast<size_t>(number)] = true;

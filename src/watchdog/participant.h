@@ -14,6 +14,7 @@
 #include "watchdog/leases/resignation.h"
 #include "watchdog/leases/silence.h"
 #include "watchdog/members/enrolment.h"
+#include "watchdog/members/member_policy.h"
 #include "watchdog/members/peer_requests.h"
 #include "watchdog/members/roster.h"
 #include "watchdog/peer_network.h"
@@ -75,6 +76,7 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
 
     // participant_turn.cpp
     void follow_engine();
+    void replace_old_log();
     void renew_leases();
     void renew_lead();
     int64_t address_free_now() const;
@@ -102,6 +104,7 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
     Resignation::View resignation_view() const;
     std::string obstacle() const;
     std::string why_nobody_leads() const;
+    std::string hindrance() const;
 
     Config config_;
     SharedState &shared_;
@@ -137,6 +140,8 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
     PerPeer<bool> promised_{}; // to whom, with his last pulse
     FormerLead former_;        // whom this one has heard of last
     int former_leader_ = -1;
+    OldLogWatch old_log_;
+    bool joins_anew_ = false; // no more promises: the directory is emptied when the last one has ended
 
     Following own_;
     NodeVotes::Found found_;

@@ -54,6 +54,35 @@ void Participant::follow_engine() {
     }
 }
 
+void Participant::replace_old_log() {
+    Consensus *engine = enrolment_.engine();
+    const bool known = old_log_.found();
+    old_log_.look(engine == nullptr || lead_.begun() ? 0 : engine->useless_appends(), now_us_);
+    joins_anew_ = false;
+    if (engine == nullptr || !old_log_.found()) {
+        return;
+    }
+    if (!known) {
+        log_at(LogLevel::warning, "%s", hindrance().c_str());
+    }
+    engine->abstain(now_us_ + promise_us());
+    const int leader_now = leader();
+    if (leader_now < 0) {
+        return;
+    }
+    const Pulse &leading = peers_[leader_now].said;
+    Voters current = 0;
+    for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
+        const bool knows_all = peers_.is_alive(i, now_us_) && peers_[i].said.revision >= leading.revision;
+        current |= i != peers_.self() && knows_all ? voter(i) : 0;
+    }
+    joins_anew_ = can_join_anew(peers_.self(), leading.voters, current);
+    if (joins_anew_ && now_us_ >= promises_.bound_until_us()) {
+        log_at(LogLevel::notice, "emptying the directory \"watchdog\" in work_dir, and joining as a new member");
+        outside_.end(Surroundings::End::forget);
+    }
+}
+
 // ---- Leases ----
 
 void Participant::renew_leases() {
@@ -110,10 +139,12 @@ bool Participant::is_known_to_most(uint64_t revision) const {
 }
 
 // The engine's log outlasts a power failure, what is remembered of its commands may not. Until a leader tells which of
-// them were agreed, any may have been.
+// them were agreed, any may have been. The whole directory may also be an old copy, which only another peer can show.
 bool Participant::has_forgotten() const {
     const Consensus *engine = enrolment_.engine();
-    return engine == nullptr || (!caught_up_ && engine->last_command_at_start() > memory_.command);
+    const auto knows_more = [this](const PeerRecord &peer) { return peer.said.revision > memory_.revision; };
+    return engine == nullptr || (!caught_up_ && (engine->last_command_at_start() > memory_.command ||
+                                                 std::ranges::any_of(peers_.all(), knows_more)));
 }
 
 int64_t Participant::nobody_led() const {
@@ -294,6 +325,9 @@ Pulse Participant::common_pulse() const {
     if (FixedText<200> gap; shm_.gap.read(gap)) {
         pulse.gap = gap.view();
     }
+    if (std::string why = hindrance(); !why.empty()) {
+        pulse.gap = std::move(why);
+    }
     pulse.witness = peers_.own_config().witness;
     pulse.address = shm_.may_have_address();
     pulse.unfit = shm_.is_unfit(now_us_);
@@ -364,6 +398,16 @@ std::string Participant::why_nobody_leads() const {
     return memory_.founded ? "one is being elected" : "the cluster is being formed";
 }
 
+// Why this member cannot follow a leader; empty: it can.
+std::string Participant::hindrance() const {
+    const std::string name = "pgbalancer " + std::to_string(peers_.self());
+    if (old_log_.found()) {
+        return name + " has an old copy of work_dir/watchdog. It joins anew once a majority without it is running and "
+                      "up to date: start the others, or see \"a majority is lost\" in WATCHDOG.md";
+    }
+    return enrolment_.has_failed() ? name + " cannot keep its log: " + enrolment_.obstacle() : "";
+}
+
 void Participant::show() {
     WatchdogView view;
     const Voters votes = voters();
@@ -417,7 +461,8 @@ void Participant::show() {
     }
     view.since_us = leader_since_us_;
     view.reason.set(reason);
-    view.kept_out.set(kept_out_.text(now_us_));
+    view.hindrance.set(hindrance());
+    view.kept_out.set(view.hindrance.view().empty() ? kept_out_.text(now_us_) : hindrance());
     shm_.view.write(view);
     chronicle_.tell(view, reason, now_us_);
 }

@@ -98,6 +98,7 @@ class ModelEngine final : public Consensus {
         return {};
     }
     uint64_t last_command_at_start() const override { return last_command_; }
+    uint64_t useless_appends() const override { return useless_; }
     void abstain(int64_t until_us) override { abstains_until_us_ = std::max(abstains_until_us_, until_us); }
 
     void propose(std::string_view command, Done done) override {
@@ -377,6 +378,7 @@ class ModelEngine final : public Consensus {
                 reply.last_index = std::min(last_index(), message.last_index > 0 ? message.last_index - 1 : 0);
             }
         }
+        useless_ = reply.yes ? 0 : useless_ + 1;
         world_.send(message.from, reply);
     }
     void on_appended(const ModelMessage &message) {
@@ -388,6 +390,9 @@ class ModelEngine final : public Consensus {
             return;
         }
         heard_us_[message.from] = world_.now_us();
+        if (!message.yes && message.last_index < match_[message.from]) {
+            return; // as C-Raft: what a member has acknowledged is not sent again
+        }
         next_[message.from] = message.last_index;
         if (message.yes) {
             match_[message.from] = std::max(match_[message.from], message.last_index);
@@ -438,6 +443,7 @@ class ModelEngine final : public Consensus {
     Role role_ = Role::follower;
     uint64_t leader_ = 0;
     uint64_t last_command_ = 0;
+    uint64_t useless_ = 0;
     uint64_t commit_ = 0;
     int64_t timer_us_ = 0;
     int64_t abstains_until_us_ = 0;

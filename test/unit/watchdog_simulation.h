@@ -45,6 +45,18 @@ class Machine final : private Surroundings, private PeerNetwork, private ModelEn
         agreed_.clear();
     }
 
+    struct Snapshot {
+        ModelDisk disk;
+        std::optional<MemberRecord> record;
+        std::string agreed;
+    };
+    Snapshot snapshot() const { return {.disk = disk_, .record = record_, .agreed = agreed_}; }
+    void restore(const Snapshot &snapshot) {
+        disk_ = snapshot.disk;
+        record_ = snapshot.record;
+        agreed_ = snapshot.agreed;
+    }
+
     int64_t now_us() const override;
     int64_t wall_us() const override { return simulation_now() + wall_offset_us; }
     bool runs() const { return participant_ != nullptr; }

@@ -59,6 +59,7 @@ struct WatchdogView {
     int64_t since_us = 0;    // when that one began to lead, as seen here, or when nobody led any more; 0 = not known
     FixedText<400> reason;   // why nobody leads; empty: somebody does
     FixedText<200> kept_out; // which other is refused, or refuses this one, and why; empty: none
+    FixedText<200> hindrance; // why this one cannot follow a leader, also shown as `kept_out`; empty: it can
     std::array<PeerView, kPeerPlaces> peers{};
 };
 

@@ -26,6 +26,7 @@ struct WatchdogReport {
     std::string_view state_name = {}; // DISABLED, JOINING, ISOLATED, STANDBY or LEADER
     std::string reason = {};          // why nobody leads; empty: somebody does, or there is no watchdog
     std::string kept_out = {};        // as WatchdogView::kept_out
+    std::string hindrance = {};       // as WatchdogView::hindrance
     bool quorum = false;
     int self = -1;
     const PeerReport *leader() const;

@@ -84,6 +84,9 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     if (!watchdog.reason.empty()) {
         add("no pgbalancer leads the others: " + watchdog.reason);
     }
+    if (!watchdog.hindrance.empty()) {
+        add(watchdog.hindrance);
+    }
     for (const PeerReport &peer : watchdog.peers) {
         if (peer.view.voter && peer.view.state == PeerState::lost) {
             add("pgbalancer " + std::to_string(peer.number) + " is lost");

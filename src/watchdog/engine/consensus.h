@@ -64,6 +64,9 @@ class Consensus {
 
     // The last command that its disk had at the start, agreed or not; 0 = none.
     virtual uint64_t last_command_at_start() const = 0;
+    // How many messages of a leader in a row, with entries or without, have left this member short of what is
+    // committed, and have brought it no closer. A slow disk does not count.
+    virtual uint64_t useless_appends() const = 0;
 
     // Until this time (monotonic_now_us) no vote for another leaves this one, and it does not stand for election,
     // unless the leader itself has asked for a successor. An earlier time than before changes nothing. Leases rest on

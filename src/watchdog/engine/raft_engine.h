@@ -63,6 +63,7 @@ class RaftEngine final : public Consensus {
     uint64_t leader() const override;
     std::vector<Member> members() const override;
     uint64_t last_command_at_start() const override { return guard_.last_command_at_start(); }
+    uint64_t useless_appends() const override { return guard_.useless_appends(); }
     void abstain(int64_t until_us) override;
 
     void propose(std::string_view command, Done done) override;

@@ -144,12 +144,25 @@ void RaftIoGuard::on_message(raft_io *io, raft_message *message) {
         guard.asked_for_ = stands ? engine->current_term : 0;
         return;
     }
+    if (message->type == RAFT_APPEND_ENTRIES && message->append_entries.term >= engine->current_term) {
+        const raft_index committed_at_leader = message->append_entries.leader_commit;
+        guard.receive_(io, message);
+        guard.note_append(engine->commit_index, committed_at_leader);
+        return;
+    }
     const bool asks = message->type == RAFT_REQUEST_VOTE && !message->request_vote.disrupt_leader;
     const bool helps = message->type == RAFT_REQUEST_VOTE_RESULT && !guard.was_asked(engine->current_term);
     if ((!asks && !helps) || !guard.abstains(io)) {
         const MayVote vote(*static_cast<struct raft *>(io->data), message->type == RAFT_REQUEST_VOTE);
         guard.receive_(io, message);
     }
+}
+
+// A leader that is wrong about this member's log sends what is refused, or the same entries again and again.
+void RaftIoGuard::note_append(raft_index committed_here, raft_index committed_at_leader) {
+    const bool useless = committed_here <= most_committed_ && most_committed_ < committed_at_leader;
+    useless_appends_ = useless ? useless_appends_ + 1 : 0;
+    most_committed_ = std::max(most_committed_, committed_here);
 }
 
 // ---- What goes to peers and to the disk ----

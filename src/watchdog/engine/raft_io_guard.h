@@ -34,6 +34,7 @@ class RaftIoGuard {
     void outlive() { outlives_ = true; }
 
     raft_index last_command_at_start() const { return last_command_; }
+    uint64_t useless_appends() const { return useless_appends_; }
     // Why this member must end, such as what its disk did not do; empty: nothing has failed.
     const std::string &failure() const { return failure_; }
     void fail(const std::string &why) { failure_ = failure_.empty() ? why : failure_; }
@@ -54,12 +55,15 @@ class RaftIoGuard {
     static int set_vote(raft_io *io, raft_id member);
     static int truncate(raft_io *io, raft_index index);
 
+    void note_append(raft_index committed_here, raft_index committed_at_leader);
     bool abstains(const raft_io *io) const;
     bool was_asked(raft_term term) const { return term == asked_for_; }
     int check(const raft_io *io, int status);
 
     raft_io plain_{};
     raft_index last_command_ = 0;
+    uint64_t useless_appends_ = 0; // in a row
+    raft_index most_committed_ = 0;
     raft_io_tick_cb tick_ = nullptr;
     raft_io_recv_cb receive_ = nullptr;
     raft_time abstains_until_ = 0;

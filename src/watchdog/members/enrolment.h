@@ -43,6 +43,9 @@ class Enrolment {
     // For people: why it does not take part yet; empty: it does.
     const std::string &obstacle() const { return obstacle_; }
 
+    // The engine could not be started on this disk; obstacle() says why.
+    bool has_failed() const { return failed_us_ != 0; }
+
     // This one does not vote any more, and ends.
     void note_left();
     // It votes: the leader has said so.

@@ -86,4 +86,27 @@ MemberChange next_change(int self, std::span<const Consensus::Member> members, c
     return {.step = MemberStep::none, .member = 0, .voters = voters};
 }
 
+void OldLogWatch::look(uint64_t useless, int64_t now_us) {
+    constexpr int64_t kPeriodUs = 100'000;
+    if (useless == 0 || useless < useless_) {
+        *this = {};
+    } else if (useless > useless_ && now_us - counted_us_ >= kPeriodUs) {
+        useless_ = useless;
+        counted_us_ = now_us;
+        periods_++;
+    }
+}
+
+bool OldLogWatch::found() const {
+    constexpr int kPeriods = 20;
+    return periods_ >= kPeriods;
+}
+
+bool can_join_anew(int self, Voters voters, Voters current) {
+    const Voters others = voters & ~voter(self);
+    const int ready = std::popcount(others & current);
+    // One of two goes on alone when the other has an empty directory, see Enrolment.
+    return ready >= majority_of(voters) || (std::popcount(others) == 1 && ready == 1);
+}
+
 } // namespace pgbalancer

@@ -54,4 +54,25 @@ MemberChange next_change(int self, std::span<const Consensus::Member> members, c
 
 Voters voters_among(std::span<const Consensus::Member> members);
 
+// ---- A directory that was restored from an older copy ----
+
+// A leader relies on what a member has acknowledged. A member that has lost such entries never catches up with that
+// leader. It may have lost votes as well, so it must not vote, and joins anew under another identity.
+class OldLogWatch {
+  public:
+    // With Consensus::useless_appends(), at every turn.
+    void look(uint64_t useless, int64_t now_us);
+    // Such messages have come for longer than a leader needs to find the end of a log that is merely behind.
+    bool found() const;
+
+  private:
+    uint64_t useless_ = 0;
+    int64_t counted_us_ = 0;
+    int periods_ = 0; // with more of them; a burst after a pause is one
+};
+
+// Whether the others can replace this member's identity without its vote. `voters`: as the leader knows them.
+// `current`: the other peers that are alive and know all that the leader knows, the leader among them.
+bool can_join_anew(int self, Voters voters, Voters current);
+
 } // namespace pgbalancer

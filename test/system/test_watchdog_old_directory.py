@@ -1,0 +1,93 @@
+"""A pgbalancer starts with an older copy of its work_dir, as after a restored snapshot."""
+
+import shutil
+import signal
+
+import pytest
+
+from support.bctl import Bctl
+from support.peers import Peers
+from support.rest_client import RestClient
+
+pytestmark = [pytest.mark.pooler_only, pytest.mark.timeout(120)]
+
+
+@pytest.fixture
+def make_peers(session_directory, cluster):
+    made = []
+
+    def make(count):
+        made.append(Peers(session_directory, cluster, count))
+        made[0].start()
+        await_whole(made[0])
+        return made[0]
+
+    yield make
+    for peers in made:
+        peers.stop()
+
+
+def ask(balancer, path: str) -> dict:
+    return RestClient(balancer.rest_port).get(f"/api/v1/{path}").json
+
+
+def await_whole(peers) -> None:
+    def whole():
+        told = [ask(balancer, "watchdog") for balancer in peers.balancers]
+        assert all(one["writes"] and one["state"] in ("LEADER", "STANDBY") for one in told), told
+        assert all(peer["votes"] for one in told for peer in one["nodes"]), told
+        return len({one["revision"] for one in told}) == 1
+
+    peers.wait_for(whole, 40, "all vote and accept writes")
+
+
+def set_back(peers, balancer, signum: int) -> None:
+    """Leaves it stopped, with a directory that lacks a change which it has acknowledged."""
+    directory, copy = balancer.directory / "watchdog", balancer.directory / "copy"
+    balancer.stop(signum)
+    shutil.copytree(directory, copy)
+    balancer.start()
+    await_whole(peers)
+    assert RestClient(balancer.rest_port).post("/api/v1/nodes/0/weight", {"weight": 7}).status == 200
+    await_whole(peers)
+    balancer.stop(signum)
+    shutil.rmtree(directory)
+    copy.rename(directory)
+
+
+@pytest.mark.parametrize(
+    "count, signum",
+    [
+        pytest.param(3, signal.SIGINT, id="stopped"),
+        pytest.param(3, signal.SIGQUIT, id="killed", marks=pytest.mark.long),
+        pytest.param(2, signal.SIGQUIT, id="one of two", marks=pytest.mark.long),
+    ],
+)
+def test_it_catches_up_by_itself(make_peers, count, signum):
+    peers = make_peers(count)
+    restored = peers.balancers[(peers.await_leader() + 1) % count]
+    set_back(peers, restored, signum)
+    restored.launch()
+    peers.wait_for(restored.serves, 20, "it has started")
+    await_whole(peers)
+    assert ask(restored, "nodes/0")["weight"] == 7
+
+
+@pytest.mark.long
+def test_it_says_why_it_waits_while_the_others_are_no_majority(make_peers):
+    peers = make_peers(3)
+    leader = peers.await_leader()
+    restored, third = (peers.balancers[(leader + step) % 3] for step in (1, 2))
+    set_back(peers, restored, signal.SIGQUIT)
+    restored.launch()
+    peers.wait_for(lambda: restored.serves() and ask(restored, "watchdog")["term"] > 0, 20, "it hears the leader")
+    third.stop(signal.SIGQUIT)
+
+    why = "has an old copy of work_dir/watchdog"
+    peers.wait_for(lambda: why in ask(restored, "health")["reason"], 20, "health says why")
+    assert why in restored.log_text()
+    assert why in Bctl(restored.directory, f"--port={restored.rest_port}")("watchdog").out
+    peers.wait_for(lambda: ask(peers.balancers[leader], "health")["status"] == "degraded", 20, "the leader knows")
+
+    third.start()
+    await_whole(peers)
