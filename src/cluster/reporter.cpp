@@ -1,5 +1,6 @@
 #include "cluster/reporter.h"
 
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/words.h"
 
@@ -40,7 +41,8 @@ bool Reporter::await_leave(int node) {
     report(OperationStep::promoting, percent_, node, {});
     while (supervisor_lives()) {
         pollfd readable{.fd = control_.fd(), .events = POLLIN, .revents = 0};
-        poll(&readable, 1, kPatienceMs);
+        heartbeat();
+        poll(&readable, 1, static_cast<int>(kHeartbeatPeriod.count()));
         const auto received = control_.receive();
         if (received && *received && (*received)->type == ControlType::proceed) {
             return true;
@@ -55,6 +57,7 @@ void Reporter::report(OperationStep step, int percent, int node, std::string_vie
         .id = operation_, .step = step, .percent = static_cast<uint8_t>(percent), .node = node, .text = {}};
     shortened(text, sizeof body.text - 1).copy(body.text, sizeof body.text - 1);
     while (!control_.send_body(ControlType::operation_report, body)) {
+        const BlockingCall waiting;
         pollfd writable{.fd = control_.fd(), .events = POLLOUT, .revents = 0};
         if (!supervisor_lives() || poll(&writable, 1, kPatienceMs) <= 0) {
             alone_ = true;

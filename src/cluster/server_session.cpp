@@ -1,6 +1,7 @@
 #include "cluster/server_session.h"
 
 #include "common/clock.h"
+#include "common/heartbeat.h"
 #include "common/number_text.h"
 #include "server/environment.h"
 
@@ -64,7 +65,8 @@ void ServerSession::ask_all(std::span<Question> questions, std::chrono::millisec
         // libpq may have closed a socket and not said so yet, or a password cannot be had: there is nothing to wait
         // for.
         const bool closed = std::ranges::any_of(watched, [](const pollfd &one) { return one.fd < 0; });
-        poll(watched.data(), watched.size(), closed ? 0 : static_cast<int>(left.count()));
+        heartbeat();
+        poll(watched.data(), watched.size(), closed ? 0 : static_cast<int>(std::min(left, kHeartbeatPeriod).count()));
         size_t at = 0;
         for (Question &question : questions) {
             if (question.server->question_ == nullptr) {
@@ -130,6 +132,7 @@ void ServerSession::log_in(const char *password) {
         host_.c_str(),           address_.c_str(),       port_.c_str(), user.c_str(),     password,
         login_.database.c_str(), "pgbalancer operation", "disable",     tls_.mode_name(), tls_.ca_cert.c_str(),
         tls_.crl_file.c_str(),   tls_.cert.c_str(),      key.c_str(),   options.c_str(),  nullptr};
+    const BlockingCall lookup; // without an address, libpq looks the name up
     connection_.reset(PQconnectStartParams(keywords, values, 0));
     stage_ = Stage::connecting;
     wanted_ = POLLOUT;

@@ -7,6 +7,7 @@
 #include "cluster/reporter.h"
 #include "cluster/server_session.h"
 #include "common/clock.h"
+#include "common/heartbeat.h"
 #include "server/conninfo.h"
 #include "server/environment.h"
 #include "server/sql_text.h"
@@ -92,6 +93,7 @@ bool await(Condition done, std::chrono::milliseconds timeout, std::chrono::milli
     constexpr std::chrono::nanoseconds kLongestPause = std::chrono::milliseconds(100);
     const auto began = monotonic_now();
     while (!done()) {
+        heartbeat();
         const auto waited = monotonic_now() - began;
         if (waited >= timeout) {
             return false;

@@ -230,6 +230,10 @@ inline constexpr Parameter kPooler[] = {
     {"connect_timeout", timeouts, milliseconds(&Config::connect_timeout, 0ms, kLongest), "10s", kReload,
      "How long connecting to a server may take, login included.",
      "0 means no limit."},
+    {"child_response_timeout", timeouts, seconds(&Config::child_response_timeout, 0ms, 24h), "10s", kReload,
+     "How long a process of pgbalancer may stand still before the supervisor kills and replaces it.",
+     "The clients of a worker that is killed lose their connections. Less than 3 s counts as 3 s. 0 means never, for a "
+     "debugger; the log and health still name the process."},
     {"authentication_timeout", timeouts, seconds(&Config::authentication_timeout, 0ms, kLongest), "1min", kReload,
      "How long a client may take to log in.",
      "0 means no limit."},

@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/event_loop.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/words.h"
 #include "config/config_loader.h"
@@ -52,6 +53,7 @@ class Health final : public NodeChecker::Owner,
         sample_positions();
         defaults_.emplace(loop_, shared_, addresses_, config_);
         discovery_.configure(config_);
+        HeartbeatTimer heart(loop_);
         while (!exit_code_ && loop_.turn()) {
         }
         return exit_code_.value_or(1);

@@ -1,6 +1,7 @@
 #include "main/authenticator.h"
 
 #include "common/event_loop.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/passed_descriptor.h"
 #include "config/config_loader.h"
@@ -51,6 +52,7 @@ class Authenticator {
         if (!control_.send(ControlType::ready)) {
             return 1;
         }
+        HeartbeatTimer heart(loop_);
         while (!exit_code_ && loop_.turn()) {
         }
         for (Inquiry &inquiry : inquiries_) {

@@ -28,12 +28,17 @@ constexpr auto kRememberDelay = 200ms;
 } // namespace
 
 Supervisor::Supervisor(Config config, Parts parts)
-    : config_(std::move(config)), parts_(std::move(parts)), shared_(parts_.shared),
+    : config_(std::move(config)), parts_(std::move(parts)), shared_(parts_.shared), watch_(shared_.heartbeats()),
       state_(StateFile::path_in(config_.work_dir)), nodes_(shared_, config_, state_.restore(shared_, config_)),
-      operations_({.loop = loop_, .shared = shared_, .nodes = nodes_, .title = parts_.title, .config = config_}),
+      operations_({.loop = loop_,
+                   .shared = shared_,
+                   .nodes = nodes_,
+                   .title = parts_.title,
+                   .config = config_,
+                   .watch = &watch_}),
       scheduler_(shared_, nodes_, operations_), requests_(loop_, shared_, nodes_, operations_, scheduler_, *this),
-      address_({.loop = loop_, .shared = shared_, .title = parts_.title, .config = config_}),
-      passwords_(loop_, parts_.title), leadership_(loop_, shared_),
+      address_({.loop = loop_, .shared = shared_, .title = parts_.title, .config = config_, .watch = &watch_}),
+      passwords_(loop_, parts_.title, watch_), leadership_(loop_, shared_),
       children_(
           {.workers = config_.num_init_children, .watchdog = config_.use_watchdog, .restapi = config_.enable_rest_api},
           *this),
@@ -68,6 +73,7 @@ int Supervisor::run() {
     update_status();
     look_at_nodes();
     remember();
+    on_tick();
     while (!finished_ && loop_.turn()) {
         if (seat_) {
             seat_->look();
@@ -117,7 +123,9 @@ void Supervisor::on_child_signal(int) {
         if (pid <= 0) {
             return;
         }
+        watch_.remove(pid);
         reap(pid, status);
+        publish_silence();
     }
 }
 
@@ -304,6 +312,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
 
 void Supervisor::on_ready(ChildRecord &child) {
     child.ready = true;
+    publish_silence();
     if (child.kind == ChildKind::worker && child.running()) {
         shared_.worker(child.index).state.store(static_cast<uint32_t>(WorkerState::serving), std::memory_order_release);
     }

@@ -14,6 +14,7 @@
 #include "main/operations/cluster_operations.h"
 #include "main/operations/scheduler.h"
 #include "main/process/child_process.h"
+#include "main/process/child_watch.h"
 #include "main/process/daemon.h"
 #include "main/process/inbox.h"
 #include "main/process/listeners.h"
@@ -84,6 +85,8 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     void replace(ChildRecord &child, const SpawnDecision &decision);
     void give_another_chance();
     void kill_child(const ChildRecord &child);
+    void on_tick();
+    void publish_silence();
     void on_child_message(ChildRecord &child, ControlMessage message) override;
     void on_child_lost(ChildRecord &child, const Error &why) override;
     void on_child_timer(ChildRecord &child) override;
@@ -142,6 +145,7 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     std::vector<UniqueFd> bells_;               // with use_watchdog: its process's, then the workers'
     std::deque<Inbox> inboxes_;                 // by worker; none: there is only one
     ControlChannel::Pair questions_;            // workers' end, the authenticator's
+    ChildWatch watch_;
     StateFile state_;
     NodeTable nodes_;
     ClusterOperations operations_;
@@ -154,6 +158,7 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     ProcessTable children_; // after those who answer them
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;
+    TimerEvent tick_;
     TimerEvent shutdown_timer_;
     TimerEvent remember_timer_;
     TimerEvent node_timer_; // when time alone changes a node's state

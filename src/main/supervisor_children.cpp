@@ -3,6 +3,8 @@
 #include "common/bell.h"
 #include "common/clock.h"
 #include "common/log.h"
+#include "common/words.h"
+#include "main/process/silence_policy.h"
 #include "main/supervisor.h"
 
 #include <cerrno>
@@ -196,6 +198,25 @@ void Supervisor::kill_child(const ChildRecord &child) {
     if (child.running() && kill(child.pid(), SIGKILL) != 0) {
         log_at(LogLevel::error, "cannot kill %s: %s", child.name().c_str(), strerror(errno));
     }
+}
+
+// The timer is armed anew each time, so that no tick is made up for after a pause.
+void Supervisor::on_tick() {
+    // A fast shutdown has a limit of its own.
+    const bool kills = !stopping_ || *stopping_ == ShutDownMode::smart;
+    watch_.tick(kills ? config_.child_response_timeout : 0ms);
+    publish_silence();
+    shared_.supervision().looked_monotonic_us.store(monotonic_now_us(), std::memory_order_relaxed);
+    tick_.arm<&Supervisor::on_tick>(loop_, kSupervisorTick, this);
+}
+
+void Supervisor::publish_silence() {
+    const ChildRecord &health = children_.health();
+    const bool away = watch_.is_silent(health.pid()) || (service_ready_ && !health.ready);
+    shared_.supervision().health_is_away.store(away, std::memory_order_relaxed);
+    FixedText<128> names;
+    names.set(shortened(watch_.silent_names(), names.kMost));
+    shared_.supervision().silent_children.write(names);
 }
 
 void Supervisor::on_child_message(ChildRecord &child, ControlMessage message) {

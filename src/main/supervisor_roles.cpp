@@ -35,6 +35,7 @@ ChildSpec Supervisor::role_of(const ChildRecord &child, UniqueFd &control) {
         break;
     }
     spec.left_files = parts_.left_files;
+    spec.watch = &watch_;
     spec.keep.push_back(control.get());
     return spec;
 }

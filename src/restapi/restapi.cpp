@@ -2,6 +2,7 @@
 
 #include "common/clock.h"
 #include "common/event_loop.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "config/config_loader.h"
 #include "config/log_options.h"
@@ -51,6 +52,7 @@ class RestApi {
         if (!control_.send(ControlType::ready)) {
             return kExitRestart;
         }
+        HeartbeatTimer heart(loop_);
         while (!exit_code_ && loop_.turn()) {
             api_.server().reap();
         }

@@ -3,6 +3,7 @@
 #include "common/bell.h"
 #include "common/clock.h"
 #include "common/file_text.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/system_error.h"
 #include "config/config_loader.h"
@@ -93,7 +94,12 @@ class WatchdogProcess final : private Surroundings {
         uv_prepare_start(before_waiting_.get(), [](uv_prepare_t *event) noexcept {
             static_cast<WatchdogProcess *>(event->data)->on_turn_end();
         });
-        tick_.arm<&WatchdogProcess::turn>(&loop_, Participant::kTick, this, true);
+        tick_.arm<&WatchdogProcess::on_tick>(&loop_, Participant::kTick, this, true);
+    }
+
+    void on_tick() {
+        heartbeat();
+        turn();
     }
 
     void on_turn_end() {

@@ -2,6 +2,7 @@
 
 #include "child/worker/worker_process.h"
 #include "common/clock.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "config/config_loader.h"
 #include "config/log_options.h"
@@ -120,6 +121,7 @@ void WorkerProcess::send_all() {
 }
 
 void WorkerProcess::on_tick() {
+    heartbeat();
     tick_cancels();
     pools().tick(now_ms());
     uint32_t active = 0;

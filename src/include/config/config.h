@@ -124,6 +124,7 @@ struct Config {
     unsigned unix_socket_permissions = 0777;
     std::string unix_socket_group; // empty = unchanged
     int num_init_children = 0;     // workers; `auto` is already resolved to the number of cores
+    std::chrono::milliseconds child_response_timeout{10000}; // 0 = no child is replaced for its silence
     UseOfRing io_uring = UseOfRing::automatic;
     int max_pool = 32;                   // server connections per worker, over all nodes together
     int max_client_conn = 10000;         // clients, over all workers

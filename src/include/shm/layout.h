@@ -367,6 +367,20 @@ inline constexpr uint64_t kRenewals = 64;
 // Names, as SharedState::name_key(); 0 = an unused place.
 using NameKeysShm = std::array<std::atomic<uint64_t>, 64>;
 
+// ---- The supervisor and its children ---------------------------------------------------------------
+
+// Written by one child, see common/heartbeat.h. The supervisor gives each child one that is free.
+using HeartbeatShm = std::atomic<uint32_t>;
+inline constexpr uint32_t kMostOtherChildren = 16; // than workers
+
+// What keeps this instance from doing its work, as the supervisor finds it once a second.
+struct SupervisionShm {
+    std::atomic<int64_t> looked_monotonic_us{0}; // 0 = never
+    SeqlockShm<FixedText<128>> silent_children;  // their names; empty: all respond
+    std::atomic<bool> health_is_away{false};     // the health process is silent, or is being replaced
+    SeqlockShm<FixedText<64>> storage_error;     // why work_dir cannot be written, as strerror() says; empty: it can
+};
+
 // ---- The segment ----------------------------------------------------------------------------------
 
 struct alignas(kCacheLineBytes) SegmentShm {
@@ -416,6 +430,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     alignas(kCacheLineBytes) RobustMutexShm mutex;
     // The other pgbalancers.
     WatchdogShm watchdog;
+    SupervisionShm supervision;
 };
 
 struct SharedStateSizes {
@@ -426,6 +441,7 @@ struct SharedStateSizes {
     uint32_t spare_nodes = 0; // that may be added later
 
     constexpr uint32_t node_places() const { return nodes + spare_nodes; }
+    constexpr uint32_t children() const { return workers + kMostOtherChildren; }
     // Each client has one user and one database, and one worker has room for all clients.
     constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMostLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
@@ -433,7 +449,7 @@ struct SharedStateSizes {
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
-    uint64_t clients, terminations;
+    uint64_t clients, terminations, heartbeats;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_places, clients_at_door,
         failed_logins, operations, events, schedules, role_members, total;
 
@@ -459,6 +475,7 @@ struct SegmentLayout {
         layout.schedules = place(uint64_t{schedule_places(sizes)} * sizeof(ScheduleShm));
         layout.role_members = place(sizeof(RoleMembersShm));
         layout.terminations = place(sizeof(TerminationsShm));
+        layout.heartbeats = place(uint64_t{sizes.children()} * sizeof(HeartbeatShm));
         layout.clients = place(uint64_t{sizes.workers} * sizes.sessions_per_worker * sizeof(ClientShm));
         layout.total = offset;
         return layout;

@@ -16,6 +16,7 @@
 #include <cstdint>
 #include <optional>
 #include <span>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -243,6 +244,15 @@ class SharedState {
 
     // -- The other pgbalancers, see watchdog_layout.h.
     WatchdogShm &watchdog() const { return segment().watchdog; }
+
+    // -- The supervisor and its children.
+    SupervisionShm &supervision() const { return segment().supervision; }
+    std::span<HeartbeatShm> heartbeats() const { return {table<HeartbeatShm>(layout_.heartbeats), sizes_.children()}; }
+    // Why the state cannot be stored in work_dir; empty: it can.
+    std::string storage_error() const {
+        FixedText<64> error;
+        return supervision().storage_error.read(error) ? std::string(error.view()) : std::string();
+    }
 
     // -- Operations. The supervisor publishes each anew as it proceeds; `id` tells where.
     void publish_operation(const Operation &operation);

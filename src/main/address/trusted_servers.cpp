@@ -1,5 +1,6 @@
 #include "main/address/trusted_servers.h"
 
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "main/address/ping.h"
 #include "main/process/command_process.h"
@@ -49,6 +50,7 @@ class TrustedServer {
         hints.ai_socktype = SOCK_DGRAM;
         hints.ai_flags = AI_ADDRCONFIG;
         addrinfo *found = nullptr;
+        const BlockingCall lookup;
         if (getaddrinfo(name_.c_str(), nullptr, &hints, &found) != 0) {
             return;
         }
@@ -123,7 +125,8 @@ int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &wa
     if (!program.asks("127.0.0.1")) {
         log_at(LogLevel::error, "trusted_servers are not asked: it takes CAP_NET_RAW, a group of this account in "
                                 "net.ipv4.ping_group_range, or the program ping");
-        is_dismissed(order, -1);
+        while (!is_dismissed(order, static_cast<int>(kHeartbeatPeriod.count()))) {
+        }
     }
     while (!is_dismissed(order, kPauseMs)) {
         judge.hear(std::ranges::any_of(servers, [&](const std::string &server) { return program.asks(server); }));

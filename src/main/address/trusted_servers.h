@@ -16,8 +16,9 @@ namespace pgbalancer {
 
 class TrustedServers {
   public:
-    // Both must outlive this.
-    TrustedServers(ProcessTitle &title, WatchdogShm &watchdog) : process_(title), watchdog_(watchdog) {}
+    // All must outlive this.
+    TrustedServers(ProcessTitle &title, ChildWatch *watch, WatchdogShm &watchdog)
+        : process_(title, watch), watchdog_(watchdog) {}
 
     // Has these asked from now on. To be called again and again: a process that was lost is replaced.
     void ask(const std::vector<std::string> &servers, int64_t now_us);

@@ -28,7 +28,7 @@ constexpr std::chrono::microseconds kUnfit = 60s;
 
 VirtualAddress::VirtualAddress(Parts parts)
     : parts_(parts), watchdog_(parts.shared.watchdog()), address_(virtual_address_in(parts.config)),
-      trusted_(parts.title, watchdog_), commands_(parts.title) {}
+      trusted_(parts.title, parts.watch, watchdog_), commands_(parts.title, parts.watch) {}
 
 void VirtualAddress::begin() {
     if (!parts_.config.use_watchdog) {

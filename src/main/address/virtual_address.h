@@ -27,6 +27,7 @@ class VirtualAddress {
         SharedState &shared;
         ProcessTitle &title;
         const Config &config;
+        ChildWatch *watch = nullptr; // see ChildSpec
     };
     explicit VirtualAddress(Parts parts);
 

@@ -374,6 +374,7 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
     }
     ChildSpec spec;
     spec.role = "operation";
+    spec.watch = parts_.watch;
     spec.keep.push_back(ends->child_end.get());
     spec.body = [&] {
         CommandProcess commands(outside_socket());

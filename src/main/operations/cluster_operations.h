@@ -31,6 +31,7 @@
 
 namespace pgbalancer {
 
+class ChildWatch;
 class ProcessTitle;
 
 // With other pgbalancers only the one that leads begins an operation, once all have agreed on it, and a standby is
@@ -44,6 +45,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         NodeTable &nodes;
         ProcessTitle &title;
         const Config &config; // the one in force, also after a reload
+        ChildWatch *watch = nullptr; // see ChildSpec
     };
 
     // Numbers go on from the last operation in shared memory, which may be an earlier supervisor's.

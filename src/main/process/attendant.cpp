@@ -1,5 +1,6 @@
 #include "main/process/attendant.h"
 
+#include "common/heartbeat.h"
 #include "common/system_error.h"
 #include "main/process/child_process.h"
 
@@ -22,6 +23,7 @@ Status Attendant::start(const std::string &role, const std::function<int(int)> &
     spec.keep = std::move(keep);
     spec.keep.push_back(theirs.get());
     spec.keeps_network_rights = true;
+    spec.watch = watch_;
     spec.body = [&] { return body(theirs.get()); };
     const Result<pid_t> pid = fork_child(title_, spec);
     if (!pid) {
@@ -42,6 +44,7 @@ bool Attendant::reap(pid_t pid) {
 }
 
 bool is_dismissed(int order, int wait_ms) {
+    heartbeat();
     pollfd closed{.fd = order, .events = 0, .revents = 0};
     return poll(&closed, 1, wait_ms) > 0;
 }

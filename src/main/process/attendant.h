@@ -15,11 +15,13 @@
 
 namespace pgbalancer {
 
+class ChildWatch;
 class ProcessTitle;
 
 class Attendant {
   public:
-    explicit Attendant(ProcessTitle &title) : title_(title) {}
+    // `watch`: see ChildSpec.
+    Attendant(ProcessTitle &title, ChildWatch *watch) : title_(title), watch_(watch) {}
 
     // `body` runs in the new process and returns its exit code. It is handed the descriptor that closes, and has those
     // in `keep` besides.
@@ -33,11 +35,12 @@ class Attendant {
 
   private:
     ProcessTitle &title_;
+    ChildWatch *watch_;
     pid_t pid_ = 0;
     UniqueFd order_;
 };
 
-// In that process: whether it is to finish. Waits that long for it.
+// In that process: whether it is to finish. Waits that long for it, a second at most, and is a heartbeat.
 bool is_dismissed(int order, int wait_ms = 0);
 
 } // namespace pgbalancer

@@ -1,9 +1,11 @@
 #include "main/process/child_process.h"
 
 #include "common/descriptors.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/rights.h"
 #include "common/unique_fd.h"
+#include "main/process/child_watch.h"
 #include "main/process/process_title.h"
 
 #include <algorithm>
@@ -60,6 +62,10 @@ bool supervisor_died(const UniqueFd &supervisor, pid_t pid, bool ordered) {
     return poll(&state, 1, ordered ? 0 : kMomentMs) > 0;
 }
 
+std::string title_of(const ChildSpec &spec) {
+    return spec.number < 0 ? spec.role : spec.role + " " + std::to_string(spec.number);
+}
+
 [[noreturn]] void run_child(ProcessTitle &title, const ChildSpec &spec, pid_t supervisor) {
     reset_signals();
     // Who is stopped does not see the supervisor die, and would keep its port from a successor.
@@ -69,7 +75,7 @@ bool supervisor_died(const UniqueFd &supervisor, pid_t pid, bool ordered) {
     if (!spec.keeps_network_rights) {
         give_up_network_rights();
     }
-    title.set(spec.number < 0 ? spec.role : spec.role + " " + std::to_string(spec.number));
+    title.set(title_of(spec));
     log_set_role(spec.role, spec.number);
     const UniqueFd watched(static_cast<int>(syscall(SYS_pidfd_open, supervisor, 0)));
     const int code = spec.body();
@@ -93,14 +99,19 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
     // What is still buffered would be written twice.
     fflush(nullptr);
     const pid_t supervisor = getpid();
+    HeartbeatShm *beats = spec.watch == nullptr ? nullptr : spec.watch->free_heartbeat();
     const pid_t pid = fork();
     if (pid == 0) {
+        use_heartbeat(beats);
         run_child(title, spec, supervisor);
     }
     const int error = errno;
     sigprocmask(SIG_SETMASK, &before, nullptr);
     if (pid < 0) {
         return Error{.message = std::string("cannot fork: ") + strerror(error), .sqlstate = {}};
+    }
+    if (beats != nullptr) {
+        spec.watch->add(pid, title_of(spec), *beats);
     }
     return pid;
 }

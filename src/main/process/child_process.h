@@ -14,6 +14,7 @@
 
 namespace pgbalancer {
 
+class ChildWatch;
 class ProcessTitle;
 
 struct ChildSpec {
@@ -23,6 +24,7 @@ struct ChildSpec {
     std::function<int()> body;            // runs in the child; returns the exit code
     std::span<const LeftFile> left_files; // the child removes these when it ends because the supervisor was killed
     bool keeps_network_rights = false;    // see rights.h
+    ChildWatch *watch = nullptr;          // kills it when it has no heartbeat (common/heartbeat.h); null: nobody does
 };
 
 // Forks. In the child: signals that a terminal or service manager sends to everybody are ignored (orders come over the

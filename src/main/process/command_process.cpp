@@ -1,6 +1,7 @@
 #include "main/process/command_process.h"
 
 #include "common/clock.h"
+#include "common/heartbeat.h"
 #include "common/unique_fd.h"
 #include "main/process/command_child.h"
 #include "main/process/outside_command.h"
@@ -105,6 +106,7 @@ Status CommandProcess::run(const Command &command, Listener &listener) {
     std::string why;
     int status = 0;
     while (waitpid(pid, &status, WNOHANG) == 0) {
+        heartbeat();
         const bool late = command.timeout > 0ms && monotonic_now() - began >= command.timeout;
         if (why.empty() && (late || !listener.go_on())) {
             why = late ? "did not end within " + std::to_string(command.timeout.count()) + " ms" : "was given up";

@@ -1,6 +1,7 @@
 #include "main/process/password_desk.h"
 
 #include "common/clock.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/private_socket.h"
 #include "common/random.h"
@@ -98,6 +99,7 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
     }
 
     int run() {
+        HeartbeatTimer heart(loop_);
         while (!dismissed_ && loop_.turn()) {
             ended_.clear();
             forget_gone();

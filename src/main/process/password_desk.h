@@ -18,7 +18,7 @@ namespace pgbalancer {
 // The supervisor's part: there is the process as long as there is a command.
 class PasswordDesk {
   public:
-    PasswordDesk(EventLoop &loop, ProcessTitle &title) : loop_(loop), process_(title) {}
+    PasswordDesk(EventLoop &loop, ProcessTitle &title, ChildWatch &watch) : loop_(loop), process_(title, &watch) {}
     ~PasswordDesk();
 
     // With this configuration from now on. Who has asked the former process asks the next one again.

@@ -34,6 +34,24 @@ bool is_usable_standby(const NodeReport &node) {
 
 bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
 
+// What the supervisor has found wrong with this instance, or with the supervisor itself.
+std::vector<std::string> own_problems(const SharedState &shared) {
+    constexpr int64_t kSupervisorSilenceUs = 5'000'000;
+    const SupervisionShm &supervision = shared.supervision();
+    std::vector<std::string> problems;
+    if (const int64_t looked_us = supervision.looked_monotonic_us.load(std::memory_order_relaxed);
+        looked_us != 0 && monotonic_now_us() - looked_us > kSupervisorSilenceUs) {
+        problems.emplace_back("the supervisor does not respond");
+    }
+    if (FixedText<128> names; supervision.silent_children.read(names) && !names.view().empty()) {
+        problems.push_back("a process does not respond: " + std::string(names.view()));
+    }
+    if (supervision.health_is_away.load(std::memory_order_relaxed)) {
+        problems.emplace_back("the servers are not being checked");
+    }
+    return problems;
+}
+
 struct HealthReport {
     std::string_view status;
     std::string reason; // empty = "ok"
@@ -48,6 +66,7 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     if (!any_worker_serves(shared)) {
         add("no worker serves clients");
     }
+    std::ranges::for_each(own_problems(shared), add);
     for (int i = 0; i < shared.worker_count(); i++) {
         if (shared.worker(i).workload.lacks_descriptors.load(std::memory_order_relaxed) != 0) {
             add("worker " + std::to_string(i) + " is short of file descriptors");

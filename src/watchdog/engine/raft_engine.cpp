@@ -1,6 +1,7 @@
 #include "watchdog/engine/raft_engine.h"
 
 #include "common/clock.h"
+#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/system_error.h"
 
@@ -189,6 +190,7 @@ Status RaftEngine::start() {
         return error("needs " + std::to_string(kFreeBytesToStart >> 20) + " MB of free disk space, and has " +
                      std::to_string(free_bytes >> 20));
     }
+    const BlockingCall reading_the_log;
     if (Status started = check(raft_start(&raft_)); !started) {
         return started;
     }

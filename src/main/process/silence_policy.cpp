@@ -1,0 +1,30 @@
+#include "main/process/silence_policy.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+std::chrono::nanoseconds add_silence(std::chrono::nanoseconds before, const ChildTick &tick) {
+    constexpr std::chrono::nanoseconds kWhole = kSupervisorTick;
+    constexpr std::chrono::nanoseconds kLeast = kWhole / 10;
+    if (tick.beat) {
+        return {};
+    }
+    if (tick.blocks) {
+        return before + kLeast;
+    }
+    // A child that got a little of the processor may be in the middle of a long turn on a busy machine. It is judged by
+    // the time that it got, which an endless loop uses up as well.
+    return before + (tick.processor_time.count() == 0 ? kWhole : std::clamp(tick.processor_time, kLeast, kWhole));
+}
+
+SilenceVerdict judge_silence(std::chrono::nanoseconds silence, std::chrono::milliseconds timeout) {
+    // One tick may fall between two beats.
+    constexpr std::chrono::milliseconds kSilent = 3 * kSupervisorTick;
+    if (silence < kSilent) {
+        return SilenceVerdict::responds;
+    }
+    return timeout.count() > 0 && silence >= timeout ? SilenceVerdict::kill : SilenceVerdict::silent;
+}
+
+} // namespace pgbalancer
