@@ -4,6 +4,7 @@
 #include "common/number_text.h"
 #include "common/words.h"
 #include "server/synchronous_names.h"
+#include "shm/watchdog_report.h"
 
 #include <algorithm>
 
@@ -20,6 +21,36 @@ std::vector<std::string> lines_of_answer(std::string_view answer) {
 }
 
 std::string numbered(const Subject &subject) { return "node " + std::to_string(subject.backend().id); }
+
+// ---- pgbalancer itself ----
+
+// Alone, pgbalancer needs no disk for a failover. Several have to write it to the logs of a majority first.
+std::string too_few_can_store(const Subject &subject) {
+    const SharedState *shared = subject.cluster.shared;
+    if (shared == nullptr || !subject.cluster.config.use_watchdog) {
+        return {};
+    }
+    const WatchdogReport watchdog = read_watchdog(*shared, true);
+    int voters = 0;
+    int able = 0;
+    std::string unable;
+    for (const PeerReport &peer : watchdog.peers) {
+        const bool own_error = peer.number == watchdog.self && !shared->storage_error().empty();
+        const bool no_disk = own_error || (peer.alive() && peer.view.no_disk);
+        voters += peer.view.voter ? 1 : 0;
+        able += peer.view.voter && peer.alive() && !no_disk ? 1 : 0;
+        unable += no_disk ? "pgbalancer " + std::to_string(peer.number) + " cannot write to its work_dir, " : "";
+    }
+    return unable.empty() || 2 * able > voters ? "" : unable + "and a failover has to be stored by a majority";
+}
+
+std::string health_stays_silent(const Subject &subject) {
+    const SharedState *shared = subject.cluster.shared;
+    return shared != nullptr && subject.cluster.config.child_response_timeout.count() == 0 &&
+                   shared->supervision().health_is_away.load(std::memory_order_relaxed)
+               ? "its loss would not be noticed: the health process does not respond, and is not replaced"
+               : "";
+}
 
 // ---- Following another primary ----
 
@@ -178,6 +209,15 @@ constexpr std::string_view kSynchronousHint =
     "list every server on every server, as in ANY 1 (server0, server1, server2)";
 
 constexpr Condition kConditions[] = {
+    {.name = "watchdog_disks",
+     .hinders = kHindersEveryFailover,
+     .problem = too_few_can_store,
+     .hint = "make room in work_dir, or make it writable"},
+    {.name = "health_process",
+     .hinders = kHindersEveryFailover,
+     .problem = health_stays_silent,
+     .hint = "set child_response_timeout"},
+
     {.name = "synchronous_standby_names", .question = "current_setting('synchronous_standby_names')"},
     // A user without pg_monitor sees the names, but not the state.
     {.name = "receivers",

@@ -108,7 +108,8 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     auto reloaded = hand_out(running, load);
     const Status kept = changes.empty() || !reloaded ? Status(Ok{}) : replace_file(path, *overrides, 0600);
     if (!reloaded || !kept) {
-        const Error &error = reloaded ? kept.error() : reloaded.error();
+        Error error = reloaded ? kept.error() : reloaded.error();
+        error.message += "; nothing was changed";
         log_at(LogLevel::error, "reload: %s", error.message.c_str());
         return error;
     }
@@ -144,13 +145,16 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
                        name.c_str());
             }
         }
-        const Status kept = replace_file(members_path(running.work_dir), members_text(reloaded->config.members), 0600);
-        if (!kept) {
-            log_at(LogLevel::warning, "after a restart these nodes are not known at once: %s",
-                   kept.error().message.c_str());
-        }
+        store_members(reloaded->config);
     }
     return reloaded;
+}
+
+void store_members(const Config &config) {
+    if (const Status kept = replace_file(members_path(config.work_dir), members_text(config.members), 0600); !kept) {
+        log_at(LogLevel::warning, "after a restart these nodes are not known at once: %s",
+               kept.error().message.c_str());
+    }
 }
 
 } // namespace pgbalancer

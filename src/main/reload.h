@@ -29,5 +29,7 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
 // `running` was read from.
 Result<Reloaded> reload_members(const Config &running, const std::string &text,
                                 const std::vector<DiscoveredNode> &members);
+// Writes config.members to work_dir. A failure is logged.
+void store_members(const Config &config);
 
 } // namespace pgbalancer

@@ -229,6 +229,24 @@ void Supervisor::remember() {
     state_.save(nodes_, shared_);
 }
 
+// What could not be written to work_dir is written when that is possible again.
+void Supervisor::check_storage() {
+    state_.check(nodes_, shared_);
+    if (status_outdated_) {
+        update_status();
+    }
+    const bool fails = !shared_.storage_error().empty();
+    if (!std::exchange(storage_failed_, fails) || fails) {
+        return;
+    }
+    if (!config_.members.empty()) {
+        store_members(config_);
+    }
+    if (seat_) {
+        seat_->on_configured(); // agreed parameters that were refused here are tried again
+    }
+}
+
 // Some of what is decided about nodes is due at a certain time.
 void Supervisor::look_at_nodes() {
     if (nodes_.look()) {
@@ -453,7 +471,8 @@ void Supervisor::update_status() {
                              std::to_string(children_.worker_count()) + " ready\n" +
                              "health: " + (children_.health().ready ? "ready" : "not ready") + "\n" +
                              nodes_.description();
-    if (Status written = parts_.status_file.write(text); !written) {
+    const Status written = parts_.status_file.write(text);
+    if (!std::exchange(status_outdated_, !written) && !written) {
         log_at(LogLevel::warning, "%s", written.error().message.c_str());
     }
 }

@@ -118,6 +118,7 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     void look_at_nodes() override;
     void remember_soon();
     void remember();
+    void check_storage();
     void on_nodes_changed() override;
 
     // What operators ask for
@@ -164,6 +165,8 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     TimerEvent node_timer_; // when time alone changes a node's state
 
     bool service_ready_ = false;
+    bool storage_failed_ = false;  // at the last tick
+    bool status_outdated_ = false; // the status file could not be written
     std::optional<ShutDownMode> stopping_;
     bool left_ = false; // the other pgbalancers, or the watchdog was told to
     bool others_told_ = false;

@@ -206,6 +206,7 @@ void Supervisor::on_tick() {
     const bool kills = !stopping_ || *stopping_ == ShutDownMode::smart;
     watch_.tick(kills ? config_.child_response_timeout : 0ms);
     publish_silence();
+    check_storage();
     shared_.supervision().looked_monotonic_us.store(monotonic_now_us(), std::memory_order_relaxed);
     tick_.arm<&Supervisor::on_tick>(loop_, kSupervisorTick, this);
 }

@@ -88,6 +88,7 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
     void lead();
     void leave();
     void remember_agreed();
+    void store_agreed();
     void tell_supervisor();
     void send_pulses();
     Pulse common_pulse() const;
@@ -146,9 +147,10 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
     Following own_;
     NodeVotes::Found found_;
     bool leaving_ = false;
-    AgreedMemory memory_;    // the latest agreed state that counts here
-    bool caught_up_ = false; // it is the engine's; until then what was known before the start
-    AgreedBody told_{};      // last, to the supervisor
+    AgreedMemory memory_;        // the latest agreed state that counts here
+    bool caught_up_ = false;     // it is the engine's; until then what was known before the start
+    AgreedBody told_{};          // last, to the supervisor
+    int64_t store_again_us_ = 0; // when `memory_` is written next; 0 = it is on the disk
     LogThrottle disk_{60'000};
 
     Pulse last_pulse_; // as all peers got it

@@ -13,6 +13,7 @@ namespace {
 // By the time the right to write ends at a machine that is cut off, it has to know.
 constexpr int64_t kMissedUs = 500'000;
 constexpr int64_t kStoodStillUs = 300'000;
+constexpr int64_t kStoreAgainUs = 1'000'000;
 
 } // namespace
 
@@ -279,6 +280,9 @@ void Participant::remember_agreed() {
                                          accord_.revision() >= std::max(peers_[leader_now].said.revision, uint64_t{1});
     }
     if (!caught_up_ || memory_.command == accord_.last_command()) {
+        if (store_again_us_ != 0 && now_us_ >= store_again_us_) {
+            store_agreed();
+        }
         return;
     }
     memory_ = {.revision = accord_.revision(),
@@ -286,7 +290,13 @@ void Participant::remember_agreed() {
                .founded = accord_.number("founded") != 0,
                .planned = static_cast<Voters>(accord_.number("voters")),
                .state = accord_.state().text()};
-    if (Status kept = outside_.remember_agreed(memory_.text()); !kept && disk_.allow()) {
+    store_agreed();
+}
+
+void Participant::store_agreed() {
+    const Status kept = outside_.remember_agreed(memory_.text());
+    store_again_us_ = kept ? 0 : now_us_ + kStoreAgainUs;
+    if (!kept && disk_.allow()) {
         log_at(LogLevel::error, "the agreed state could not be written down: %s", kept.error().message.c_str());
     }
 }
@@ -331,6 +341,7 @@ Pulse Participant::common_pulse() const {
     pulse.witness = peers_.own_config().witness;
     pulse.address = shm_.may_have_address();
     pulse.unfit = shm_.is_unfit(now_us_);
+    pulse.no_disk = store_again_us_ != 0 || enrolment_.has_failed() || !shared_.storage_error().empty();
     pulse.leaving = leaving_;
     pulse.founder = enrolment_.founder();
     pulse.lost = found_.lost;
@@ -444,6 +455,7 @@ void Participant::show() {
         shown.priority = peer.config.priority;
         shown.address =
             i == peers_.self() ? shm_.address_here.load() : shown.state == PeerState::alive && peer.said.address;
+        shown.no_disk = i == peers_.self() ? last_pulse_.no_disk : peer.said.no_disk;
         shown.wd_port = peer.config.wd_port;
         shown.pgbalancer_port = peer.config.pgbalancer_port;
         shown.heard_us = i == peers_.self() ? now_us_ : peer.heard_us;

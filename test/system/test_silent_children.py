@@ -35,7 +35,7 @@ def with_every_child(session_directory, cluster):
         1,
         child_response_timeout="3s",
         enable_pool_hba="on",
-        hba_file=rules,
+        pool_hba_file=rules,
         password_command=f"echo {USERS['app']}",
         trusted_servers="127.0.0.1",
         wd_escalation_command="true",
@@ -52,9 +52,9 @@ def test_every_child_is_replaced_when_it_stands_still_and_not_before(with_every_
     await_condition(lambda: set(children(balancer)) == titles, 20, "all children run")
 
     # Each half works on for longer than the limit while the other half stands still.
-    for half in {"health", "worker 0", "restapi", "watchdog", "leader's commands"}, None:
+    first_half = {"health", "worker 0", "restapi", "watchdog", "leader's commands"}
+    for stopped in first_half, titles - first_half:
         before = children(balancer)
-        stopped = half or {"worker 1", "authenticator", "passwords", "trusted servers"}
         for title in stopped:
             os.kill(before[title], signal.SIGSTOP)
 

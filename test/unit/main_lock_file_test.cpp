@@ -183,6 +183,22 @@ void what_cannot_be_made_is_said(void **) {
     assert_true(refused);
 }
 
+void a_directory_is_locked_by_one_process_at_a_time(void **) {
+    const Directory directory;
+    const std::string path = directory.file(".");
+    Process owner([&path] {
+        auto lock = lock_directory(path);
+        return lock && lock->release() >= 0;
+    });
+    const bool refused = !lock_directory(path);
+    owner.end();
+    const bool taken = static_cast<bool>(lock_directory(path));
+    const bool missing_is_no_error = static_cast<bool>(lock_directory(directory.file("missing")));
+    const bool wrote_nothing = std::filesystem::is_empty(path);
+    assert_true(owner.done() && refused);
+    assert_true(taken && missing_is_no_error && wrote_nothing);
+}
+
 } // namespace
 
 int main() {
@@ -194,6 +210,7 @@ int main() {
         cmocka_unit_test(children_do_not_hold_or_remove_it),
         cmocka_unit_test(the_files_of_the_dead_are_removed_unless_taken_over),
         cmocka_unit_test(what_cannot_be_made_is_said),
+        cmocka_unit_test(a_directory_is_locked_by_one_process_at_a_time),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);
 }

@@ -39,6 +39,7 @@ Pulse full_pulse() {
             .witness = true,
             .address = true,
             .unfit = true,
+            .no_disk = true,
             .leaving = true,
             .founder = 2,
             .lost = {1, uint64_t{1} << 63},

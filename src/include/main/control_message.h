@@ -201,6 +201,7 @@ struct AnswerBody {
     double former_weight; // of set_weight
     char message[512];    // for a person; ends with a zero byte
     uint64_t schedule;    // what is to be done later: Schedule::id; else 0
+    bool not_stored;      // the change is in force, but a restart would forget it; `message` says so
 };
 
 // ---- The watchdog ----

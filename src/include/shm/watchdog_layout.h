@@ -38,6 +38,7 @@ struct PeerView {
     bool voter = false;
     bool witness = false; // serves no clients
     bool address = false; // it has the virtual address
+    bool no_disk = false; // it cannot write to its work_dir
     int32_t priority = 0;
     uint16_t wd_port = 0;
     uint16_t pgbalancer_port = 0;
@@ -51,14 +52,14 @@ struct PeerView {
 
 struct WatchdogView {
     WatchdogState state = WatchdogState::disabled;
-    bool quorum = false;     // a majority is in reach
-    int32_t self = -1;       // number of this one
-    int32_t leader = -1;     // -1 = none is known
-    uint64_t term = 0;       // of the leader
-    uint64_t revision = 0;   // of the agreed state, as known here
-    int64_t since_us = 0;    // when that one began to lead, as seen here, or when nobody led any more; 0 = not known
-    FixedText<400> reason;   // why nobody leads; empty: somebody does
-    FixedText<200> kept_out; // which other is refused, or refuses this one, and why; empty: none
+    bool quorum = false;      // a majority is in reach
+    int32_t self = -1;        // number of this one
+    int32_t leader = -1;      // -1 = none is known
+    uint64_t term = 0;        // of the leader
+    uint64_t revision = 0;    // of the agreed state, as known here
+    int64_t since_us = 0;     // when that one began to lead, as seen here, or when nobody led any more; 0 = not known
+    FixedText<400> reason;    // why nobody leads; empty: somebody does
+    FixedText<200> kept_out;  // which other is refused, or refuses this one, and why; empty: none
     FixedText<200> hindrance; // why this one cannot follow a leader, also shown as `kept_out`; empty: it can
     std::array<PeerView, kPeerPlaces> peers{};
 };

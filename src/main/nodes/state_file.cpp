@@ -6,6 +6,8 @@
 #include "main/nodes/state_json.h"
 
 #include <algorithm>
+#include <sys/statvfs.h>
+#include <unistd.h>
 
 namespace pgbalancer {
 
@@ -133,13 +135,42 @@ void StateFile::save(const NodeTable &nodes, const SharedState &shared) {
     if (text == written_) {
         return;
     }
-    if (Status done = replace_file(path_, text, 0600); done) {
-        written_ = std::move(text);
-        complained_ = false;
-    } else if (!complained_) {
-        log_at(LogLevel::error, "a restart would forget what is changed now: %s", done.error().message.c_str());
-        complained_ = true;
+    const Status stored = replace_file(path_, text, 0600);
+    written_ = stored ? std::move(text) : std::string();
+    note(stored, shared);
+}
+
+void StateFile::note(const Status &stored, const SharedState &shared) {
+    FixedText<64> error;
+    if (!stored) {
+        const std::string &message = stored.error().message;
+        error.set(std::string_view(message).substr(message.rfind(": ") + 2)); // health is public: without the path
     }
+    shared.supervision().storage_error.write(error);
+    const bool was_failing = std::exchange(failing_, !stored);
+    if (failing_ && !was_failing) {
+        log_at(LogLevel::error, "a restart would forget what is changed now: %s", stored.error().message.c_str());
+    } else if (was_failing && !failing_) {
+        log_at(LogLevel::notice, "the state is stored in \"%s\" again", path_.c_str());
+    }
+}
+
+void StateFile::check(const NodeTable &nodes, const SharedState &shared) {
+    if (failing_ || !looks_writable()) {
+        written_.clear();
+        save(nodes, shared);
+    }
+}
+
+bool StateFile::looks_writable() const {
+    const std::string directory = path_.substr(0, path_.rfind('/') + 1);
+    struct statvfs disk {};
+    if (access(directory.c_str(), W_OK | X_OK) != 0 || statvfs(directory.c_str(), &disk) != 0) {
+        return false;
+    }
+    // A file system without a limit on blocks or on files reports 0 for their number.
+    const bool has_room = disk.f_blocks == 0 || uint64_t{disk.f_bavail} * disk.f_frsize > written_.size();
+    return has_room && (disk.f_files == 0 || disk.f_favail > 0);
 }
 
 } // namespace pgbalancer

@@ -35,13 +35,19 @@ class StateFile {
     // What is known of nodes; history, operations and schedules go to shared memory, before anybody else writes there.
     // `config` tells which place each number has now.
     RememberedNodes restore(SharedState &shared, const Config &config) const;
-    // Writes it if anything is new.
+    // Writes it if anything is new. Publishes whether that has failed (SharedState::storage_error).
     void save(const NodeTable &nodes, const SharedState &shared);
+    // Writes it anew if the last attempt has failed, or if the directory looks as if the next one would. A disk that is
+    // well is not written to.
+    void check(const NodeTable &nodes, const SharedState &shared);
 
   private:
+    bool looks_writable() const;
+    void note(const Status &stored, const SharedState &shared);
+
     std::string path_;
     std::string written_;
-    bool complained_ = false;
+    bool failing_ = false;
 };
 
 } // namespace pgbalancer

@@ -42,9 +42,12 @@ HoldReason hold_reason(OperationKind kind) {
 
 // In the operation's process, for as long as it lives.
 int run_locked(OperationContext context) {
-    const auto lock = LockFile::acquire(context.config.work_dir + "/pgbalancer.operation", 0600);
-    if (!lock) {
-        context.obstacle = "an operation of before has not ended yet: " + lock.error().message;
+    const auto lock = lock_directory(context.config.work_dir);
+    // An operation of an earlier release, which may outlast an upgrade, locks this file instead.
+    const auto earlier = find_owner(context.config.work_dir + "/pgbalancer.operation");
+    if (!lock || (earlier && *earlier)) {
+        context.obstacle = "an operation of before has not ended yet: " +
+                           (lock ? "process " + std::to_string(**earlier) : lock.error().message);
     }
     return run_operation(std::move(context));
 }

@@ -4,7 +4,7 @@
 // such a process is begun, listened to and reaped; what it reports is published (Operation in shm/layout.h) and turned
 // into node state, holds and history. Whether a failover is due is decided by failover_policy. Supervisor only.
 //
-// While an operation runs, its process holds a lock in work_dir. One that outlives its supervisor brings the cluster to
+// While an operation runs, its process holds a lock on work_dir. One that outlives its supervisor brings the cluster to
 // a defined state by itself; the next supervisor's operations wait for that.
 #pragma once
 
@@ -44,7 +44,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
         SharedState &shared;
         NodeTable &nodes;
         ProcessTitle &title;
-        const Config &config; // the one in force, also after a reload
+        const Config &config;        // the one in force, also after a reload
         ChildWatch *watch = nullptr; // see ChildSpec
     };
 

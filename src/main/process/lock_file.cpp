@@ -106,6 +106,20 @@ Result<std::optional<pid_t>> find_owner(const std::string &path) {
     return std::optional(lock.l_pid > 0 ? lock.l_pid : read_pid(fd));
 }
 
+// A directory cannot be opened for writing, so it takes read locks only. Each process takes one, and then asks whether
+// another process has one, too.
+Result<UniqueFd> lock_directory(const std::string &path) {
+    UniqueFd fd(open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+    struct flock own = whole_file();
+    own.l_type = F_RDLCK;
+    struct flock other = whole_file();
+    if (fd && fcntl(fd.get(), F_SETLK, &own) == 0 && fcntl(fd.get(), F_GETLK, &other) == 0 && other.l_type != F_UNLCK) {
+        return Error{.message = "\"" + path + "\" is locked by the running process " + std::to_string(other.l_pid),
+                     .sqlstate = {}};
+    }
+    return fd;
+}
+
 void remove_abandoned(const LeftFile &left, pid_t dead) {
     const UniqueFd fd(open(left.lock.c_str(), O_RDWR | O_CLOEXEC | O_NOFOLLOW));
     if (!fd || !try_lock(fd) || !still_there(fd, left.lock) || read_pid(fd) != dead) {

@@ -46,6 +46,10 @@ class LockFile {
 // The process that holds the lock on this file; nothing when there is none. Error: it exists but cannot be read.
 Result<std::optional<pid_t>> find_owner(const std::string &path);
 
+// A lock of the same kind that needs no disk: it is on the directory, and lasts while the descriptor is open. Error:
+// another process has it. A directory that cannot be opened or locked is no error, and gives no lock.
+Result<UniqueFd> lock_directory(const std::string &path);
+
 // What a process that is killed leaves in the file system.
 struct LeftFile {
     std::string lock;

@@ -64,6 +64,7 @@ void RequestHandler::answer(Requester &who, uint64_t tag, const Outcome &outcome
     body.operation = outcome.operation;
     body.former_weight = outcome.former_weight;
     body.schedule = outcome.schedule;
+    body.not_stored = outcome.not_stored;
     shortened(outcome.message, sizeof body.message - 1).copy(body.message, sizeof body.message - 1);
     if (!who.take_answer(body, text)) {
         log_at(LogLevel::info, "an answer could not be delivered: %s", body.message);
@@ -198,6 +199,17 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
         wait(drained);
         return std::nullopt;
     }
+    return with_storage(std::move(outcome));
+}
+
+// For a change that is to outlast a restart. With other pgbalancers their log keeps it.
+RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
+    const std::string error = shared_.storage_error();
+    if (outcome.code == AnswerCode::done && council_ == nullptr && !error.empty()) {
+        outcome.message += "; this is in force, but could not be stored in work_dir (" + error +
+                           "), and a restart would forget it until it can be";
+        outcome.not_stored = true;
+    }
     return outcome;
 }
 
@@ -226,7 +238,7 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
 // What is to be done later is remembered before the answer.
 RequestHandler::Outcome RequestHandler::keep(const Scheduler::Answer &said) const {
     service_.on_nodes_changed();
-    return {.code = said.code, .message = said.message, .schedule = said.schedule};
+    return with_storage({.code = said.code, .message = said.message, .schedule = said.schedule});
 }
 
 // ---- Pausing ----
@@ -272,8 +284,9 @@ RequestHandler::Outcome RequestHandler::turn_maintenance(bool on) {
         service_.on_nodes_changed(); // what was withheld begins now
     }
     const bool goes_on = on && operations_.moves_primary();
-    return {.message = maintenance_text(shared_) +
-                       (goes_on ? "; the change of the primary that is under way goes on to its end" : "")};
+    return with_storage(
+        {.message = maintenance_text(shared_) +
+                    (goes_on ? "; the change of the primary that is under way goes on to its end" : "")});
 }
 
 void RequestHandler::record(EventType type, std::chrono::microseconds duration) const {
@@ -403,7 +416,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
     if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
         return Outcome{.code = AnswerCode::conflict, .message = now + ", by another request"};
     }
-    return Outcome{.message = now};
+    return with_storage({.message = now});
 }
 
 void RequestHandler::look_again() {

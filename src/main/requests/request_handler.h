@@ -111,6 +111,7 @@ class RequestHandler {
         uint64_t operation = 0;
         double former_weight = 0;
         uint64_t schedule = 0;
+        bool not_stored = false;
     };
 
     // Done here, and to be agreed.
@@ -131,6 +132,7 @@ class RequestHandler {
     std::optional<Outcome> act(const RequestBody &request, const UniqueFd &text, Requester &from);
     std::optional<Outcome> about_node(const RequestBody &request, Requester &from);
     Outcome begin(const RequestBody &request);
+    Outcome with_storage(Outcome outcome) const;
     Outcome keep(const Scheduler::Answer &said) const;
     std::optional<Outcome> pause(const RequestBody &request, Requester &from);
     Outcome resume();

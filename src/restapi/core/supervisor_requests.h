@@ -86,6 +86,11 @@ inline std::string text_of(const AnswerBody &answer) {
     return {answer.message, strnlen(answer.message, sizeof answer.message)};
 }
 
+// For a face that answers a success in words of its own.
+inline std::string own_words(std::string words, const AnswerBody &answer) {
+    return answer.not_stored ? std::move(words) + ": " + text_of(answer) : std::move(words);
+}
+
 inline bool is_good(const AnswerBody &answer) {
     return answer.code == AnswerCode::done || answer.code == AnswerCode::begun || answer.code == AnswerCode::incomplete;
 }

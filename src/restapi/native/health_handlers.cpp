@@ -49,6 +49,9 @@ std::vector<std::string> own_problems(const SharedState &shared) {
     if (supervision.health_is_away.load(std::memory_order_relaxed)) {
         problems.emplace_back("the servers are not being checked");
     }
+    if (const std::string error = shared.storage_error(); !error.empty()) {
+        problems.push_back("the state cannot be stored in work_dir: " + error);
+    }
     return problems;
 }
 
@@ -109,6 +112,9 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     for (const PeerReport &peer : watchdog.peers) {
         if (peer.view.voter && peer.view.state == PeerState::lost) {
             add("pgbalancer " + std::to_string(peer.number) + " is lost");
+        }
+        if (peer.alive() && peer.view.no_disk) {
+            add("pgbalancer " + std::to_string(peer.number) + " cannot store what is agreed");
         }
         if (!peer.view.gap.view().empty()) {
             add("pgbalancer " + std::to_string(peer.number) + " does not go by all that was agreed");

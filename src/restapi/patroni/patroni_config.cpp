@@ -52,7 +52,9 @@ Reply turn_maintenance(Api &api, ApiCall &call, const Change &change, std::optio
     }
     return api.requests().ask(call, request_for(*on ? RequestKind::begin_maintenance : RequestKind::end_maintenance),
                               api.config().rest_api_timeout,
-                              [&api, change](ApiCall &, const AnswerBody &) -> Reply { return keep(api, change); });
+                              [&api, change](ApiCall &, const AnswerBody &answer) -> Reply {
+                                  return answer.not_stored ? text_response(503, text_of(answer)) : keep(api, change);
+                              });
 }
 
 // The parameters first, which may be refused; the supervisor answers when they are in force.

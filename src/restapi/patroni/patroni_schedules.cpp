@@ -66,9 +66,10 @@ Reply delete_schedule(Api &api, ApiCall &call, const std::optional<Schedule> &sc
     }
     RequestBody request = request_for(RequestKind::unschedule);
     request.schedule = schedule->id;
-    return api.requests().ask(
-        call, request, api.config().rest_api_timeout,
-        [text = std::string(deleted)](ApiCall &, const AnswerBody &) -> Reply { return text_response(200, text); });
+    return api.requests().ask(call, request, api.config().rest_api_timeout,
+                              [text = std::string(deleted)](ApiCall &, const AnswerBody &answer) -> Reply {
+                                  return text_response(200, own_words(text, answer));
+                              });
 }
 
 } // namespace pgbalancer

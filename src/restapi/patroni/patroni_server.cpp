@@ -84,7 +84,8 @@ Reply ask_to_restart(Api &api, ApiCall &call, const RequestBody &request) {
                                                                        return outcome_of_restart(api, request, done);
                                                                    });
                                              return std::nullopt;
-                                         case AnswerCode::done: return text_response(202, "Restart scheduled");
+                                         case AnswerCode::done:
+                                             return text_response(202, own_words("Restart scheduled", answer));
                                          case AnswerCode::invalid: return text_response(422, text_of(answer));
                                          case AnswerCode::conflict:
                                              return scheduled_restart(api.shared(), request.node) && request.at_us != 0

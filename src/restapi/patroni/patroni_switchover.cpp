@@ -90,7 +90,7 @@ Reply promote(Api &api, ApiCall &call, const Wish &wish, int64_t at_us) {
                 api.requests().follow(asked, answer.operation, kLongestOperation,
                                       [&api, wish](const Operation &done) { return outcome_of(api, wish, done); });
                 return std::nullopt;
-            case AnswerCode::done: return text_response(202, wish.title() + " scheduled");
+            case AnswerCode::done: return text_response(202, own_words(wish.title() + " scheduled", answer));
             case AnswerCode::invalid: return text_response(422, text_of(answer));
             case AnswerCode::conflict:
                 return text_response(412, std::string(wish.action()) + " is not possible: " + text_of(answer));

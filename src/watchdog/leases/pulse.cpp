@@ -36,6 +36,7 @@ template <class Each> void for_each_field(Each each, auto &pulse) {
     each("witness", pulse.witness);
     each("address", pulse.address);
     each("unfit", pulse.unfit);
+    each("no_disk", pulse.no_disk);
     each("leaving", pulse.leaving);
     each("founder", pulse.founder);
     each("lost_0", pulse.lost[0]);

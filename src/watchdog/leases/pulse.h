@@ -60,6 +60,7 @@ struct Pulse {
     bool witness = false;
     bool address = false;           // it has the virtual address, or may have it
     bool unfit = false;             // it should not lead while another can
+    bool no_disk = false;           // it cannot write to its work_dir
     bool leaving = false;           // it wants to stop in good order
     int founder = -1;               // who is to found a cluster, if the sender is asked
     std::array<uint64_t, 2> lost{}; // nodes that its health process finds lost, and those it looks at
