@@ -546,9 +546,19 @@ bool befall(Simulation &world, char what) {
     const auto replaced = [&] { return world.until([&] { return world.leader() >= 0 && world.leader() != leader; }); };
     bool done = true;
     switch (what) {
-    case 'h':
-        world[leader].ask(RequestKind::transfer_lead, (leader + 1 + static_cast<int>(world.chance() % 2)) % 3);
+    case 'h': {
+        // A leader that has just begun refuses a successor that it has not heard from yet.
+        const int successor = (leader + 1 + static_cast<int>(world.chance() % 2)) % 3;
+        for (int attempt = 0; attempt < 10; attempt++) {
+            const uint64_t ticket = world[leader].ask(RequestKind::transfer_lead, successor);
+            world.until([&] { return world[leader].answers.contains(ticket); });
+            if (world[leader].answers[ticket].code != AnswerCode::conflict) {
+                break;
+            }
+            world.run_for(20 * kMs);
+        }
         return replaced();
+    }
     case 's':
         world[leader].leave();
         done = world.until([&] { return !world[leader].is_up(); });
