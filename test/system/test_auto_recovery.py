@@ -44,3 +44,22 @@ def test_a_failed_recovery_is_tried_again(moving, guard, session_directory):
     assert await_outcome(balancer, "recovery").startswith("failed")
     assert await_outcome(balancer, "recovery", 2).startswith("succeeded")
     assert "attempt 2" in balancer.log_text()
+
+
+@pytest.mark.long
+def test_a_diverged_standby_is_recovered(moving, guard):
+    """The old primary comes back as a standby, with a commit that the others lack."""
+    old = moving.nodes[0]
+    balancer = guard(auto_recovery="on", recovery_command=RECOVER, **data_directories(moving))
+    for standby in moving.standbys:
+        standby.stop()
+    old.query("INSERT INTO written VALUES (0)")
+    end(old, signal.SIGKILL)
+    for standby in moving.standbys:
+        standby.start()
+    await_writes(balancer)
+    (old.data / "standby.signal").touch()
+    old.start()
+    await_condition(lambda: "auto_recovery makes node 0 a standby, attempt 1: it has diverged" in balancer.log_text(), 40)
+    await_condition(lambda: status_of(balancer, 0) == "up", 60)
+    assert old.query("SELECT n FROM written WHERE n = 0") == []

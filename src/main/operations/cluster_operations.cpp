@@ -188,6 +188,7 @@ std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
             node.may_be_changed =
                 backends[index].allow_to_failover && backends[static_cast<size_t>(primary)].allow_to_failover;
             node.newer_timeline = seen.timeline > lineage.timeline;
+            node.has_diverged = shown.fault == NodeFault::diverged;
         }
     }
     return nodes;
