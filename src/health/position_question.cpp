@@ -133,10 +133,13 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer) {
         sample.timeline = row.number<uint32_t>(kWalFile, 0, 16);
         sample.flushed_lsn = row.lsn(kFlushed);
         sample.flushed_pages_only = sample.flushed_lsn % wal.page_bytes == 0 && sample.flushed_lsn < sample.lsn;
-        sample.num_sync = parse_synchronous_names(row.text(kSynchronousNames)).needed;
+        const SynchronousNames synchronous = parse_synchronous_names(row.text(kSynchronousNames));
+        sample.num_sync = synchronous.needed;
         for (int i = 0; i < rows; i++) {
             Row sender(answer, i);
-            sample.senders_hidden = sample.senders_hidden || sender.text(kSenderHidden) == "t";
+            if (sender.text(kSenderHidden) == "t" && synchronous.lists(sender.text(kApplicationName))) {
+                sample.hidden_candidates.emplace_back(sender.text(kApplicationName));
+            }
             if (!sender.text(kState).empty()) {
                 sample.senders.push_back({.application_name = std::string(sender.text(kApplicationName)),
                                           .state = std::string(sender.text(kState)),

@@ -39,9 +39,10 @@ struct PositionSample {
 
     // Of a primary:
     std::vector<WalSenderRow> senders;
-    bool senders_hidden = false; // there are some, but this user may not see more of them
-    uint32_t num_sync = 0;       // for how many synchronous standbys a commit waits
-    uint64_t flushed_lsn = 0;    // nothing beyond it was acknowledged by then, unless by synchronous_commit = off
+    // A user without pg_monitor sees only the senders' names. These are the ones that synchronous_standby_names lists.
+    std::vector<std::string> hidden_candidates;
+    uint32_t num_sync = 0;    // for how many synchronous standbys a commit waits
+    uint64_t flushed_lsn = 0; // nothing beyond it was acknowledged by then, unless by synchronous_commit = off
     // The WAL writer has flushed whole pages and not the rest, so flushed_lsn may lie within a record.
     bool flushed_pages_only = false;
 };

@@ -90,7 +90,18 @@ void PositionSampler::on_position(int node, const PositionSample &sample) {
     publish();
 }
 
-void PositionSampler::note_synchronous(const PositionSample &sample) {
+void PositionSampler::note_synchronous(PositionSample sample) {
+    // A commit may wait for any listed standby whose state is hidden. The standby says itself what it has received.
+    for (const std::string &name : sample.hidden_candidates) {
+        WalSenderRow sender{.application_name = name, .state = {}, .sync_state = "quorum"};
+        for (size_t node = 0; node < table_.positions().size(); node++) {
+            const NodePosition &position = table_.positions()[node];
+            if (sender.is_from(table_.application_names()[node]) && position.timeline == sample.timeline) {
+                sender.flushed_lsn = position.received_lsn;
+            }
+        }
+        sample.senders.push_back(std::move(sender));
+    }
     const SynchronousSet::Members before = synchronous_.members();
     synchronous_.take(table_.primary(), sample, table_.application_names());
     const auto &[nodes, num_sync] = synchronous_.members();

@@ -46,7 +46,7 @@ class PositionSampler final : private PositionLink::Owner {
     void on_position_lost(int node) override;
     void on_details(int node, const NodeDetails &details) override { shared_.publish_details(node, details); }
     void note_primary();
-    void note_synchronous(const PositionSample &sample);
+    void note_synchronous(PositionSample sample);
     void publish();
 
     EventLoop &loop_;

@@ -31,9 +31,7 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
         }
         strangers += known ? 0 : 1;
     }
-    doubt_ = sample.senders_hidden          ? SynchronousDoubt::hidden
-             : strangers >= sample.num_sync ? SynchronousDoubt::strangers
-                                            : SynchronousDoubt::none;
+    doubt_ = strangers >= sample.num_sync ? SynchronousDoubt::strangers : SynchronousDoubt::none;
     now.members.num_sync = strangers < sample.num_sync ? sample.num_sync - strangers : 1;
 
     if (now != present_) {

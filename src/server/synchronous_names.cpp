@@ -7,11 +7,13 @@
 
 namespace pgbalancer {
 
+bool SynchronousNames::lists(std::string_view application_name) const {
+    return std::ranges::any_of(
+        names, [&](const std::string &name) { return name == "*" || same_word(name, application_name); });
+}
+
 bool SynchronousNames::is_met_by(std::span<const std::string> standbys) const {
-    const auto is_listed = [this](const std::string &standby) {
-        return std::ranges::any_of(names,
-                                   [&](const std::string &name) { return name == "*" || same_word(name, standby); });
-    };
+    const auto is_listed = [this](const std::string &standby) { return lists(standby); };
     return static_cast<uint32_t>(std::ranges::count_if(standbys, is_listed)) >= needed;
 }
 

@@ -98,6 +98,21 @@ def test_waiting_commits_are_seen_without_rights_and_without_failover(moving, gu
     await_health(balancer, "ok")
 
 
+def test_no_acknowledged_commit_is_lost_where_the_check_users_have_no_rights(moving, guard):
+    configure([moving.primary], synchronous_standby_names="ANY 1 (server1, server2)")
+    balancer = guard(health_check_user="app")
+    await_successor(balancer, 1)
+    end(moving.nodes[2])
+    assert writes(balancer)
+    end(moving.nodes[1])
+    end(moving.primary)
+    moving.nodes[2].start()
+    assert "may lack what was acknowledged" in await_outcome(balancer, "failover")
+    moving.nodes[1].start()
+    await_condition(lambda: role_of(moving.nodes[1]) == "primary", 40)
+    assert moving.nodes[1].scalar("SELECT count(*) FROM written") == 1
+
+
 def test_what_a_switchover_leaves_behind_is_named_beforehand(moving, guard):
     configure([moving.primary], synchronous_standby_names="server2")
     moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")

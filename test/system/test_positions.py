@@ -214,20 +214,12 @@ def test_the_right_to_connect_is_enough_to_know_who_is_fresh(trio, watched, user
     assert balancer.show("POOL_NODES")[1]["replication_state"] == ("streaming" if monitor else "")
 
 
-@pytest.mark.parametrize(
-    "settings, reason",
-    [
-        ({"backend_application_name1": "pg1", "backend_application_name2": "pg2"}, "backend_application_nameN"),
-        ({"sr_check_user": "other", "sr_check_password": "other-secret", "sr_check_database": "auth_scram"}, "pg_monitor"),
-    ],
-    ids=["names", "rights"],
-)
-def test_who_cannot_tell_which_standbys_commits_wait_for_says_so_once(trio, watched, settings, reason):
+def test_who_cannot_tell_which_standbys_commits_wait_for_says_so_once(trio, watched):
     trio.primary.set(synchronous_standby_names="ANY 1 (*)")
     trio.primary.reload()
     try:
-        balancer = watched(**settings)
-        await_condition(lambda: reason in balancer.command("ctl", "nodes").stdout, 5, "shown")
+        balancer = watched(backend_application_name1="pg1", backend_application_name2="pg2")
+        await_condition(lambda: "backend_application_nameN" in balancer.command("ctl", "nodes").stdout, 5, "shown")
         await_fresh(balancer, [1])
         assert balancer.log_text().count("may lose acknowledged commits") == 1
     finally:

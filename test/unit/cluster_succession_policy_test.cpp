@@ -275,7 +275,7 @@ void losses(void **) {
          "most"},
         {"nobody can tell who has what was acknowledged",
          {standby(1, kEnd, 337 * kMegabyte), synchronous(standby(2, kEnd - 100))},
-         with([](SuccessionRules &r) { r.num_sync = 1, r.doubt = SynchronousDoubt::hidden; }),
+         with([](SuccessionRules &r) { r.num_sync = 1, r.doubt = SynchronousDoubt::strangers; }),
          1,
          "most"},
     });

@@ -54,7 +54,8 @@ void a_primary(void **) {
     Values second = with(with(kPrimary, 11, "server2"), 12, "catchup");
     const auto sample = read_position_answer(*answer({kPrimary, second}));
     const auto alone = read_position_answer(*answer({with(kPrimary, 12, nullptr)}));
-    const auto unseen = read_position_answer(*answer({with(with(kPrimary, 12, nullptr), 16, "t")}));
+    const auto unseen =
+        read_position_answer(*answer({with(with(with(kPrimary, 12, nullptr), 16, "t"), 14, "server1")}));
     assert_true(sample && alone && unseen);
     assert_false(sample->in_recovery);
     assert_int_equal(sample->lsn, 0x5000000); // behind the long header of a new segment
@@ -64,8 +65,8 @@ void a_primary(void **) {
     assert_string_equal(sample->senders[1].state.c_str(), "catchup");
     assert_int_equal(sample->senders[0].flushed_lsn, 0x4000000);
     assert_int_equal(sample->flushed_lsn, 0x5000020);
-    assert_true(alone->senders.empty() && !alone->senders_hidden);
-    assert_true(unseen->senders.empty() && unseen->senders_hidden);
+    assert_true(alone->senders.empty() && alone->hidden_candidates.empty());
+    assert_true(unseen->senders.empty() && unseen->hidden_candidates == std::vector<std::string>{"server1"});
 }
 
 void for_how_many_a_commit_waits(void **) {

@@ -112,10 +112,6 @@ void what_a_predecessor_knew(void **) {
 }
 
 void doubts(void **) {
-    PositionSample hidden = primary_at(100, 1, {});
-    hidden.senders_hidden = true;
-    PositionSample no_matter = hidden;
-    no_matter.num_sync = 0;
     const struct {
         const char *what;
         PositionSample sample;
@@ -123,8 +119,6 @@ void doubts(void **) {
     } cases[] = {
         {"all is known", primary_at(1, 1, {waited_for("server1", 1)}), SynchronousDoubt::none},
         {"no standby is there", primary_at(1, 1, {}), SynchronousDoubt::none},
-        {"they may not be seen", hidden, SynchronousDoubt::hidden},
-        {"that does not matter", no_matter, SynchronousDoubt::none},
         {"other names", primary_at(1, 1, {waited_for("pg1", 1), waited_for("pg2", 1)}), SynchronousDoubt::strangers},
         {"one of two", primary_at(1, 1, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousDoubt::strangers},
         {"both", primary_at(1, 2, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousDoubt::none},

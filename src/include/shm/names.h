@@ -38,9 +38,6 @@ inline std::string address_of(const NodeSnapshot &node) { return host_and_port(n
 constexpr std::string_view warning_of(SynchronousDoubt doubt) {
     switch (doubt) {
     case SynchronousDoubt::none: break;
-    case SynchronousDoubt::hidden:
-        return "a failover may lose acknowledged commits: which standbys they wait for is not shown to sr_check_user, "
-               "who is no member of pg_monitor";
     case SynchronousDoubt::strangers:
         return "a failover may lose acknowledged commits: they wait for standbys whose application_name is no "
                "backend_application_nameN";

@@ -256,7 +256,6 @@ struct alignas(kCacheLineBytes) NodeShm {
 // Why a commit may be acknowledged that no node but the primary has, although replication is synchronous.
 enum class SynchronousDoubt : uint8_t {
     none,
-    hidden,    // for whom commits wait may not be seen
     strangers, // for enough standbys that are no nodes, as far as names tell
 };
 
