@@ -269,7 +269,7 @@ struct OperationReportBody {
     OperationStep step;
     uint8_t percent;
     int32_t node;   // index in the node table
-    char text[256]; // ends with a zero byte
+    char text[512]; // ends with a zero byte
 };
 
 } // namespace pgbalancer

@@ -261,7 +261,7 @@ struct Operation {
     int64_t ended_us = 0;   // 0 = still running
     int64_t hold_us = 0;    // for how long sessions were held
     FixedText<128> phase;   // what it does now, or did last
-    FixedText<256> message; // the outcome, for a person
+    FixedText<512> message; // the outcome, for a person
     bool operator==(const Operation &) const = default;
 };
 

@@ -508,8 +508,8 @@ void ClusterOperations::finish(OperationState state, std::string_view message) {
     event.epoch = operation_.node < 0 ? 0 : snapshots()[static_cast<size_t>(operation_.node)].epoch;
     event.time_us = operation_.ended_us;
     event.duration_us = duration_us;
-    event.text.set((state == OperationState::succeeded ? "succeeded: " : "failed: ") +
-                   std::string(operation_.message.view()));
+    event.text.set(shortened((state == OperationState::succeeded ? "succeeded: " : "failed: ") + std::string(message),
+                             event.text.kMost));
     shared_.append_event(event);
     inform(true);
 }
