@@ -53,6 +53,7 @@ Environment command_environment(const Config &config, const CommandSubject &subj
                              {"PGBALANCER_STANDBY_CONNINFO", subject.standby_conninfo}};
     add_node_variables(variables, subject);
     add_primary_variables(variables, subject.primary);
+    variables.emplace_back("PGBALANCER_NODE_DIVERGED", subject.diverged ? "on" : "");
     variables.emplace_back("PGBALANCER_FORCE", subject.force ? "on" : "");
     return variables;
 }

@@ -179,11 +179,14 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
     // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
     const bool stops_anyway =
         operation.kind == OperationKind::failover || (force && operation.kind != OperationKind::recovery);
+    const bool diverged =
+        operation.kind == OperationKind::recovery && snapshot(operation.node).fault == NodeFault::diverged;
     const Environment variables = command_environment(config, {.node = command.nodes.node,
                                                                .primary = command.nodes.new_primary,
                                                                .system_identifier = system_identifier,
                                                                .standby_conninfo = command.standby_conninfo,
                                                                .listen_port = number_or_zero<int>(answers["port"]),
+                                                               .diverged = diverged,
                                                                .force = stops_anyway});
     environment.insert(environment.end(), variables.begin(), variables.end()); // the last one counts
     environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());

@@ -17,8 +17,9 @@ struct CommandSubject {
     uint64_t system_identifier = 0;         // the cluster's; 0 = not known
     // The primary_conninfo of another server, for a node without a replication login. See may_lend_login().
     std::string standby_conninfo = {};
-    int listen_port = 0; // what the node's server has said; its ports may be forwarded. 0 = not known
-    bool force = false;  // stop the server even if it could not start again
+    int listen_port = 0;   // what the node's server has said; its ports may be forwarded. 0 = not known
+    bool diverged = false; // the node is known to have WAL that the primary lacks
+    bool force = false;    // stop the server even if it could not start again
 };
 
 // Every variable is set, if only to an empty text, so that none is inherited from pgbalancer's own environment.
