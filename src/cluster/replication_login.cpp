@@ -1,6 +1,7 @@
 #include "cluster/replication_login.h"
 
 #include "cluster/command_environment.h"
+#include "common/log.h"
 
 namespace pgbalancer {
 
@@ -53,11 +54,15 @@ Result<std::string> replication_login(Workbench &bench, int node, int source) {
     if (!bench.config.replication_user.empty()) {
         set_option(*model, "user", bench.config.replication_user);
         set_option(*model, "password", bench.config.replication_password);
-    } else if (!may_lend_login(bench.config, conninfo_of(*model))) {
-        return Error{.message = bench.name(node) + " has no primary_conninfo" +
-                                (model->empty() ? "" : ", and the password of cluster_admin_user is not copied there") +
-                                ": set replication_user and replication_password",
+    } else if (model->empty()) {
+        return Error{.message =
+                         bench.name(node) + " has no primary_conninfo: set replication_user and replication_password",
                      .sqlstate = {}};
+    } else if (!may_lend_login(bench.config, conninfo_of(*model))) {
+        log_at(LogLevel::warning,
+               "%s gets the login of %s, with the password of cluster_admin_user: set replication_user and "
+               "replication_password to avoid that",
+               bench.name(node).c_str(), bench.name(source).c_str());
     }
     return conninfo_of(*model);
 }

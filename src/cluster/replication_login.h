@@ -10,7 +10,7 @@ namespace pgbalancer {
 // The connection string for `node` as a standby of `source`; its address is still to be set. It is the first of:
 //   - the node's own primary_conninfo,
 //   - the source's, with replication_user and replication_password,
-//   - the source's as it is, unless it holds the password of cluster_admin_user.
+//   - the source's as it is, with a warning if it holds the password of cluster_admin_user.
 Result<std::string> replication_login(Workbench &bench, int node, int source);
 
 } // namespace pgbalancer

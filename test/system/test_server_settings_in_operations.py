@@ -95,18 +95,21 @@ def test_a_server_keeps_its_replication_login(moving, guard):
     assert "user='own' password='own-secret' sslmode='disable'" in conninfo and "admin-secret" not in conninfo
 
 
-def test_a_server_without_a_login_gets_replication_user_and_never_the_admins_password(moving, guard):
+def test_a_server_without_a_login_gets_replication_user(moving, guard):
     moving.primary.query("CREATE ROLE repl REPLICATION LOGIN")
     extend_conninfo(moving.nodes[1], "password=admin-secret")
     settings = {"switchover_via_sql": "on", "cluster_admin_password": "admin-secret"}
-    balancer = guard(**settings)
-    outcome = switch_to(balancer, 1)
-    assert outcome.startswith("failed") and "set replication_user" in outcome
-    balancer.stop()
     assert switch_to(guard(**settings, replication_user="repl", replication_password="x y"), 1).startswith("succeeded")
     moving.await_roles("standby", "primary", "standby")
     conninfo = moving.nodes[0].scalar("SHOW primary_conninfo")
     assert "user='repl' password='x y'" in conninfo and "admin-secret" not in conninfo
+
+
+def test_the_admins_password_is_copied_only_for_want_of_another_login(moving, guard):
+    extend_conninfo(moving.nodes[1], "password=admin-secret")
+    balancer = guard(switchover_via_sql="on", cluster_admin_password="admin-secret")
+    assert switch_to(balancer, 1).startswith("succeeded")
+    assert "with the password of cluster_admin_user: set replication_user" in balancer.log_text()
 
 
 def test_a_standby_that_lives_on_the_archive_is_left_alone(moving, guard):
