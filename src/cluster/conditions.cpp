@@ -94,6 +94,11 @@ NodeRole role_in(const Answers &answers) {
     return found->second == "true" ? NodeRole::standby : NodeRole::primary;
 }
 
+bool has_no_source(const Answers &answers) {
+    const auto found = answers.find("standby_name");
+    return role_in(answers) == NodeRole::standby && found != answers.end() && found->second.empty();
+}
+
 void store_answers(SharedState &shared, int node, const Answers &answers) {
     NodeAnswers stored;
     for (const auto &[name, answer] : answers) {

@@ -68,6 +68,9 @@ Answers read_answers(std::span<const std::vector<std::string>> rows);
 // The role that the server had when it answered.
 NodeRole role_in(const Answers &answers);
 
+// Whether a standby has said that it has no primary_conninfo, and so reads the archive alone.
+bool has_no_source(const Answers &answers);
+
 // The answers that the health process has stored.
 AskedCluster last_answers(const SharedState &shared, const Config &config);
 Answers last_answers(const SharedState &shared, int node);

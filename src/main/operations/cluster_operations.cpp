@@ -157,7 +157,8 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_stragglers()
         const bool ours = nodes[i].status != NodeStatus::down && nodes[i].status != NodeStatus::removed &&
                           parts_.config.backends[i].allow_to_failover && static_cast<int>(i) != primary;
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
-            standbys[i] = {.standby = seen.outcome == ProbeOutcome::answered && seen.in_recovery,
+            standbys[i] = {.standby = seen.outcome == ProbeOutcome::answered && seen.in_recovery &&
+                                      !has_no_source(last_answers(shared_, static_cast<int>(i))),
                            // Not from a primary that was replaced, and lives on: it may only have been cut off.
                            .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline)};
         }
