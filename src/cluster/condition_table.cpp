@@ -204,6 +204,11 @@ std::string has_unlogged_tables(const Subject &subject) {
 constexpr unsigned kHindersNewStandby = kHindersRecovery | kHindersSwitchoverFrom;
 constexpr unsigned kHindersServerCommand = kHindersNewStandby | kHindersRestart;
 
+std::string archiver_fails(const Subject &subject) {
+    const std::string segment(subject.answer("failing_archiver"));
+    return segment.empty() ? "" : "archiving of " + segment + " fails, and a switchover is refused while it does";
+}
+
 constexpr unsigned kHindersPromotion = kHindersFailoverTo | kHindersSwitchoverTo;
 constexpr std::string_view kSynchronousHint =
     "list every server on every server, as in ANY 1 (server0, server1, server2)";
@@ -318,6 +323,14 @@ constexpr Condition kConditions[] = {
      .warning = true,
      .problem = lacks_logical_slots,
      .hint = "from PostgreSQL 17 on, standbys with sync_replication_slots keep the slots that have failover = true"},
+    // A warning, because the statistics may be old. A switchover tries the archiver itself.
+    {.name = "failing_archiver",
+     .question = "SELECT last_failed_wal FROM pg_stat_archiver WHERE current_setting('archive_mode') = 'on' "
+                 "AND last_failed_time > coalesce(last_archived_time, '-infinity')",
+     .hinders = kHindersSwitchoverFrom,
+     .warning = true,
+     .problem = archiver_fails,
+     .hint = "the server's log says why"},
     // Each unlogged relation has a file NUMBER_init. The files show them for all databases through one connection.
     {.name = "unlogged_tables",
      .question = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database d "

@@ -128,6 +128,13 @@ def test_what_a_switchover_leaves_behind_is_named_beforehand(moving, guard):
     assert [words for words in warnings if words not in during] == []
 
 
+def test_a_failing_archiver_is_named_beforehand(moving, guard):
+    restart(moving.primary, archive_mode="on", archive_command="false")
+    moving.primary.query("SELECT pg_switch_wal()")
+    await_condition(lambda: moving.primary.scalar("SELECT failed_count FROM pg_stat_archiver"), 20)
+    assert await_forecast(guard(), "remarks", "fails, and a switchover is refused")["ready"]
+
+
 @pytest.mark.skipif(postgres_major() < 14, reason="before PostgreSQL 14 such a standby shuts down by itself")
 @pytest.mark.parametrize("lowered_again", [False, True])
 def test_no_failover_stops_standbys_whose_limits_are_too_low(moving, guard, lowered_again):
