@@ -23,6 +23,7 @@ MAKEFLAGS += --no-builtin-rules --no-print-directory
 ##
 ## make deps         install what building and checking need (Debian, Ubuntu)
 ## make check-unit check-system check-postgres     single kinds of tests
+## make check-versions PG_BINDIRS="DIR ..."    failover, switchover and recovery with each of these PostgreSQL versions
 ## make check-debian13        unit and system tests on Debian 13, and its package, in a folder; as root, on Debian
 ## make check-deb            the Debian package is installed, upgraded and removed, in a folder; as root, on Debian
 ## make check-kernel-tls      clients whom the kernel encrypts, on a kernel that can; as root, on Debian
@@ -266,6 +267,13 @@ check-system-long: $(PROGRAMS)
 # Among the long ones, too, with the version that the test names.
 check-upgrade: $(PROGRAMS)
 	$(if $(FROM),UPGRADE_FROM=$(FROM)) $(pytest) test/system/test_upgrade.py $(PYTEST_ARGS)
+
+# The operations on servers, with other versions of PostgreSQL than the newest.
+PG_BINDIRS ?= $(wildcard /usr/lib/postgresql/*/bin)
+.PHONY: check-versions
+check-versions: $(PROGRAMS)
+	for bin in $(PG_BINDIRS); do PG_BINDIR=$$bin PATH=$$bin:$$PATH $(pytest) -m "not long" -n $(PYTEST_JOBS) $(PYTEST_ARGS) \
+		$(addprefix test/system/test_,first_recovery.py conditions.py server_settings_in_operations.py) || exit; done
 
 # What is built there stays in build/debian13/build, apart from what is built here.
 .PHONY: check-debian13
