@@ -24,11 +24,11 @@ from support.moving_cluster import (
     MovingCluster,
     end,
     forecast,
+    installed,
     outcomes,
     pid_in,
     recovery,
     role_of,
-    demotion,
     use_slots,
 )
 from support.rest_client import RestClient
@@ -80,9 +80,8 @@ class Clients:
         self._balancer = balancer
         self._ids = itertools.count(1)
         self._stopping = threading.Event()
-        self._threads = [threading.Thread(target=self._repeat, args=[work], daemon=True) for work in (self._write, self._write, self._read)]
-        for thread in self._threads:
-            thread.start()
+        for work in self._write, self._write, self._read:
+            threading.Thread(target=self._repeat, args=[work], daemon=True).start()
 
     def _repeat(self, work):
         while not self._stopping.wait(0.06):
@@ -137,7 +136,8 @@ def make_cluster(session_directory, choose: random.Random) -> tuple[MovingCluste
         server.reload()
     checker = "health" if monitor else "app"
     own = {"failover_confirm_time": 0, "health_check_period": "200ms", "health_check_user": checker, "auto_failback_interval": "100ms"}
-    return cluster, ADMIN | own | recovery(cluster) | ({"switchover_via_sql": "on"} if by_sql else demotion(cluster, session_directory.make("demote"), ":"))
+    own |= {"switchover_via_sql": "on"} if by_sql else {"demote_command": installed("demote_command")}
+    return cluster, ADMIN | own | recovery(cluster)
 
 
 class Play:

@@ -65,8 +65,8 @@ def test_half_a_login_keeps_nobody_out(make_balancer, dbname):
 
 @pytest.mark.parametrize("limit", ["max_login_connections", "max_client_conn"])
 def test_those_of_another_worker_make_room(make_balancer, dbname, limit):
-    """The one that lets newcomers in has nobody to send away."""
-    balancer = make_balancer(num_init_children=2, **{limit: 11}, **PASSWORDS)
+    """The one that lets newcomers in has nobody to send away. With eight clients, the other worker would pass new ones on."""
+    balancer = make_balancer(num_init_children=2, **{limit: 8}, **PASSWORDS)
     keeper, other = balancer.worker_pids()
 
     def owner(client):
@@ -80,16 +80,16 @@ def test_those_of_another_worker_make_room(make_balancer, dbname, limit):
 
     half = b"" if limit == "max_login_connections" else fe.startup({"user": "app", "database": dbname})
     os.kill(keeper, signal.SIGSTOP)
-    with silent(balancer, 10, half) as clients:
-        await_condition(lambda: [owner(client) for client in clients] == [other] * 10)
+    with silent(balancer, 7, half) as clients:
+        await_condition(lambda: [owner(client) for client in clients] == [other] * 7)
         os.kill(keeper, signal.SIGCONT)
         with await_condition(kept) as inside:
             if limit == "max_login_connections":  # for whom it does not count
-                balancer.write_conf(max_login_connections=10)
+                balancer.write_conf(max_login_connections=7)
                 balancer.reload()
-                in_force = [b"max_login_connections", b"10"]
+                in_force = [b"max_login_connections", b"7"]
                 await_condition(lambda: in_force in [row[:2] for row in inside.rows("SHOW POOL_STATUS")])
-            assert metric(balancer, "clients_logging_in") == 10
+            assert metric(balancer, "clients_logging_in") == 7
             await_condition(lambda: outcome(balancer, dbname) is None)
 
 

@@ -160,7 +160,7 @@ def test_a_server_that_is_down_is_told_once(installation, servers):
     assert done.returncode == 0 and done.stdout.count(down) == 1, done.stdout
     assert f"node 5 ({down}) cannot be reached" in done.stdout and "does not let" not in done.stdout
     checked = installation.run("check", "--online")
-    assert checked.returncode == 2 and checked.stderr.count(down) == 1
+    assert checked.returncode == 2 and checked.stderr.count(f"{down}) cannot be reached") == 1
     # Who is named and not configured is not forgotten either.
     installation.conf.write_text(installation.by_hand)
     done = installation.init("--no-start", "--role=lonely_too", f"{servers.uri()},{down}")
