@@ -39,8 +39,11 @@ class Recovery {
                 return finish();
             }
             if (!bench_.force) {
-                return bench_.reporter.fail(problem + "; it may need recovery");
+                return bench_.reporter.fail(problem + "; that server's log says why");
             }
+        }
+        if (!bench_.force) { // nobody has asked for more than that it follows, and it has begun to by itself
+            return bench_.reporter.succeed(bench_.name(node_) + " is a standby of " + bench_.name(primary_));
         }
         const Status made = make_anew();
         return made ? finish() : bench_.reporter.fail(made.error().message);
