@@ -131,10 +131,11 @@ def test_who_does_not_wait_to_hear_it_keeps_his_place(make_balancer, dbname):
     balancer = make_balancer(login_failure_delay="1min", max_login_connections_per_address=20, num_init_children=1, **PASSWORDS)
     for _ in range(10):
         assert outcome(balancer, dbname, THERE, "wrong") == "28P01"
-    for _ in range(20):
+    for failures in range(11, 31):
         with RawClient(balancer, source=THERE) as client:
             client.send(fe.startup({"user": "app", "database": dbname}) + fe.password("wrong"))
             assert client.receive().kind == b"R"
+            await_condition(lambda: metric(balancer, "login_failures_total") == failures)
     await_condition(lambda: outcome(balancer, dbname, THERE) == "53300")
     assert outcome(balancer, dbname) is None
 

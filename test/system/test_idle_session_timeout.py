@@ -138,12 +138,13 @@ def test_the_rest_of_a_message_follows_to_the_new_connection(pooler, cluster, im
     assert stored(cluster, impatient) == ["a" * 3000]
 
 
-def test_what_is_too_long_to_be_kept_is_known_not_to_have_run(pooler, cluster, impatient):
+def test_what_is_too_long_to_be_kept_has_a_known_outcome(pooler, cluster, impatient):
     with connected(pooler, impatient) as client:
         with timing_out(pooler, impatient):
-            assert errors(client.query(f"INSERT INTO t VALUES ('{'a' * 100000}')")) == ["40001"]
+            told = errors(client.query(f"INSERT INTO t VALUES ('{'a' * 100000}')"))
         assert client.value("SELECT 1") == "1"
-    assert stored(cluster, impatient) == []
+    # It is sent again if the server has ended while only its beginning was read.
+    assert (told, len(stored(cluster, impatient))) in [(["40001"], 0), ([], 1)]
 
 
 def test_a_login_that_brings_settings_is_not_refused(pooler, impatient):
