@@ -121,6 +121,13 @@ def test_what_is_missing_at_the_servers_is_told(installation, servers):
     checked = installation.run("check", "--online")
     assert checked.returncode == 0 and re.search("warning: node 0 .*pg_rewind", checked.stderr), checked.stderr
 
+    # After a rotation the standby still has the old password, whatever replication_password says.
+    primary.query("ALTER ROLE repl PASSWORD 'rotated'")
+    servers.await_replay()
+    installation.conf.write_text(written + "replication_user = repl\nreplication_password = rotated\n")
+    checked = installation.run("check", "--online")
+    assert checked.returncode == 2 and "correct the login in this server's primary_conninfo" in checked.stderr, checked.stderr
+
     installation.conf.write_text(written.replace(str(standby.data), str(primary.data)))
     checked = installation.run("check", "--online")
     assert checked.returncode == 2 and "backend_data_directory1" in checked.stderr, checked.stderr
