@@ -73,12 +73,18 @@ std::string stays_on_timeline(const Subject &subject) {
 
 // ---- Synchronous replication ----
 
+// A promotion reloads a standby's configuration, so the value in its files counts.
+std::string_view synchronous_names_of(const Subject &subject) {
+    const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
+    return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
+}
+
 std::string quoted_names(const Subject &subject) {
-    return "synchronous_standby_names = '" + std::string(subject.answer("synchronous_standby_names")) + "'";
+    return "synchronous_standby_names = '" + std::string(synchronous_names_of(subject)) + "'";
 }
 
 bool commits_go_on(const Subject &subject, std::span<const std::string> standbys) {
-    return parse_synchronous_names(subject.answer("synchronous_standby_names")).is_met_by(standbys);
+    return parse_synchronous_names(synchronous_names_of(subject)).is_met_by(standbys);
 }
 
 std::string commits_wait(const Subject &subject) {
@@ -126,7 +132,7 @@ std::string commits_wait_after_switchover(const Subject &subject) {
 }
 
 std::string becomes_asynchronous(const Subject &subject) {
-    return subject.has_answer("synchronous_standby_names") && subject.answer("synchronous_standby_names").empty() &&
+    return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
                    !subject.primary().answer("synchronous_standby_names").empty()
                ? "after its promotion replication would be asynchronous: only the primary has " +
                      quoted_names(subject.primary())
@@ -136,9 +142,9 @@ std::string becomes_asynchronous(const Subject &subject) {
 // ---- Settings that a standby needs at least as high as its primary ----
 
 // "max_connections is 100 on node 1 and 200 on node 0", for the first setting that is lower on `standby`.
-std::string lower_limit(const Subject &standby, const Subject &primary) {
+std::string lower_limit(const Subject &standby, const Subject &primary, std::string_view limits = "limits") {
     const std::vector<std::string> own = lines_of_answer(standby.answer("limits"));
-    const std::vector<std::string> needed = lines_of_answer(primary.answer("limits"));
+    const std::vector<std::string> needed = lines_of_answer(primary.answer(limits));
     for (size_t i = 0; i + 1 < std::min(own.size(), needed.size()); i += 2) { // a name, then its value
         if (number_or_zero<int64_t>(own[i + 1]) < number_or_zero<int64_t>(needed[i + 1])) {
             return own[i] + " is " + own[i + 1] + " on " + numbered(standby) + " and " + needed[i + 1] + " on " +
@@ -163,6 +169,16 @@ std::string others_would_stop_replaying(const Subject &subject) {
         const std::string cause = lower_limit(other, subject);
         if (!cause.empty() && lower_limit(other, subject.primary()).empty()) {
             return "after its promotion " + numbered(other) + " could not replay its WAL: " + cause;
+        }
+    }
+    return {};
+}
+
+std::string restart_would_stop_standbys(const Subject &subject) {
+    for (const Subject &standby : subject.other_standbys()) {
+        const std::string cause = subject.is_primary() ? lower_limit(standby, subject, "limits_in_files") : "";
+        if (!cause.empty() && lower_limit(standby, subject).empty()) {
+            return "after its restart " + numbered(standby) + " cannot replay its WAL: then " + cause;
         }
     }
     return {};
@@ -224,6 +240,11 @@ constexpr Condition kConditions[] = {
      .hint = "set child_response_timeout"},
 
     {.name = "synchronous_standby_names", .question = "current_setting('synchronous_standby_names')"},
+    {.name = "synchronous_names_in_files",
+     .question = "SELECT CASE WHEN source = 'command line' THEN setting ELSE (SELECT f.setting FROM pg_file_settings f "
+                 "WHERE lower(f.name) = s.name AND error IS NULL ORDER BY seqno DESC LIMIT 1) END "
+                 "FROM pg_settings s WHERE name = 'synchronous_standby_names'",
+     .needs_superuser = true},
     // A user without pg_monitor sees the names, but not the state.
     {.name = "receivers",
      .question = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
@@ -265,6 +286,17 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersPromotion,
      .problem = promotion_would_stop_it,
      .hint = "raise the setting on the standby and restart it"},
+    {.name = "limits_in_files",
+     .question =
+         "SELECT string_agg(n || chr(10) || coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = n "
+         "ORDER BY seqno DESC LIMIT 1), current_setting(n)), chr(10) ORDER BY n) FROM unnest(ARRAY["
+         "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
+         "'max_worker_processes']) n",
+     .needs_superuser = true,
+     .hinders = kHindersRestart,
+     .warning = true,
+     .problem = restart_would_stop_standbys,
+     .hint = "raise the setting on the standbys and restart them first"},
     {.name = "limits_of_others",
      .hinders = kHindersPromotion,
      .warning = true,

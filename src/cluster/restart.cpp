@@ -106,6 +106,11 @@ class Restart {
             return unmet;
         }
         std::vector<Problem> problems = survey_conditions(bench_, std::span(&node_, state ? 1 : 0));
+        for (const Problem &problem : problems) {
+            if (problem.node == node_ && problem.warning && (problem.hinders & kHindersRestart) != 0) {
+                warnings_ += "; " + problem.text();
+            }
+        }
         // Force stops a server that may not start again, but never another server.
         std::erase_if(problems, [&](const Problem &problem) {
             return (bench_.force || !state) && problem.condition != "restart_directory";
@@ -169,12 +174,13 @@ class Restart {
             }
             bench_.reporter.promoted(node_);
         }
-        return bench_.reporter.succeed(name + " was restarted");
+        return bench_.reporter.succeed(name + " was restarted" + warnings_);
     }
 
     Workbench &bench_;
     int node_;
     bool is_primary_;
+    std::string warnings_;   // each after "; "
     std::string start_time_; // of the server that is to end; empty: it did not answer
 };
 

@@ -100,7 +100,9 @@ class Judge {
             narrow([](const Contender &) { return false; },
                    [](const Contender &) { return std::string("another one has left recovery already"); });
         } else if (contenders_.empty()) {
-            result_.obstacle = "no standby can be promoted" + (complaints_.empty() ? "" : ": " + complaints_);
+            result_.obstacle =
+                std::string(rules_.orderly && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
+                (complaints_.empty() ? "" : ": " + complaints_);
         } else {
             choose();
         }

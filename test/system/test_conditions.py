@@ -8,8 +8,11 @@ from support.moving_cluster import (
     await_outcome,
     await_successor,
     await_writes,
+    data_directories,
     end,
     forecast,
+    installed,
+    outcomes,
     pid_in,
     role_of,
     writes,
@@ -66,9 +69,12 @@ def test_a_successor_that_would_wait_for_itself(moving, guard):
     outcome = switch_over(balancer, 1)
     assert outcome.startswith("failed") and "synchronous_standby_names = 'server1'" in outcome
     assert writes(balancer)
-    # The operation asks the servers again, so a correction counts at once.
+    # The operation asks the servers again, and a value that waits for a reload counts.
     configure(moving.nodes, synchronous_standby_names='ANY 1 (server0, "SERVER1", server2)')
-    assert switch_over(balancer, 1, 2).startswith("succeeded")
+    moving.nodes[1].query("ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
+    assert "synchronous_standby_names = 'nobody'" in switch_over(balancer, 1, 2)
+    moving.nodes[1].query("ALTER SYSTEM RESET synchronous_standby_names")
+    assert switch_over(balancer, 1, 3).startswith("succeeded")
     assert writes(balancer)
 
 
@@ -153,6 +159,24 @@ def test_no_failover_stops_standbys_whose_limits_are_too_low(moving, guard, lowe
     restart(moving.nodes[2], max_connections=210)
     await_writes(balancer)
     assert role_of(moving.nodes[2]) == "primary"
+
+
+@pytest.mark.skipif(postgres_major() < 14, reason="before PostgreSQL 14 such a standby shuts down by itself")
+def test_an_operator_raises_a_limit_loses_the_primary_and_follows_the_hint(moving, guard, tmp_path):
+    slow = f"[ %d = 0 ] || sleep 2.5; {installed('restart_command')}"  # a failover is tried again meanwhile
+    balancer = guard(restart_command=slow, recovery_command=f"touch {tmp_path}/recovered", **data_directories(moving))
+    moving.primary.set(max_connections=210)
+    balancer.command("ctl", "restart", "0")
+    assert "after its restart node 1 cannot replay its WAL" in await_outcome(balancer, "restart")
+    await_obstacle(balancer, "max_connections is 200")
+    end(moving.primary)
+    assert await_outcome(balancer, "failover").startswith("failed")
+    moving.nodes[1].set(max_connections=210)
+    await_condition(lambda: balancer.command("ctl", "restart", "1").returncode == 0)
+    assert await_outcome(balancer, "restart", 2).startswith("succeeded")
+    await_condition(lambda: any(outcome.startswith("succeeded") for outcome in outcomes(balancer, "failover")), 60)
+    await_health(balancer, "degraded", "node 2: it cannot replay the primary's WAL")
+    assert writes(balancer) and "recovery_command" not in balancer.log_text()
 
 
 def test_a_pause_that_a_user_has_asked_for_bars_no_promotion(moving, guard):

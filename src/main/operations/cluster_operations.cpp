@@ -129,8 +129,9 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
     recovery_withheld_ = false;
     if (running()) {
         // Its end brings us here again. A recovery may take hours, and has lost the primary it was from. A standby that
-        // is being restarted may be the one that is needed now.
-        if (moves_primary()) {
+        // is being restarted may be the one that is needed now. A restart that was asked for after the loss may be what
+        // makes the failover possible.
+        if (moves_primary() || (operation_.kind == OperationKind::restart && began_without_primary_)) {
             return std::nullopt;
         }
         if (now) {
@@ -347,6 +348,7 @@ Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old
     operation.started_us = wall_now_us();
     operation.phase.set("beginning");
     const Operation before = std::exchange(operation_, operation);
+    began_without_primary_ = shared_.primary_node() < 0;
     if (council_ != nullptr) {
         awaited_ = terms;
         record_ = {.shown = operation, .peer = council_->self(), .promised = record_.promised, .asked = terms.force};

@@ -152,6 +152,7 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     int former_primary_ = -1;                 // the node that takes writes, or was the last to do so
     bool alone_ = false;                      // the primary is lost, and nobody could take its place
     bool in_maintenance_ = false;             // as last seen
+    bool began_without_primary_ = false;      // the last operation
     bool withheld_ = false;                   // a failover is due, but for maintenance
     std::chrono::nanoseconds leads_since_{0}; // of several pgbalancers; 0 = another one does, or nobody
     std::chrono::nanoseconds held_since_{0};  // 0: nobody is held for an operation
