@@ -160,10 +160,18 @@ class Play:
     def down(self) -> list[int]:
         return [node for node in NODES if pid_in(self.servers[node]) is None]
 
-    def followers(self) -> list[int]:
+    def receivers_of(self, source: int) -> list[int]:
         streaming = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'"
-        names = {name for (name,) in self.servers[self.primary].query(streaming)}
+        names = {name for (name,) in self.servers[source].query(streaming)}
         return [node for node in NODES if f"server{node}" in names and node not in self.down()]
+
+    def followers(self) -> list[int]:
+        return self.receivers_of(self.primary)
+
+    def members(self) -> list[int]:
+        """A standby that was away may receive by way of the old primary, once that is a standby."""
+        followers = self.followers()
+        return [self.primary, *followers, *(node for follower in followers for node in self.receivers_of(follower))]
 
     def commits_go_on(self) -> bool:
         return self.servers[self.primary].scalar(
@@ -177,7 +185,7 @@ class Play:
         ended = sum(len(outcomes(self.balancer, kind)) for kind in ("failover", "switchover", "recovery"))
         assert log.count(" begins, operation ") == ended, "an operation is under way"
         statuses = [node["status"] for node in self.rest.get("/api/v1/nodes").json["nodes"]]
-        used, down = [self.primary, *self.followers()], self.down()
+        used, down = self.members(), self.down()
         assert statuses == ["up" if node in used else "down" if node in down else "quarantined" for node in NODES], (statuses, used)
         return True
 
@@ -274,7 +282,7 @@ class Play:
         await_condition(self.commits_go_on, 20, "commits go on after a switchover")
 
     def recover(self) -> None:
-        node = self.pick([node for node in NODES if node not in [self.primary, *self.followers()]])
+        node = self.pick([node for node in NODES if node not in self.members()])
         operation = self.operate(f"/api/v1/nodes/{node}/recovery")
         assert operation["status"] == "succeeded", operation
         await_condition(lambda: node in self.followers(), 20, "the recovered server follows")
@@ -305,7 +313,7 @@ class Play:
         steps += [self.lose_standby, self.lose_primary_and_standby] if len(down) < 2 else []
         steps += [self.bring_back] * 5 * len(down)
         steps += [self.switch_over] * 3 if followers and self.commits_go_on() else []
-        steps += [self.recover] * 3 if len(followers) < 2 else []
+        steps += [self.recover] * 3 if len(self.members()) < 3 else []
         step = self.choose.choice(steps)
         print(f"{step.__name__}: primary {self.primary}, {followers=}, {down=}")
         step()
