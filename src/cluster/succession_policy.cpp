@@ -130,7 +130,8 @@ class Judge {
 
     void note_holder(const NodeFacts &node) {
         Holder holder{.facts = &node};
-        if (node.answered && !node.standing.may_have_more) {
+        // A primary is among them until its standbys have what it had received. In a forecast it still answers.
+        if (node.answered && !node.standing.may_have_more && node.node != rules_.old_primary) {
             holder.timeline = node.standing.timeline;
             holder.received_lsn = received_by(node);
         }
