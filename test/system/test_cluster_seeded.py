@@ -256,12 +256,11 @@ class Play:
 
     def take_new_primary(self) -> None:
         def known():
-            node = self.health()["primary_node"]
-            return node is not None and role_of(self.servers[node]) == "primary" and [node]
+            self.primary = self.health()["primary_node"]
+            assert self.primary is not None and role_of(self.servers[self.primary]) == "primary"
+            return self.is_settled() and self.health()["primary_node"] == self.primary
 
-        self.primary = await_condition(known, 60, "there is a primary")[0]
-        await_condition(self.is_settled, 60, "the cluster has settled", 0.05)
-        assert known() == [self.primary]
+        await_condition(known, 60, "the cluster has settled around a primary", 0.05)
         self.primary_since = time.monotonic()
 
     def bring_back(self) -> None:
