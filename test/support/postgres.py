@@ -295,7 +295,8 @@ class PostgresCluster:
         # What PostgreSQL 13 does not have, and is easily taken for granted.
         statements.append("DELETE FROM pg_operator WHERE 'pg_lsn'::regtype IN (oprleft, oprright) AND "
                           "'numeric'::regtype IN (oprleft, oprright)")  # fmt: skip
-        processes.run_as_server_user([postgres_program("postgres"), "--single", "-D", data, "postgres"],
+        processes.run_as_server_user([postgres_program("postgres"), "--single", "-D", data, "-c", "password_encryption=scram-sha-256",
+                                      "postgres"],
                                      input="\n".join(statements) + "\n")  # fmt: skip
 
     @property
