@@ -130,7 +130,7 @@ def test_a_standby_that_lacks_too_much_is_not_promoted(moving, guard):
     balancer = guard(failover_require_lag_below="100kB", sr_check_period="20ms")
     receivers = [worker_process(standby, "walreceiver") for standby in moving.nodes[1:]]
     for pid in receivers:
-        os.kill(pid, signal.SIGSTOP)
+        processes.send_signal(pid, signal.SIGSTOP)
     moving.primary.query("INSERT INTO written SELECT generate_series(1, 100000)")
     written = int(moving.primary.scalar("SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), '0/0')"))
     await_condition(lambda: int(balancer.show("POOL_NODES")[1]["replication_delay"] or 0) > 100000, what="it is known")
@@ -138,7 +138,7 @@ def test_a_standby_that_lacks_too_much_is_not_promoted(moving, guard):
     end(moving.nodes[0], signal.SIGKILL)
     assert "failover_require_lag_below" in await_outcome(balancer, "failover")
     for pid in receivers:
-        os.kill(pid, signal.SIGCONT)
+        processes.send_signal(pid, signal.SIGCONT)
     moving.nodes[0].start()
     moving.await_roles("primary", "standby", "standby")
     await_writes(balancer)
@@ -299,12 +299,12 @@ def test_a_standby_that_hangs_is_not_waited_for(moving, guard):
     balancer = guard(health_check_timeout="30s")
     send(moving.nodes[1], signal.SIGSTOP)
     for pid in processes.children(pid_in(moving.nodes[1])):
-        os.kill(pid, signal.SIGSTOP)
+        processes.send_signal(pid, signal.SIGSTOP)
     end(moving.nodes[0], signal.SIGKILL)
     await_writes(balancer)
     assert role_of(moving.nodes[2]) == "primary"
     for pid in processes.children(pid_in(moving.nodes[1])):
-        os.kill(pid, signal.SIGCONT)
+        processes.send_signal(pid, signal.SIGCONT)
 
 
 @pytest.mark.long
@@ -563,10 +563,10 @@ def test_a_primary_that_hangs_is_replaced_and_never_written_to_again(moving, gua
     old = moving.nodes[0]
     family = [pid_in(old), *processes.children(pid_in(old))]
     for pid in family:
-        os.kill(pid, signal.SIGSTOP)
+        processes.send_signal(pid, signal.SIGSTOP)
     await_writes(balancer)
     for pid in family:
-        os.kill(pid, signal.SIGCONT)
+        processes.send_signal(pid, signal.SIGCONT)
     before = await_condition(lambda: [old.scalar("SELECT count(*) FROM written") + 1])
     await_condition(lambda: balancer.show("POOL_NODES")[0]["pg_role"] == "primary", 30, "health has seen it")
     for _ in range(20):
