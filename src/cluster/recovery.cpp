@@ -42,7 +42,8 @@ class Recovery {
                 return bench_.reporter.fail(problem + "; that server's log says why");
             }
         }
-        if (!bench_.force) { // nobody has asked for more than that it follows, and it has begun to by itself
+        // Without force the standby is only to follow the primary, and it does so already.
+        if (!bench_.force) {
             return bench_.reporter.succeed(bench_.name(node_) + " is a standby of " + bench_.name(primary_));
         }
         const Status made = make_anew();

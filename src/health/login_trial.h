@@ -16,7 +16,7 @@ class LoginTrial final : private NodeConnection::Owner {
   public:
     class Owner {
       public:
-        // `refusal`: why the server takes no connection, whoever asks; empty: it does. `is_full`: it has too many.
+        // `refusal`: why the server refuses every connection, or empty. `is_full`: it has too many connections.
         virtual void on_login_tried(const std::string &refusal, bool is_full) = 0;
 
       protected:

@@ -159,7 +159,7 @@ void NodeChecker::try_login(bool suspected) {
         login_is_due({.failures = failed_logins_, .since_last = now - login_tried_},
                      suspected || observation_.is_full)) {
         login_tried_ = now;
-        // The login that works may be a superuser's, for whom a full server has connections in reserve.
+        // A full server may still accept one login, because it reserves connections for superusers.
         login_.start(targets_[observation_.is_full ? 0 : target_], timeout_);
     }
 }

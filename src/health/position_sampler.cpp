@@ -91,7 +91,7 @@ void PositionSampler::on_position(int node, const PositionSample &sample) {
 }
 
 void PositionSampler::note_synchronous(PositionSample sample) {
-    // A commit may wait for any listed standby whose state is hidden. The standby says itself what it has received.
+    // Without pg_monitor, every listed standby counts as synchronous, with the position that the standby reports.
     for (const std::string &name : sample.hidden_candidates) {
         WalSenderRow sender{.application_name = name, .state = {}, .sync_state = "quorum"};
         for (size_t node = 0; node < table_.positions().size(); node++) {

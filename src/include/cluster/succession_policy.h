@@ -1,8 +1,8 @@
 // succession_policy.h: which standby takes the primary's place, why not the others, and what stands in the way. Pure.
 //
-// A failover decides by it from what the servers say at that moment, a forecast from what they said last. In this
-// order: the newest timeline; who has received most; where clients could write; who has not much more left to replay
-// than others; weight; who has less left to replay; place.
+// A failover passes in the servers' present answers, a forecast their last ones. Standbys are compared by, in this
+// order: timeline; received WAL; whether clients could write there; a large replay backlog; weight; any replay backlog;
+// position in the node table.
 #pragma once
 
 #include "shm/layout.h"
