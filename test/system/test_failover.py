@@ -94,15 +94,17 @@ def test_a_delayed_standby_is_passed_over_for_one_that_has_received_the_same(mov
     moving.nodes[1].set(recovery_min_apply_delay="1h")
     moving.nodes[1].reload()
     balancer = guard(backend_weight1=3)
-    moving.primary.query("INSERT INTO written VALUES (0)")  # replay waits with the first commit
+    # Replay waits at the first commit. Autovacuum would write WAL that only one standby may have when the primary dies.
+    moving.primary.query("ALTER TABLE written SET (autovacuum_enabled = off)")
     moving.primary.query("INSERT INTO written SELECT generate_series(1, 300000)")
     written = moving.primary.scalar("SELECT pg_current_wal_flush_lsn()")
     for standby in moving.nodes[1:]:
         await_condition(lambda: standby.scalar(f"SELECT pg_last_wal_receive_lsn() >= '{written}'"), what="it is received")
+    await_condition(lambda: moving.nodes[2].scalar(f"SELECT pg_last_wal_replay_lsn() >= '{written}'"), 30, "node 2 has replayed it")
     successor = await_successor(balancer, 2)
     end(moving.nodes[0], signal.SIGKILL)
     await_writes(balancer)
-    assert primary_of(balancer) == successor
+    assert primary_of(balancer) == successor, balancer.log_text()
     moving.nodes[1].set(recovery_min_apply_delay=0)
     moving.nodes[1].reload()
     moving.await_roles("down", "standby", "primary")
