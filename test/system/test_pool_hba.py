@@ -218,6 +218,7 @@ def test_rules_decide_as_postgresql_does(cluster, make_balancer, folder, roles, 
         dice = random.Random(number)
         # Whoever asks for it knows that these rules are in force.
         rules = [f"host in_force_{number} all all reject", "host postgres postgres 127.0.0.1/32 trust"]
+        rules.append("host all health 127.0.0.1/32 trust")  # health may not have asked for the members of roles yet
         rules += [random_rule(dice) for _ in range(12)]
         text = "\n".join(rules) + "\n"
         path.write_text(text)
