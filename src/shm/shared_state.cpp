@@ -81,7 +81,7 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         construct<RoleMembersShm>(base, layout.role_members, 1);
         construct<TerminationsShm>(base, layout.terminations, 1);
         construct<HeartbeatShm>(base, layout.heartbeats, sizes.children());
-        // The table of clients starts as the kernel's zeros: only the pages that are used take memory.
+        // The other tables start as the kernel's zeros: only the pages that are used take memory.
         random_bytes(state.segment().limit_hash_key);
         state.segment().start_time_us = wall_now_us();
         state.segment().primary_node.store(-1, std::memory_order_relaxed);

@@ -16,6 +16,7 @@
 #include "shm/robust_mutex.h"
 #include "shm/role_members.h"
 #include "shm/seqlock.h"
+#include "shm/table_marks.h"
 #include "shm/values.h"
 #include "shm/watchdog_layout.h"
 
@@ -449,7 +450,7 @@ struct SharedStateSizes {
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
-    uint64_t clients, terminations, heartbeats;
+    uint64_t clients, terminations, heartbeats, table_marks, held_reads, catalog_versions;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_places, clients_at_door,
         failed_logins, operations, events, schedules, role_members, total;
 
@@ -476,6 +477,9 @@ struct SegmentLayout {
         layout.role_members = place(sizeof(RoleMembersShm));
         layout.terminations = place(sizeof(TerminationsShm));
         layout.heartbeats = place(uint64_t{sizes.children()} * sizeof(HeartbeatShm));
+        layout.table_marks = place(sizeof(TableMarksShm));
+        layout.held_reads = place(uint64_t{sizes.workers} * sizeof(HeldReadsShm));
+        layout.catalog_versions = place(kCatalogVersions * sizeof(CatalogVersionShm));
         layout.clients = place(uint64_t{sizes.workers} * sizes.sessions_per_worker * sizeof(ClientShm));
         layout.total = offset;
         return layout;

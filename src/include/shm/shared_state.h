@@ -242,6 +242,15 @@ class SharedState {
     // The same with what is under way: the largest value then.
     int64_t last_change_us() const;
 
+    // -- Changes by table, see table_marks.h.
+    TableMarksShm &table_marks() const { return *table<TableMarksShm>(layout_.table_marks); }
+    HeldReadsShm &held_reads_of(int worker) const { return table<HeldReadsShm>(layout_.held_reads)[worker]; }
+    // Of all workers since the service started, the table with the most reads first. This allocates.
+    std::vector<HeldReads> held_reads() const;
+    CatalogVersionShm &catalog_version(std::string_view database) const {
+        return table<CatalogVersionShm>(layout_.catalog_versions)[name_key(database) % kCatalogVersions];
+    }
+
     // -- The other pgbalancers, see watchdog_layout.h.
     WatchdogShm &watchdog() const { return segment().watchdog; }
 

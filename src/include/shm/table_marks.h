@@ -1,0 +1,86 @@
+// table_marks.h: when each table was last changed through this pgbalancer, and which tables keep reads on the primary.
+//
+// A *mark* is the time of a table's last commit, in microseconds of the monotonic clock. Workers raise the marks of the
+// tables that a transaction has changed. A standby may serve a read if it is fresh until after the marks of all tables
+// that the read uses. No process takes a lock.
+#pragma once
+
+#include "shm/seqlock.h"
+#include "shm/values.h"
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+// A hash of a database's name and a table's name without its schema. All workers compute the same keys.
+using TableKey = uint32_t;
+// Marks changes that concern all databases. Every read checks it.
+inline constexpr TableKey kAllDatabases = 0;
+
+// Tables whose keys fall on the same entry share a mark. That sends more reads to the primary, never fewer.
+class TableMarksShm {
+  public:
+    // A mark is rounded up to the end of its millisecond. Most commits then find the value that they would write, and
+    // the cache line stays with its readers.
+    void raise(TableKey table, int64_t time_us) {
+        std::atomic<int64_t> &mark = marks_[table % kEntries];
+        const int64_t rounded_us = time_us | 1023;
+        int64_t before = mark.load(std::memory_order_relaxed);
+        while (before < rounded_us && !mark.compare_exchange_weak(before, rounded_us, std::memory_order_release)) {
+        }
+    }
+    // 0: the table has not been changed since the service started.
+    int64_t of(TableKey table) const { return marks_[table % kEntries].load(std::memory_order_acquire); }
+
+  private:
+    static constexpr size_t kEntries = 65536;
+
+    std::array<std::atomic<int64_t>, kEntries> marks_;
+};
+
+// Reads that ran on the primary because no standby showed the last change of a table.
+struct HeldReads {
+    std::string database;
+    std::string table; // empty: a change or a read whose tables are not known
+    uint64_t reads = 0;
+};
+
+// One worker's counts of those reads; only that worker writes. When the entries for a key are all taken, a new table
+// replaces the one with the fewest reads.
+class HeldReadsShm {
+  public:
+    // False: the table has no entry yet; call add().
+    bool count(TableKey key);
+    void add(TableKey key, std::string_view database, std::string_view table);
+
+    static constexpr size_t kEntries = 256;
+    // False: the entry is unused, or is being written.
+    [[nodiscard]] bool read(size_t entry, HeldReads &reads) const;
+
+  private:
+    static constexpr size_t kWays = 8; // entries that one key may use
+
+    struct Names {
+        FixedText<64> database;
+        FixedText<64> table;
+    };
+    static size_t first_entry(TableKey key) { return key % (kEntries / kWays) * kWays; }
+
+    std::array<TableKey, kEntries> keys_{}; // only the worker reads them
+    std::array<CounterShm, kEntries> reads_{};
+    std::array<SeqlockShm<Names>, kEntries> names_;
+};
+
+// Workers raise these after DDL in a database. Databases whose names fall on the same entry share them.
+struct CatalogVersionShm {
+    std::atomic<uint64_t> facts;     // the catalog facts must be read again
+    std::atomic<uint64_t> functions; // raised before `facts` if a function or trigger may have been created or replaced
+};
+inline constexpr size_t kCatalogVersions = 16384;
+
+} // namespace pgbalancer

@@ -1,0 +1,65 @@
+#include "shm/table_marks.h"
+
+#include "shm/shared_state.h"
+
+#include <algorithm>
+#include <map>
+#include <utility>
+
+namespace pgbalancer {
+
+bool HeldReadsShm::count(TableKey key) {
+    for (size_t entry = first_entry(key); entry < first_entry(key) + kWays; entry++) {
+        if (keys_[entry] == key && reads_[entry].load(std::memory_order_relaxed) > 0) {
+            bump(reads_[entry]);
+            return true;
+        }
+    }
+    return false;
+}
+
+void HeldReadsShm::add(TableKey key, std::string_view database, std::string_view table) {
+    size_t fewest = first_entry(key);
+    for (size_t entry = fewest + 1; entry < first_entry(key) + kWays; entry++) {
+        if (reads_[entry].load(std::memory_order_relaxed) < reads_[fewest].load(std::memory_order_relaxed)) {
+            fewest = entry;
+        }
+    }
+    Names names;
+    names.database.set(database);
+    names.table.set(table);
+    keys_[fewest] = key;
+    reads_[fewest].store(1, std::memory_order_relaxed);
+    names_[fewest].write(names);
+}
+
+bool HeldReadsShm::read(size_t entry, HeldReads &reads) const {
+    Names names;
+    if (!names_[entry].read(names)) {
+        return false;
+    }
+    reads = {.database = std::string(names.database.view()),
+             .table = std::string(names.table.view()),
+             .reads = reads_[entry].load(std::memory_order_relaxed)};
+    return true;
+}
+
+std::vector<HeldReads> SharedState::held_reads() const {
+    std::map<std::pair<std::string, std::string>, uint64_t> sums;
+    for (int worker = 0; worker < worker_count(); worker++) {
+        for (size_t entry = 0; entry < HeldReadsShm::kEntries; entry++) {
+            if (HeldReads found; held_reads_of(worker).read(entry, found)) {
+                sums[{found.database, found.table}] += found.reads;
+            }
+        }
+    }
+    std::vector<HeldReads> all;
+    all.reserve(sums.size());
+    for (const auto &[names, reads] : sums) {
+        all.push_back({.database = names.first, .table = names.second, .reads = reads});
+    }
+    std::ranges::stable_sort(all, std::greater(), &HeldReads::reads);
+    return all;
+}
+
+} // namespace pgbalancer
