@@ -38,6 +38,7 @@ inline constexpr Word kDisableOnWrite[] = {
 inline constexpr Word kReadYourWrites[] = {
     {"off", value_of(ReadYourWrites::off)},
     {"session", value_of(ReadYourWrites::session)},
+    {"table", value_of(ReadYourWrites::table)},
     {"global", value_of(ReadYourWrites::global)},
 };
 
@@ -189,11 +190,11 @@ inline constexpr Parameter kPooler[] = {
      "Which reads of a session that has written go to the primary: those in the same transaction, those in all further "
      "transactions it begins (trans_transaction), or all (always).",
      "off is the same as transaction: what is not committed yet is on no standby."},
-    {"read_your_writes", load_balancing, choice<&Config::read_your_writes>(kReadYourWrites), "session", kReload,
-     "What a read on a standby must show: all that this session has written before, all that any session has written "
-     "through this pgbalancer (global), or whatever the standby has (off).",
+    {"read_your_writes", load_balancing, choice<&Config::read_your_writes>(kReadYourWrites), "table", kReload,
+     "What a standby must show before it serves a read: the last commit of each table that the read uses, by any session of this "
+     "pgbalancer (table); every commit of this session (session); every commit of any session (global); or nothing (off).",
      "A standby is used when it is known to have replayed that much, else the primary is. That takes sr_check_period and "
-     "sr_check_user; without them a session that has written reads from the primary."},
+     "sr_check_user; without them a session that has written reads from the primary. Writes that bypass pgbalancer are not seen."},
     {"read_only_function_list", load_balancing, PatternsType{&Config::read_only_function_list, PatternKind::names}, "", kReload,
      "Functions that write nothing, whatever the catalog says: a statement that calls no others of the users' own may go to a standby.",
      "Names as statements write them, with or without schema. Once it is set, statements that call other users' functions go "
@@ -335,8 +336,8 @@ inline constexpr Parameter kPooler[] = {
      "Statements a worker remembers the analysis of."},
     {"relcache_expire", behaviour, seconds(&Config::relcache_expire, 0ms, kLongest), "60s", kReload,
      "What was read from the system catalogs is read again after this time, if the database is in use.",
-     "After DDL that is seen to pass through pgbalancer it is read again at once. This is for all other: made by who is "
-     "connected to PostgreSQL directly, or by a function whose text does not show it. 0 means never. A changed function, trigger, view or policy is "
+     "After DDL through pgbalancer, that database's catalog is read again without waiting for this time. This parameter is for DDL that "
+     "bypasses pgbalancer, or that a function runs without its text showing it. 0 means never. A changed function, trigger, view or policy is "
      "noticed within ten seconds, whatever this value is."},
 };
 // clang-format on

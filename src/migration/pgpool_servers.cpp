@@ -94,9 +94,10 @@ void balance_after_write(Translation &translation) {
     if (setting == nullptr) {
         return;
     }
-    if (same_word(setting->value, "dml_adaptive")) {
+    if (same_word(setting->value, "dml_adaptive") || same_word(setting->value, "dml_adaptive_global")) {
         translation.out.set(setting->name, "transaction",
-                            "a session's reads after a write go where it is seen (read_your_writes)", setting);
+                            "reads of a changed table go to a node that shows the change (read_your_writes = table)",
+                            setting);
     } else {
         translation.out.copy(*setting);
     }

@@ -103,7 +103,9 @@ void SharedState::publish_nodes(std::span<const NodeSnapshot> nodes, int primary
         }
         slot.snapshot.write(nodes[i]);
     }
-    segment().node_count.store(static_cast<uint32_t>(nodes.size()), std::memory_order_release);
+    if (segment().node_count.exchange(static_cast<uint32_t>(nodes.size())) == 1 && nodes.size() > 1) {
+        table_marks().raise(kAllDatabases, monotonic_now_us()); // with one node, workers raise no marks
+    }
     segment().primary_node.store(primary, std::memory_order_release);
     segment().nodes_generation.fetch_add(1, std::memory_order_release);
     note_change();
@@ -212,6 +214,14 @@ uint32_t SharedState::begin_worker(int index) {
 
 void SharedState::clear_worker(int index) {
     WorkerShm &slot = worker(index);
+    if (slot.counters.changing.load(std::memory_order_acquire) > 0) { // its transactions may have been committed
+        for (CatalogVersionShm &version :
+             std::span(table<CatalogVersionShm>(layout_.catalog_versions), kCatalogVersions)) {
+            version.functions++;
+            version.facts++;
+        }
+        table_marks().raise(kAllDatabases, monotonic_now_us());
+    }
     slot.state.store(static_cast<uint32_t>(WorkerState::empty), std::memory_order_release);
     slot.pid.store(0, std::memory_order_relaxed);
     slot.held.store(0, std::memory_order_relaxed);

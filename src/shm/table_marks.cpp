@@ -44,6 +44,22 @@ bool HeldReadsShm::read(size_t entry, HeldReads &reads) const {
     return true;
 }
 
+// A query that takes one millisecond is paid for when kCatalogTimeShare milliseconds have passed. Queries may run ahead
+// of that by kCatalogCreditMs, so that the workers need not wait for each other after one migration.
+bool SharedState::take_catalog_time(int64_t now_ms, int64_t query_ms) const {
+    constexpr int64_t kCatalogTimeShare = 50;
+    constexpr int64_t kCatalogCreditMs = 1000;
+    std::atomic<int64_t> &paid_ms = segment().catalog_paid_ms;
+    int64_t before = paid_ms.load(std::memory_order_relaxed);
+    do {
+        if (before - now_ms > kCatalogCreditMs * kCatalogTimeShare) {
+            return false;
+        }
+    } while (!paid_ms.compare_exchange_weak(before, std::max(before, now_ms) + query_ms * kCatalogTimeShare,
+                                            std::memory_order_relaxed));
+    return true;
+}
+
 std::vector<HeldReads> SharedState::held_reads() const {
     std::map<std::pair<std::string, std::string>, uint64_t> sums;
     for (int worker = 0; worker < worker_count(); worker++) {

@@ -220,6 +220,8 @@ std::optional<uint32_t> builtin_function_effects(std::string_view name) {
     return std::ranges::binary_search(kTypes, name) ? std::optional<uint32_t>(kNoEffect) : std::nullopt;
 }
 
+bool builtin_runs_queries(std::string_view name) { return builtin_function_effects(name) == kRunsAnything; }
+
 bool is_builtin_operator(std::string_view name) { return std::ranges::binary_search(kOperators, name); }
 
 bool is_builtin_type(std::string_view name) {

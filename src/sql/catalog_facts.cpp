@@ -1,6 +1,7 @@
 #include "sql/catalog_facts.h"
 
 #include "sql/attribute_hash.h"
+#include "sql/catalog_graph.h"
 
 #include <algorithm>
 
@@ -9,104 +10,64 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint32_t kHarm = kOpaque | kVolatile;
+constexpr uint32_t kForWriting = 1; // see CatalogNames::relations
 
-// Of a function, operator or type that the catalog query knows, by the letters behind its kind.
-uint32_t call_effects(std::string_view letters) {
-    const uint32_t more = (letters.find('x') != std::string_view::npos ? kResetsInside : kNoEffect) |
-                          (letters.find('d') != std::string_view::npos ? kDdl : kNoEffect);
-    switch (letters.empty() ? '\0' : letters.front()) {
-    case 'h': return more;        // harmless
-    case 'n': return more | kNow; // stable
-    case 'b': return more | kNodeBound;
-    case 'v': return more | kVolatile; // volatile, but known to leave no trace in the session
-    case 'p': return more | kPinSession | kVolatile;
-    default: return more | kHarm;
-    }
-}
-
-// Under what a name is kept and looked up.
-std::string_view key_of(std::string_view name) {
-    const bool ascii = std::ranges::all_of(name, [](char c) { return static_cast<unsigned char>(c) < 0x80; });
-    return ascii ? name : "\x80";
-}
-
-bool is_system_relation(std::string_view name) {
+bool has_system_schema(std::string_view name) {
     return name.starts_with("pg_catalog.") || name.starts_with("information_schema.");
 }
 
-template <class Map> uint32_t may_be_known(const Map &map, const std::vector<std::string> &names) {
-    uint32_t effects = kNoEffect;
-    for (const std::string &name : names) {
-        if (const auto at = map.find(key_of(name)); at != map.end()) {
-            effects |= at->second;
-        }
-    }
-    return effects;
+// MurmurHash3's finalizer: the low bits choose a mark, and must depend on all others.
+TableKey mixed_key(uint32_t hash) {
+    hash = (hash ^ hash >> 16) * 0x85ebca6bU;
+    hash = (hash ^ hash >> 13) * 0xc2b2ae35U;
+    return std::max(hash ^ hash >> 16, kAllDatabases + 1);
 }
 
-template <class Map> uint32_t must_be_known(const Map &map, const std::vector<std::string> &names) {
-    const auto is_known = [&map](const std::string &name) { return map.contains(key_of(name)); };
-    return may_be_known(map, names) | (std::ranges::all_of(names, is_known) ? kNoEffect : kHarm);
+void add_use(const CatalogUse *use, StatementTables &tables) {
+    if (use != nullptr) {
+        tables.read.add(use->read);
+        tables.changed.add(use->changed);
+    }
 }
 
 } // namespace
 
-// Kinds are a name space, a colon and letters, as the query says.
-void CatalogFacts::add_row(std::string_view kind, std::string_view name) {
-    const size_t colon = kind.find(':');
-    const std::string_view space = kind.substr(0, colon);
-    const std::string_view letters = colon == std::string_view::npos ? std::string_view() : kind.substr(colon + 1);
-    const std::string key(key_of(name));
-    if (space == "function") {
-        loading_.functions[key] |= call_effects(letters);
-    } else if (space == "operator") {
-        loading_.operators[key] |= call_effects(letters);
-    } else if (space == "type") {
-        loading_.types[key] |= call_effects(letters);
-    } else if (space == "attribute") {
-        loading_.attributes.insert(attribute_hash(name));
-    } else if (space == "relation") {
-        RelationEffects &effects = loading_.relations[key];
-        for (const char letter : letters) {
-            switch (letter) {
-            case 'p': effects.read |= kNodeBound; break;
-            case 'n': effects.read |= kNow; break;
-            case 'r': effects.read |= kHarm; break;
-            case 'R': effects.read |= kHarm | kResetsInside; break;
-            case 's': effects.write |= kSerialInsert; break;
-            case 't': effects.read |= kSerialInsert | kVolatile; break;
-            case 'w': effects.write |= kHarm; break;
-            case 'W': effects.write |= kHarm | kResetsInside; break;
-            default: break;
-            }
-        }
-    } else if (space == "reset_setting") {
-        loading_.reset_settings.emplace_back(name == "time" ? "timezone" : name); // RESET TIME ZONE
-    } else if (space == "functions") {
-        loading_.function_digest = name;
-    } else if (space == "rules") {
-        loading_.rules = true;
-    } else if (space == "asks_sequences") {
-        loading_.asks_sequences = true;
-    } else if (space == "event_trigger") {
-        loading_.event_triggers = true;
-    } else if (space == "anything") {
-        loading_.anything_opaque = true;
+TableKey table_key(uint32_t database_hash, std::string_view table) {
+    return mixed_key(mixed_key(database_hash) + attribute_hash(table));
+}
+
+// No table has an empty name, or one with a zero byte.
+CatalogFacts::CatalogFacts(uint32_t number, std::string_view database)
+    : number_(number), database_hash_(attribute_hash(database)), unknown_change_key_(table_key(database_hash_, "")),
+      any_change_key_(table_key(database_hash_, std::string_view("", 1))) {}
+
+CatalogFacts::~CatalogFacts() = default;
+
+void CatalogFacts::begin() { loading_ = std::make_unique<CatalogGraph>(database_hash_); }
+
+void CatalogFacts::add_row(const CatalogRow &row) {
+    if (loading_) {
+        loading_->add_row(row);
     }
 }
 
 void CatalogFacts::finish() {
-    names_ = std::move(loading_);
-    loading_ = {};
+    if (!loading_) {
+        return;
+    }
+    names_ = loading_->finish();
+    loading_.reset();
     loaded_ = true;
-    generation_ = (generation_ + 1) & 0x7fffffff;
+    generation_ = generation_ % 0x7fffffff + 1;
 }
+
+void CatalogFacts::abandon() { loading_.reset(); }
 
 void CatalogFacts::forget() { loaded_ = false; }
 
 uint32_t CatalogFacts::effects_of(const Classification &what) const {
     if (!loaded_) {
-        const bool user_relation = !std::ranges::all_of(what.relations, is_system_relation);
+        const bool user_relation = !std::ranges::all_of(what.relations, has_system_schema);
         // A user's overload may be meant by a builtin's name, too.
         const bool unknown = user_relation || what.computes || !what.functions.empty() || !what.builtins.empty() ||
                              (what.effects & kDdl) != 0;
@@ -118,7 +79,7 @@ uint32_t CatalogFacts::effects_of(const Classification &what) const {
 }
 
 bool CatalogFacts::knows_function(std::string_view name) const {
-    return loaded_ && names_.functions.contains(key_of(name));
+    return loaded_ && find(names_.functions, name) != nullptr;
 }
 
 bool CatalogFacts::names_resetting_function(std::string_view text) const {
@@ -133,8 +94,8 @@ bool CatalogFacts::names_resetting_function(std::string_view text) const {
         } else if ((c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_' || (c & 0x80) != 0) {
             word.push_back(c);
         } else if (!word.empty()) {
-            const auto at = names_.functions.find(key_of(word));
-            if (at != names_.functions.end() && (at->second & kResetsInside) != 0) {
+            const CatalogUse *function = find(names_.functions, word);
+            if (function != nullptr && (function->effects & kResetsInside) != 0) {
                 return true;
             }
             word.clear();
@@ -143,38 +104,124 @@ bool CatalogFacts::names_resetting_function(std::string_view text) const {
     return false;
 }
 
-uint32_t CatalogFacts::known_effects(const Classification &what) const {
-    uint32_t effects = unnamed_effects(what) | must_be_known(names_.functions, what.functions) |
-                       may_be_known(names_.functions, what.builtins);
-    // An UPDATE fills in no default, but a rule may make something else of it.
-    const uint32_t written = !what.writes_relations ? kNoEffect : names_.rules ? ~kNoEffect : ~kSerialInsert;
-    for (const std::string &name : what.relations) {
-        if (const auto at = names_.relations.find(key_of(name)); at != names_.relations.end()) {
-            effects |= at->second.read | (at->second.write & written);
-        }
+const CatalogUse *CatalogFacts::find(const CatalogNames::Index &index, std::string_view name, uint32_t offset) const {
+    const auto known = index.find(CatalogNames::key_of(name));
+    return known == index.end() ? nullptr : &names_.uses[known->second + offset];
+}
+
+uint32_t CatalogFacts::listed_effects(const CatalogNames::Index &index, const std::vector<std::string> &names,
+                                      uint32_t if_unlisted) const {
+    uint32_t effects = kNoEffect;
+    for (const std::string &name : names) {
+        const CatalogUse *use = find(index, name);
+        effects |= use != nullptr ? use->effects : if_unlisted;
     }
-    if (what.writes_relations) {
-        for (const std::string &name : what.filled) {
-            const auto at = names_.relations.find(key_of(name));
-            const bool unheard_of = at == names_.relations.end() && !is_system_relation(name);
-            effects |= unheard_of ? kSerialInsert : at == names_.relations.end() ? kNoEffect : at->second.write;
-        }
+    return effects;
+}
+
+uint32_t CatalogFacts::known_effects(const Classification &what) const {
+    uint32_t effects = unnamed_effects(what) | listed_effects(names_.functions, what.functions, kHarm) |
+                       listed_effects(names_.functions, what.builtins, kNoEffect) |
+                       listed_effects(names_.relations, what.relations, kNoEffect);
+    if (!what.writes_relations) {
+        return effects;
+    }
+    // An UPDATE fills in no default, but a rule may make something else of it.
+    const uint32_t written = names_.rules ? ~kNoEffect : ~kSerialInsert;
+    for (const std::string &name : what.relations) {
+        const CatalogUse *writing = find(names_.relations, name, kForWriting);
+        effects |= writing != nullptr ? writing->effects & written : kNoEffect;
+    }
+    for (const std::string &name : what.filled) {
+        const CatalogUse *writing = find(names_.relations, name, kForWriting);
+        effects |= writing != nullptr ? writing->effects : has_system_schema(name) ? kNoEffect : kSerialInsert;
     }
     return effects;
 }
 
 // Of what runs without being called by its name.
 uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
-    uint32_t effects = must_be_known(names_.operators, what.operators) | may_be_known(names_.types, what.types);
-    if (!names_.attributes.empty() &&
-        std::ranges::any_of(what.attributes, [this](uint32_t hash) { return names_.attributes.contains(hash); })) {
-        effects |= kHarm;
+    uint32_t effects =
+        listed_effects(names_.operators, what.operators, kHarm) | listed_effects(names_.types, what.types, kNoEffect);
+    if (!names_.attributes.empty()) {
+        for (const uint32_t hash : what.attributes) {
+            const auto known = names_.attributes.find(hash);
+            effects |= known != names_.attributes.end() ? names_.uses[known->second].effects : kNoEffect;
+        }
     }
+    const bool may_use_unnamed = what.computes || !what.relations.empty() || !what.functions.empty();
     if ((names_.event_triggers && (what.effects & kDdl) != 0) ||
-        (names_.anything_opaque && (what.computes || !what.relations.empty() || !what.functions.empty()))) {
+        (may_use_unnamed && (names_.unnamed.effects & kOpaque) != 0)) {
         effects |= kHarm;
     }
     return effects;
+}
+
+// -- Tables.
+
+void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTables &tables) const {
+    const auto add_all = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, bool must_exist) {
+        for (const std::string &name : names) {
+            const CatalogUse *use = find(index, name);
+            add_use(use, tables);
+            if (use == nullptr && must_exist) {
+                tables.read.add_unknown();
+                tables.changed.add_unknown();
+            }
+        }
+    };
+    add_all(names_.functions, what.functions, !what.by_words);
+    add_all(names_.operators, what.operators, !what.by_words);
+    add_all(names_.functions, what.builtins, false);
+    add_all(names_.types, what.types, false);
+    for (const uint32_t hash : what.attributes) {
+        const auto known = names_.attributes.find(hash);
+        add_use(known != names_.attributes.end() ? &names_.uses[known->second] : nullptr, tables);
+    }
+    // Nearly every statement may use a cast or an operator. If their unknown tables counted, one extension's stable
+    // function would keep all reads on the primary.
+    for (const TableKey key : names_.unnamed.read.keys()) {
+        tables.read.add(key);
+    }
+    for (const TableKey key : names_.unnamed.changed.keys()) {
+        tables.changed.add(key);
+    }
+}
+
+void CatalogFacts::tables_of(const Classification &what, StatementTables &tables) const {
+    tables.read.clear();
+    tables.changed.clear();
+    tables.writes_unlisted = false;
+    if (names_.event_triggers && what.has_relation_ddl()) { // they run for temporary tables, too
+        tables.changed.add(names_.uses[*names_.event_triggers].changed);
+    }
+    if (what.uses_unnamed_tables) {
+        tables.changed.add_unknown();
+    }
+    if (what.uses_unnamed_tables || what.kind == StatementKind::explain) { // a plan depends on indexes and statistics
+        tables.read.add_unknown();
+    }
+    add_tables_of_calls(what, tables);
+    for (const std::string &name : what.relations) {
+        const CatalogUse *reading = find(names_.relations, name);
+        add_use(reading, tables);
+        if (reading == nullptr && !std::ranges::binary_search(what.queries, name)) {
+            tables.read.add_unknown(); // a system catalog, or a relation that was made past pgbalancer
+        }
+    }
+    for (const std::string &name : what.written) {
+        const CatalogUse *writing = find(names_.relations, name, kForWriting);
+        add_use(writing, tables);
+        tables.writes_unlisted |= writing == nullptr;
+    }
+    if (tables.writes_unlisted && ever_loaded()) {
+        tables.changed.add(names_.uses[names_.defaults].changed);
+    }
+}
+
+std::string_view CatalogFacts::table_name(TableKey key) const {
+    const auto known = names_.table_names.find(key);
+    return known != names_.table_names.end() ? std::string_view(known->second) : std::string_view();
 }
 
 } // namespace pgbalancer

@@ -65,6 +65,8 @@ void tidy(Classification &what) {
     sort_unique(what.functions);
     sort_unique(what.relations);
     sort_unique(what.filled);
+    sort_unique(what.queries);
+    sort_unique(what.written);
     sort_unique(what.operators);
     sort_unique(what.types);
     sort_unique(what.builtins);
@@ -74,10 +76,11 @@ void tidy(Classification &what) {
             kMostNames ||
         what.attributes.size() > kMostAttributes) {
         what.effects |= kOpaque | kSerialInsert | kNodeBound;
-        for (auto *names :
-             {&what.functions, &what.relations, &what.filled, &what.operators, &what.types, &what.builtins}) {
+        for (auto *names : {&what.functions, &what.relations, &what.filled, &what.operators, &what.types,
+                            &what.builtins, &what.queries, &what.written}) {
             *names = {};
         }
+        what.uses_unnamed_tables = true;
         what.attributes = {};
         what.only_place_hidden = false;
     }
@@ -89,6 +92,7 @@ void tidy(Classification &what) {
 Classification unknown() {
     Classification what;
     what.effects = kUnknownEffects;
+    what.uses_unnamed_tables = true;
     return what;
 }
 

@@ -14,7 +14,7 @@
 namespace pgbalancer {
 
 // What `unknown` carries.
-constexpr uint32_t kUnknownEffects = kOpaque | kDdl | kSetsSetting | kMayUnpin | kTransactionControl | kResetsInside;
+constexpr uint32_t kUnknownEffects = kOpaque | kSetsSetting | kMayUnpin | kTransactionControl | kResetsInside;
 
 [[nodiscard]] Classification classify_text(std::string_view sql, LexRules rules);
 

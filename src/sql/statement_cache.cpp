@@ -19,7 +19,8 @@ constexpr size_t kLargestKept = 8 * 1024;
 size_t footprint(const Classification &what) {
     size_t bytes = what.name.size() + what.attributes.size() * sizeof(uint32_t);
     for (const auto *names :
-         {&what.functions, &what.relations, &what.filled, &what.operators, &what.types, &what.builtins}) {
+         {&what.functions, &what.relations, &what.filled, &what.operators, &what.types, &what.builtins, &what.queries,
+          &what.written, &what.temporary, &what.altered, &what.dropped}) {
         for (const std::string &name : *names) {
             bytes += sizeof(std::string) + name.size();
         }
@@ -38,8 +39,20 @@ CachedStatement::Memo &CachedStatement::memo(const CatalogFacts &facts) {
     }
     Memo &memo = memos_[next_memo_];
     next_memo_ = static_cast<uint8_t>((next_memo_ + 1) % memos_.size());
-    memo = {.stamp = stamp, .effects = what_.effects | facts.effects_of(what_)};
+    memo.stamp = stamp;
+    memo.effects = what_.effects | facts.effects_of(what_);
+    memo.rules = memo.verdict = 0;
+    memo.has_tables = false;
     return memo;
+}
+
+const StatementTables &CachedStatement::tables(const CatalogFacts &facts) {
+    Memo &known = memo(facts);
+    if (!known.has_tables) {
+        facts.tables_of(what_, known.tables);
+        known.has_tables = true;
+    }
+    return known.tables;
 }
 
 uint32_t CachedStatement::effects(const CatalogFacts &facts) { return memo(facts).effects; }

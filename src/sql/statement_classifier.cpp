@@ -1,6 +1,7 @@
 #include "sql/statement_classifier.h"
 
 #include "sql/setting_command.h"
+#include "sql/statement_changes.h"
 #include "sql/tree_walk.h"
 
 #include <algorithm>
@@ -264,6 +265,7 @@ void StatementClassifier::copy(const PgQuery__CopyStmt &stmt) {
 void StatementClassifier::create_table_as(const PgQuery__Node &node, const PgQuery__CreateTableAsStmt &stmt) {
     const bool executes = stmt.query != nullptr && stmt.query->node_case == PG_QUERY__NODE__NODE_EXECUTE_STMT;
     add(executes ? kNamesPrepared | kOpaque : kNoEffect);
+    what_.uses_unnamed_tables |= executes;
     inside(base(node), Inside::runs);
     fills(stmt.into == nullptr ? nullptr : stmt.into->rel);
     what_.runs_query = stmt.objtype == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE && !executes;
@@ -391,7 +393,15 @@ bool StatementClassifier::creates_in_schema(const PgQuery__Node &node) {
 }
 
 void StatementClassifier::statement(const PgQuery__Node &node) {
+    const uint32_t earlier_ddl = what_.effects & kDdl;
+    what_.effects &= ~uint32_t{kDdl};
     query_ = false;
+    by_kind(node);
+    collect_changes(node, (what_.effects & kDdl) != 0, what_);
+    add(earlier_ddl);
+}
+
+void StatementClassifier::by_kind(const PgQuery__Node &node) {
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_SELECT_STMT: return select(*node.select_stmt);
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT: return transaction(*node.transaction_stmt);
@@ -409,6 +419,7 @@ void StatementClassifier::statement(const PgQuery__Node &node) {
     case PG_QUERY__NODE__NODE_EXECUTE_STMT:
         inside(base(node), Inside::runs);
         set_kind(StatementKind::execute);
+        what_.uses_unnamed_tables = true;
         what_.name = view(node.execute_stmt->name);
         return add(kNamesPrepared | kOpaque);
     case PG_QUERY__NODE__NODE_DEALLOCATE_STMT: return deallocate(*node.deallocate_stmt);

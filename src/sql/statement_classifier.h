@@ -27,6 +27,7 @@ class StatementClassifier {
     bool was_query() const { return query_; }
 
   private:
+    void by_kind(const PgQuery__Node &node);
     void inside(const ProtobufCMessage &tree, Inside how);
     void ddl(const PgQuery__Node &node, uint32_t effects = 0, Inside how = Inside::runs);
     void concerns(const char *role_or_database);

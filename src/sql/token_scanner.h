@@ -308,6 +308,11 @@ template <class Sink> const char *take(Sink &sink, LiteralKind kind, const char 
 template <class Sink> const char *take_number(Sink &sink, const char *p, const char *end) {
     LiteralKind kind{};
     const char *const behind = scan_number(p, end, kind);
+    if constexpr (requires { Sink::kTakesNewerNumbers; }) {
+        if (behind == nullptr) { // 1_000 or 0xFF, which PostgreSQL 16 has added
+            return take(sink, LiteralKind::numeric, skip_word(p + 1, end));
+        }
+    }
     if constexpr (requires { sink.integer(p, behind); }) {
         if (behind != nullptr && kind == LiteralKind::integer) {
             sink.integer(p, behind);

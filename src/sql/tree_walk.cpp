@@ -126,20 +126,25 @@ class Collector {
 
     void on_rarer(const ProtobufCMessage &message) {
         const ProtobufCMessageDescriptor *type = message.descriptor;
-        if (type == &pg_query__insert_stmt__descriptor || type == &pg_query__update_stmt__descriptor ||
-            type == &pg_query__delete_stmt__descriptor || type == &pg_query__merge_stmt__descriptor) {
-            what_.writes_relations = true;
-            if (type == &pg_query__update_stmt__descriptor) {
-                on_update(as<PgQuery__UpdateStmt>(message));
-            } else if (type == &pg_query__insert_stmt__descriptor) {
-                on_filled(as<PgQuery__InsertStmt>(message).relation);
-            } else if (type == &pg_query__merge_stmt__descriptor) {
-                on_filled(as<PgQuery__MergeStmt>(message).relation);
-            }
+        if (type == &pg_query__insert_stmt__descriptor) {
+            on_written(as<PgQuery__InsertStmt>(message).relation);
+            on_filled(as<PgQuery__InsertStmt>(message).relation);
+        } else if (type == &pg_query__update_stmt__descriptor) {
+            on_written(as<PgQuery__UpdateStmt>(message).relation);
+            on_update(as<PgQuery__UpdateStmt>(message));
+        } else if (type == &pg_query__delete_stmt__descriptor) {
+            on_written(as<PgQuery__DeleteStmt>(message).relation);
+        } else if (type == &pg_query__merge_stmt__descriptor) {
+            on_written(as<PgQuery__MergeStmt>(message).relation);
+            on_filled(as<PgQuery__MergeStmt>(message).relation);
+        } else if (type == &pg_query__common_table_expr__descriptor) {
+            what_.queries.emplace_back(as<PgQuery__CommonTableExpr>(message).ctename);
         } else if (type == &pg_query__set_to_default__descriptor) {
             on_filled(updated_);
         } else if (type == &pg_query__copy_stmt__descriptor) {
-            on_filled(as<PgQuery__CopyStmt>(message).relation);
+            const auto &copy = as<PgQuery__CopyStmt>(message);
+            on_written(copy.is_from != 0 ? copy.relation : nullptr);
+            on_filled(copy.relation);
         } else if (type == &pg_query__locking_clause__descriptor) {
             what_.effects |= kLocks;
         } else if (type == &pg_query__sqlvalue_function__descriptor) {
@@ -238,6 +243,10 @@ class Collector {
         if (function.may_be_builtin()) {
             if (const auto effects = builtin_function_effects(function.name)) {
                 what_.effects |= *effects;
+                what_.uses_unnamed_tables |= builtin_runs_queries(function.name);
+                if (function.name == "lo_get") { // a hint may send it to a standby
+                    what_.relations.emplace_back("pg_catalog.pg_largeobject");
+                }
                 if (function.schema.empty()) {
                     what_.builtins.emplace_back(function.name);
                 }
@@ -273,7 +282,7 @@ class Collector {
     }
     void on_relation(const PgQuery__RangeVar &relation) {
         const DottedName name{relation.schemaname, relation.relname};
-        if (is_temp_schema(name.schema) || strcmp(relation.relpersistence, "t") == 0) {
+        if (is_temporary(relation)) {
             what_.effects |= kPinTempObject;
         }
         if (name.may_be_builtin()) {
@@ -283,7 +292,13 @@ class Collector {
     }
     void on_filled(const PgQuery__RangeVar *relation) {
         if (relation != nullptr) {
-            what_.filled.push_back(DottedName{relation->schemaname, relation->relname}.text());
+            what_.filled.push_back(relation_name(*relation));
+        }
+    }
+    void on_written(const PgQuery__RangeVar *relation) {
+        if (relation != nullptr) {
+            what_.writes_relations = true;
+            what_.written.push_back(relation_name(*relation));
         }
     }
 
@@ -294,5 +309,15 @@ class Collector {
 } // namespace
 
 void collect_names(const ProtobufCMessage &tree, Classification &what) { Collector(what).visit(tree); }
+
+std::string relation_name(const PgQuery__RangeVar &relation) {
+    return DottedName{relation.schemaname, relation.relname}.text();
+}
+
+std::string relation_name(const PgQuery__List &parts) { return dotted_name(parts.items, parts.n_items).text(); }
+
+bool is_temporary(const PgQuery__RangeVar &relation) {
+    return is_temp_schema(relation.schemaname) || strcmp(relation.relpersistence, "t") == 0;
+}
 
 } // namespace pgbalancer

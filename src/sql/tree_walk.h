@@ -8,10 +8,17 @@
 #include "sql/classification.h"
 
 #include <pg_query/pg_query.pb-c.h>
+#include <string>
 
 namespace pgbalancer {
 
 // Adds to the effects, names and writes_relations of `what`. The name lists stay unsorted, with repetitions.
 void collect_names(const ProtobufCMessage &tree, Classification &what);
+
+// As Classification::relations has it.
+std::string relation_name(const PgQuery__RangeVar &relation);
+std::string relation_name(const PgQuery__List &parts);
+// Whether the text says that it is temporary, by TEMP or by its schema.
+bool is_temporary(const PgQuery__RangeVar &relation);
 
 } // namespace pgbalancer

@@ -86,7 +86,10 @@ class Scene {
         case 't': harness_.pass(std::chrono::milliseconds(110)); break;
         case 'T': harness_.pass(kLimit); break;
         case 'd': harness_.shared().renew(Renewal::role); break;
-        case 'f': harness_.shared().facts_generation()++; break;
+        case 'f':
+            harness_.shared().ddl_generation()++;
+            harness_.shared().catalog_version("fuzz").facts++;
+            break;
         case 'b': squeeze(); break;
         case 'q':
             ending_ = true;

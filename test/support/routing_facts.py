@@ -1,4 +1,4 @@
-"""The facts that pgbalancer's catalog query gathers about the schema of routing.sql, as lines `kind TAB name`.
+"""The rows that pgbalancer's catalog query returns for the schema of routing.sql, as lines with tabs between the columns.
 
     python3 -m support.routing_facts        writes routing.facts anew (in test/), with a server of its own
 """
@@ -12,33 +12,34 @@ from .tempdirs import SessionDirectory
 
 SCHEMA = ROOT / "test/support/routing.sql"
 FACTS = ROOT / "test/support/routing.facts"
+OBJECT = re.compile(r"([fotrw])(\d+)")
 
 
 def catalog_query() -> str:
-    source = (ROOT / "src/sql/catalog_facts_query.cpp").read_text()
+    source = (ROOT / "src/sql/catalog_facts_query.cpp").read_text() + (ROOT / "src/sql/function_check_query.cpp").read_text()
     parts = dict(re.findall(r'std::string_view (k\w+) = R"sql\((.*?)\)sql"', source, re.DOTALL))
-    return parts["kBegin"] + parts["kStateKeeping"] + parts["kRest"]
+    return parts["kDigestQuery"] + parts["kBegin"] + parts["kStateKeeping"] + parts["kRest"]
+
+
+def catalog_rows(connection) -> list[tuple]:
+    """Without the rows for information_schema, which differ between PostgreSQL's versions."""
+    cursor = connection.execute(catalog_query())
+    while cursor.description is None or len(cursor.description) != 6:  # the SETs and the digest
+        assert cursor.nextset()
+    return [row for row in cursor.fetchall() if row[3] != "information_schema"]
 
 
 def gather(server, dbname: str) -> list[str]:
-    """Of that database, which holds the schema."""
+    """Of that database, which holds the schema. OIDs are replaced by their ranks."""
     with server.connect(dbname=dbname, user="app") as connection:
-        cursor = connection.execute(catalog_query())
-        while cursor.description is None:  # the SETs before it
-            cursor.nextset()
-        rows = cursor.fetchall()
-    # information_schema's differ between PostgreSQL's versions, and say nothing about the schema.
-    return sorted(f"{in_order(kind)}\t{name}" for kind, name in rows if not is_of_the_server(name))
+        rows = [row for row in catalog_rows(connection) if row[0] != "uses" or row[1] not in ("", row[2])]  # these say nothing
+    oids = sorted({int(found[2]) for row in rows for column in row[1:3] if (found := OBJECT.fullmatch(column))})
 
+    def ranked(column: str) -> str:
+        found = OBJECT.fullmatch(column)
+        return f"{found[1]}{oids.index(int(found[2]))}" if found else column
 
-def in_order(kind: str) -> str:
-    """The server may gather the letters behind the colon in any order."""
-    what, colon, letters = kind.partition(":")
-    return what + colon + "".join(sorted(letters))
-
-
-def is_of_the_server(name: str) -> bool:
-    return name.startswith(("_pg_", "information_schema."))
+    return sorted({"\t".join([row[0], ranked(row[1]), ranked(row[2]), *row[3:]]).rstrip("\t") for row in rows})
 
 
 def main() -> None:

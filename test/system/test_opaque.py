@@ -9,7 +9,7 @@ import pytest
 from support import frontend as fe
 from support.comparison import kinds, query
 from support.raw_client import connected
-from support.routing_facts import catalog_query
+from support.routing_facts import catalog_rows
 from support.waiting import await_condition
 
 # hear() leaves a channel behind; the other functions are what can stand between it and a statement.
@@ -23,81 +23,81 @@ CREATE TABLE plain (a int);
 INSERT INTO plain VALUES (1);
 """
 
-# way → (what is made, statement, kind and name of the row that gives it away)
+# way → (what is made, statement)
 WAYS = {
-    "function": ("", "SELECT hear()", ("function:o", "hear")),
-    "inside a cursor": ("", "BEGIN; DECLARE c CURSOR FOR SELECT hear(); FETCH c; COMMIT", ("function:o", "hear")),
+    "function": ("", "SELECT hear()"),
+    "inside a cursor": ("", "BEGIN; DECLARE c CURSOR FOR SELECT hear(); FETCH c; COMMIT"),
     "overload of a builtin": (
         "CREATE FUNCTION lower(int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN hear(); END $$",
-        "SELECT lower(1)", ("function:o", "lower")),
+        "SELECT lower(1)"),
     "aggregate": (
         "CREATE AGGREGATE listening(int) (SFUNC = hear2, STYPE = int, INITCOND = '0')",
-        "SELECT listening(a) FROM plain", ("function:o", "listening")),
+        "SELECT listening(a) FROM plain"),
     "operator": (
-        "CREATE OPERATOR ### (LEFTARG = int, RIGHTARG = int, FUNCTION = hear2)", "SELECT 1 ### 2", ("operator:o", "###")),
+        "CREATE OPERATOR ### (LEFTARG = int, RIGHTARG = int, FUNCTION = hear2)", "SELECT 1 ### 2"),
     "overload of a builtin operator": (
         """CREATE TYPE pair AS (a int, b int);
            CREATE FUNCTION add(pair, pair) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN hear(); END $$;
            CREATE OPERATOR + (LEFTARG = pair, RIGHTARG = pair, FUNCTION = add)""",
-        "SELECT '(1,2)'::pair + '(3,4)'::pair", ("anything:", "")),
+        "SELECT '(1,2)'::pair + '(3,4)'::pair"),
     "cast": (
         """CREATE TYPE pair AS (a int, b int);
            CREATE FUNCTION to_int(pair) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN hear(); END $$;
            CREATE CAST (pair AS int) WITH FUNCTION to_int(pair) AS IMPLICIT;
            CREATE TABLE pairs (p pair); INSERT INTO pairs VALUES ('(1,2)')""",
-        "SELECT * FROM pairs WHERE p = 1", ("anything:", "")),
+        "SELECT * FROM pairs WHERE p = 1"),
     "domain": (
-        "CREATE DOMAIN positive AS int CHECK (hear(VALUE) > 0)", "SELECT 1::positive", ("type:o", "positive")),
+        "CREATE DOMAIN positive AS int CHECK (hear(VALUE) > 0)", "SELECT 1::positive"),
     "column of a domain": (
         "CREATE DOMAIN positive AS int CHECK (hear(VALUE) > 0); CREATE TABLE t (a positive)",
-        "INSERT INTO t VALUES (1)", ("relation:w", "t")),
+        "INSERT INTO t VALUES (1)"),
     "attribute": (
         "CREATE FUNCTION heard(plain) RETURNS int LANGUAGE plpgsql AS $$ BEGIN RETURN hear(); END $$",
-        "SELECT plain.heard FROM plain", ("attribute:o", "heard")),
-    "view": ("CREATE VIEW v AS SELECT hear()", "SELECT * FROM v", ("relation:r", "v")),
+        "SELECT plain.heard FROM plain"),
+    "view": ("CREATE VIEW v AS SELECT hear()", "SELECT * FROM v"),
     "view of a view": (
-        "CREATE VIEW v AS SELECT hear(); CREATE VIEW w AS SELECT * FROM v", "TABLE w", ("relation:r", "w")),
+        "CREATE VIEW v AS SELECT hear(); CREATE VIEW w AS SELECT * FROM v", "TABLE w"),
     "trigger": (
         "CREATE TABLE t (a int); CREATE TRIGGER x AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION on_row()",
-        "INSERT INTO t VALUES (1)", ("relation:w", "t")),
+        "INSERT INTO t VALUES (1)"),
     "trigger by COPY": (
         """CREATE TABLE t (a int);
            CREATE TRIGGER x BEFORE TRUNCATE ON t EXECUTE FUNCTION on_row()""",
-        "TRUNCATE t", ("relation:w", "t")),
+        "TRUNCATE t"),
     "trigger below a view": (
         """CREATE TABLE t (a int); CREATE VIEW v AS SELECT * FROM t;
            CREATE TRIGGER x AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION on_row()""",
-        "INSERT INTO v VALUES (1)", ("relation:w", "v")),
+        "INSERT INTO v VALUES (1)"),
     "trigger of a partition": (
         """CREATE TABLE p (a int) PARTITION BY LIST (a); CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1);
            CREATE TRIGGER x AFTER INSERT ON p1 FOR EACH ROW EXECUTE FUNCTION on_row()""",
-        "INSERT INTO p VALUES (1)", ("relation:w", "p")),
+        "INSERT INTO p VALUES (1)"),
     "trigger of a cascade": (
         """CREATE TABLE parent (a int PRIMARY KEY); INSERT INTO parent VALUES (1);
            CREATE TABLE child (a int REFERENCES parent ON DELETE CASCADE); INSERT INTO child VALUES (1);
            CREATE TRIGGER x AFTER DELETE ON child FOR EACH ROW EXECUTE FUNCTION on_row()""",
-        "DELETE FROM parent", ("relation:w", "parent")),
+        "DELETE FROM parent"),
     "trigger in a common table expression": (
         """CREATE TABLE t (a int); CREATE TRIGGER x AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION on_row()""",
-        "WITH w AS (INSERT INTO t VALUES (1) RETURNING a) SELECT * FROM w", ("relation:w", "t")),
-    "default": ("CREATE TABLE t (a int DEFAULT hear(), b int)", "INSERT INTO t (b) VALUES (1)", ("relation:w", "t")),
-    "check": ("CREATE TABLE t (a int CHECK (hear(a) > 0))", "INSERT INTO t VALUES (1)", ("relation:w", "t")),
+        "WITH w AS (INSERT INTO t VALUES (1) RETURNING a) SELECT * FROM w"),
+    "default": ("CREATE TABLE t (a int DEFAULT hear(), b int)", "INSERT INTO t (b) VALUES (1)"),
+    "check": ("CREATE TABLE t (a int CHECK (hear(a) > 0))", "INSERT INTO t VALUES (1)"),
     "policy": (
         """CREATE TABLE t (a int); ALTER TABLE t ENABLE ROW LEVEL SECURITY; ALTER TABLE t FORCE ROW LEVEL SECURITY;
            INSERT INTO t SELECT 1 WHERE false; CREATE POLICY p ON t USING (hear() > 0) WITH CHECK (true);
            INSERT INTO t VALUES (1)""",
-        "SELECT * FROM t", ("relation:r", "t")),
+        "SELECT * FROM t"),
     "rule": (
         "CREATE TABLE t (a int); CREATE RULE r AS ON INSERT TO t DO ALSO SELECT hear()",
-        "INSERT INTO t VALUES (1)", ("relation:w", "t")),
+        "INSERT INTO t VALUES (1)"),
     "declared stable": (
         "CREATE FUNCTION calm() RETURNS text LANGUAGE sql STABLE AS $$ SELECT set_config('work_mem', '3MB', false) $$",
-        "SELECT calm()", ("function:o", "calm")),
+        "SELECT calm()"),
     "set_config in a view": (
-        "CREATE VIEW v AS SELECT set_config('work_mem', '3MB', false)", "SELECT * FROM v", ("relation:r", "v")),
+        "CREATE VIEW v AS SELECT set_config('work_mem', '3MB', false)", "SELECT * FROM v"),
     "set_config as a default": (
         "CREATE TABLE t (a text DEFAULT set_config('work_mem', '3MB', false), b int)",
-        "INSERT INTO t (b) VALUES (1)", ("relation:w", "t")),
+        "INSERT INTO t (b) VALUES (1)"),
 }
 
 # Nothing here may count as opaque, or the pooler would probe after every statement.
@@ -137,73 +137,52 @@ CREATE TABLE lies.pg_depend (a int);
 """
 
 
-def facts_seen_by(connection):
-    cursor = connection.execute(catalog_query())
-    while cursor.description is None:
-        assert cursor.nextset()
-    return set(cursor.fetchall())
+def test_the_catalog_query_trusts_no_search_path(cluster, dbname):
+    cluster.primary.query(FUNCTIONS + HARMLESS + LIES, dbname=dbname, user="app")
+    with cluster.primary.connect(dbname=dbname, user="app") as connection:
+        plain = set(catalog_rows(connection))
+        connection.execute("SET search_path = lies, public, pg_catalog")
+        assert set(catalog_rows(connection)) == plain
+    assert {"relation", "function", "operator", "type", "uses", "calls", "rules"} <= {row[0] for row in plain}
 
 
-@pytest.fixture(scope="module")
-def owner(cluster):
-    """The owner of a database that is left empty."""
-    with cluster.database("facts") as dbname:
-        with cluster.primary.connect(dbname=dbname, user="app", prepare_threshold=None) as connection:
-            yield connection
+def is_probed(client, cluster, dbname, statement):
+    """Whether pgbalancer asks the server what the statement has left. A function check may pass for a probe."""
+    assert "E" not in kinds(client.query(statement))
+    return not cluster.primary.query("SELECT 1 FROM pg_stat_activity WHERE datname = %s AND query = %s", [dbname, statement])
 
 
-@pytest.fixture
-def facts(cluster, dbname):
-    """The query's rows as the database's owner gets them, under a search_path that lies."""
-
-    def ask():
-        with cluster.primary.connect(dbname=dbname, user="app", options="-c search_path=lies,public,pg_catalog") as connection:
-            return facts_seen_by(connection)
-
-    return ask
+def await_facts(client, cluster, dbname):
+    """Until they are read, any builtin's name may be that of a user's function."""
+    await_condition(lambda: not is_probed(client, cluster, dbname, "SELECT length('')"), what="the catalog is read")
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_the_catalog_query_finds(way, owner):
-    setup, _, (kind, name) = WAYS[way]
-    with owner.transaction(force_rollback=True):
-        owner.execute(FUNCTIONS + setup)
-        plain = facts_seen_by(owner)
-        owner.execute(LIES)
-        owner.execute("SET LOCAL search_path = lies, public, pg_catalog")
-        lied_to = facts_seen_by(owner)
-    prefix, _, letters = kind.partition(":")
-    found = [row[0].partition(":")[2] for row in plain if row[0].startswith(prefix) and row[1] == name]
-    assert found and set(letters) <= set("".join(found))
-    if name:
-        assert any(row[1] == f"public.{name}" for row in plain)
-    assert {row for row in lied_to if "lies" not in row[1]} >= plain
-
-
-def test_the_catalog_query_leaves_the_harmless_alone(cluster, dbname, facts):
-    """Relations without an effect are known, and so is that there are rules."""
-    cluster.primary.query(HARMLESS, dbname=dbname, user="app")
-    known = ("relation:", "rules:")
-    rows = {row for row in facts() if not row[0].startswith(("function:h", "function:n")) and row[0] not in known and "." not in row[1]}
-    assert rows == {
-        ("operator:h", "#+#"), ("relation:p", "ordinary_id_seq"), ("relation:s", "ordinary"), ("relation:s", "visible"),
-    }
-
-
-def test_the_catalog_query_knows_extensions(cluster, dbname, facts):
+@pytest.mark.pooler_only
+def test_what_is_harmless_is_not_probed(two_servers, cluster, dbname):
+    cluster.primary.query(FUNCTIONS + HARMLESS, dbname=dbname, user="app")
     cluster.primary.query('CREATE EXTENSION "uuid-ossp"; CREATE EXTENSION dblink; CREATE EXTENSION pg_trgm', dbname=dbname)
-    rows = dict((name, kind) for kind, name in facts() if kind.startswith("function:"))
-    assert rows["uuid_generate_v4"] == "function:v"
-    assert rows["dblink_connect"] == "function:p"
-    assert rows["dblink"] == "function:v"
-    assert rows["set_limit"] == "function:o"
-    assert rows["similarity"] == "function:h"
+    with connected(two_servers, dbname) as client:
+        for statement in (
+            "SELECT fine(), total(a), 1 #+# 2, 1::small FROM visible",
+            "UPDATE ordinary SET a = 1",
+            "DELETE FROM ordinary",
+            "INSERT INTO documents VALUES ('a')",
+            "INSERT INTO audited SELECT a FROM own",
+            "SELECT uuid_generate_v4(), similarity('a', 'b'), dblink_get_connections()",
+        ):
+            await_condition(lambda: not is_probed(client, cluster, dbname, statement), what=statement)
+        assert is_probed(client, cluster, dbname, "SELECT set_limit(0.5)")
 
 
-def test_functions_of_somebodys_own_library_pin(cluster, dbname, facts):
+@pytest.mark.pooler_only
+def test_functions_of_somebodys_own_library_pin(two_servers, cluster, dbname):
     """Nothing shows what they keep in the server process."""
-    cluster.primary.query("CREATE FUNCTION own(text) RETURNS text AS '$libdir/dblink', 'dblink_disconnect' LANGUAGE c", dbname=dbname)
-    assert ("function:p", "own") in facts()
+    own = "CREATE FUNCTION own(real) RETURNS real AS '$libdir/pg_trgm', 'set_limit' LANGUAGE c"
+    cluster.primary.query(FUNCTIONS + own, dbname=dbname)
+    with connected(two_servers, dbname, user="postgres") as client:
+        await_facts(client, cluster, dbname)
+        client.query("SELECT own(0.5)")
+        assert "unknown state" in {row["pinned_reason"] for row in two_servers.show("POOL_PROCESSES") if row["database"] == dbname}
 
 
 @pytest.fixture(scope="module")
@@ -245,15 +224,11 @@ def test_a_function_made_just_now_pins_if_it_keeps_state(name, together, two_ser
         assert "unknown state" in reasons()
 
 
-# One of each kind; that the catalog query finds the others as well is tested above.
-_USUAL = {"function", "inside a cursor", "operator", "cast", "domain", "attribute", "view", "trigger", "policy", "declared stable"}
-
-
 @pytest.mark.pooler_only
-@pytest.mark.parametrize("way", [way if way in _USUAL else pytest.param(way, marks=pytest.mark.long) for way in WAYS])
+@pytest.mark.parametrize("way", WAYS)
 def test_what_is_hidden_pins(way, two_servers, cluster, dbname):
     """Once the facts are loaded, and not only while everything is suspected."""
-    setup, statement, _ = WAYS[way]
+    setup, statement = WAYS[way]
     cluster.primary.query(FUNCTIONS + setup, dbname=dbname, user="app")
     channels = "SELECT pg_listening_channels()"
 
@@ -262,9 +237,7 @@ def test_what_is_hidden_pins(way, two_servers, cluster, dbname):
         return [row["pinned_reason"] for row in rows if row["database"] == dbname and row["pinned_reason"]]
 
     with connected(two_servers, dbname) as client:
-        # A harmless statement that is suspected makes the facts load.
-        client.rows("SELECT * FROM plain")
-        client.rows("SELECT * FROM plain")
+        await_facts(client, cluster, dbname)
         client.query(statement)
         if "3MB" in setup:
             assert client.value("SHOW work_mem") == "3MB"

@@ -165,7 +165,7 @@ def test_a_rolled_back_transaction_and_a_failed_statement(balanced):
 
 
 def test_other_sessions_need_not_wait(balanced, routes):
-    balancer = balanced()
+    balancer = balanced(read_your_writes="session")
     with connected(balancer, "routing") as writer, connected(balancer, "routing") as reader:
         word = tag()
         write_alone(writer, next(_number))

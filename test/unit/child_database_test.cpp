@@ -8,7 +8,8 @@ namespace {
 using namespace pgbalancer;
 
 int64_t next_after(int64_t took_ms) {
-    Database database(1);
+    CatalogVersionShm version{};
+    Database database(1, "db", version);
     database.asked_ms = 1000;
     database.retry_ms = 1500;
     database.facts.begin();

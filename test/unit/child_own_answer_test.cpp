@@ -26,7 +26,8 @@ std::string row(std::initializer_list<std::string_view> values) {
 }
 
 void columns_are_kept_apart(void **) {
-    Database known(1);
+    CatalogVersionShm version{};
+    Database known(1, "db", version);
     OwnAnswer answer;
     answer.begin(Purpose::numbers);
     answer.add_row(Purpose::numbers, row({"16384", "7"}), known);
@@ -37,14 +38,16 @@ void columns_are_kept_apart(void **) {
 }
 
 void facts_belong_to_the_database(void **) {
-    Database known(1);
+    CatalogVersionShm version{};
+    Database known(1, "db", version);
     OwnAnswer answer;
     answer.begin(Purpose::facts);
-    answer.add_row(Purpose::facts, row({"function:h", "harmless"}), known);
+    known.facts.begin();
+    answer.add_row(Purpose::facts, row({"function", "f1", "sql", "public", "harmless", ""}), known);
     known.facts.finish();
     assert_true(known.facts.knows_function("harmless"));
     assert_false(answer.take_failed());
-    answer.add_row(Purpose::facts, row({"a column is missing"}), known);
+    answer.add_row(Purpose::facts, row({"function", "cut short"}).substr(0, 20), known);
     assert_true(answer.take_failed());
 }
 
@@ -62,7 +65,8 @@ void an_error_is_told_once(void **) {
 }
 
 void the_next_question_starts_anew(void **) {
-    Database known(1);
+    CatalogVersionShm version{};
+    Database known(1, "db", version);
     OwnAnswer answer;
     answer.begin(Purpose::probe);
     answer.add_row(Purpose::probe, "nonsense", known);

@@ -30,16 +30,14 @@ void a_client_hears_where_its_statements_ran(void **) {
     const std::string nowhere = told(news);
     news.note_statement(true);
     news.note_statement(false);
-    news.note_reason(RouteReason::batch);
-    news.note_place("a:1", "primary", RouteReason::single); // the next batch has been routed already
+    news.note_reason("batch");
+    news.note_place("a:1", "primary", "no standby"); // the next batch has been routed already
     const std::string batch = told(news, false);
     const std::string again = told(news);
-    news.note_place("b:2", "standby", RouteReason::single);
+    news.note_place("b:2", "standby", "no standby");
     const std::string query = told(news);
-    const std::string of_batch =
-        "a:1,primary," + std::string(route_reason_text(RouteReason::batch)) + ",write,changed,";
-    const std::string of_query =
-        "b:2,standby," + std::string(route_reason_text(RouteReason::single)) + ",read,unchanged,";
+    const std::string of_batch = "a:1,primary,batch,write,changed,";
+    const std::string of_query = "b:2,standby,no standby,read,unchanged,";
     assert_true(wants);
     assert_string_equal(nowhere.c_str(), ",,,,unchanged,");
     assert_string_equal(batch.c_str(), of_batch.c_str());

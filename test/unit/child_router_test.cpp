@@ -155,7 +155,7 @@ void reads_are_shared_by_weight(void **) {
 // With session level balancing the first choice holds; what is too stale is replaced for the time being only.
 void a_session_keeps_its_node(void **) {
     Topology nodes = three_nodes(0, 1, 1);
-    const LoadBalancing how;
+    const LoadBalancing how{.by_table = false};
     RouteSession session;
     RouteDice dice(3);
     const Route first = decide_route({}, session, nodes, how, 0, dice.roll());

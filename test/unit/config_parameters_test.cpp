@@ -124,7 +124,7 @@ void documented_defaults(void **) {
     assert_true(config.load_balance_mode);
     assert_false(config.statement_level_load_balance);
     assert_true(config.disable_load_balance_on_write == DisableOnWrite::transaction);
-    assert_true(config.read_your_writes == ReadYourWrites::session);
+    assert_true(config.read_your_writes == ReadYourWrites::table);
 }
 
 void restart_is_needed_for_what_is_fixed_at_start(void **) {

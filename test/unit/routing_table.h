@@ -26,6 +26,8 @@
 #include <utility>
 #include <vector>
 
+#include "unit/catalog_rows.h"
+
 namespace pgbalancer::test {
 
 struct RoutingRow {
@@ -79,13 +81,7 @@ inline RoutingTable routing_table() {
 
 inline void load_facts(CatalogFacts &facts) {
     std::ifstream file(support_file("routing.facts"));
-    facts.begin();
-    std::string line;
-    while (std::getline(file, line)) {
-        const std::vector<std::string> columns = split(line, "\t");
-        facts.add_row(columns.at(0), columns.at(1));
-    }
-    facts.finish();
+    load_rows(facts, std::string(std::istreambuf_iterator<char>(file), {}), '\t');
 }
 
 // The words of one column, as name and value.
@@ -195,6 +191,9 @@ inline RowConfiguration configuration_of(const RoutingRow &row, bool nodes_chang
     RowConfiguration made;
     std::string text = "backend_hostname0 = a\nbackend_hostname1 = b\nbackend_hostname2 = c\npool_passwd = p\n"
                        "health_check_user = h\n";
+    if (row.configuration.find("read_your_writes") == std::string::npos) {
+        text += "read_your_writes = session\n"; // the rows give marks to sessions, not to tables
+    }
     for (const auto &[name, value] : words_of(row.configuration)) {
         const std::vector<std::string> numbers = split(value, "/");
         if (name.starts_with("node")) {

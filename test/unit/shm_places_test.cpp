@@ -98,7 +98,7 @@ void the_last_place_is_for_exactly_one(void **) {
     constexpr uint64_t kRounds = 5000;
     constexpr uint64_t kRivals = 2;
     const int slot = kAllClients;
-    std::atomic<uint64_t> &arrived = state.facts_generation(); // any counters that all see
+    std::atomic<uint64_t> &arrived = state.ddl_generation(); // any counters that all see
     std::atomic<uint64_t> &placed = state.room_wanted();
     const auto all_have_arrived = [&](uint64_t times) {
         arrived++;
@@ -183,7 +183,7 @@ void killed_workers_cost_nobody_anything(void **) {
     SharedState state = make_state();
     const int slot = kAllClients;
     const uint64_t whose = SharedState::name_key("app");
-    std::atomic<uint64_t> &turns = state.facts_generation();
+    std::atomic<uint64_t> &turns = state.ddl_generation();
     constexpr int kDeaths = 100;
     const pid_t survivor = start([&] {
         while (state.room_wanted() == 0) {

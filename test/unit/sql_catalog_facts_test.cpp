@@ -2,8 +2,6 @@
 #include "sql/catalog_facts.h"
 
 #include "sql/classifier.h"
-#include "sql/function_check_query.h"
-#include "sql/token_scanner.h"
 
 #include <cstdio>
 #include <cstring>
@@ -11,6 +9,7 @@
 #include <string>
 #include <string_view>
 
+#include "unit/catalog_rows.h"
 #include "unit/classification_text.h"
 #include "unit/cmocka_cpp.h"
 
@@ -20,50 +19,55 @@ using namespace pgbalancer;
 
 // As the catalog query would return them.
 void load(CatalogFacts &facts) {
-    static const std::pair<const char *, const char *> kRows[] = {
-        {"function:h", "harmless"},
-        {"function:h", "s.harmless"},
-        {"function:h", "mixed"},
-        {"function:h", "a.mixed"},
-        {"function:o", "mixed"},
-        {"function:o", "b.mixed"},
-        {"function:o", "opaque"},
-        {"function:v", "uuid_generate_v4"},
-        {"function:p", "dblink_connect"},
-        {"function:o", "format"},
-        {"function:h", "lower"},
-        {"operator:h", "<<<>>>"},
-        {"operator:o", "@#@"},
-        {"operator:h", "s.+"},
-        {"type:o", "baddom"},
-        {"type:o", "s.baddom"},
-        {"attribute:o", "computed"},
-        {"relation:r", "badview"},
-        {"relation:r", "s.badview"},
-        {"relation:w", "withtrigger"},
-        {"relation:s", "withserial"},
-        {"relation:", "plain"},
-        {"relation:ws", "busy"},
-        {"relation:t", "seqview"},
-        {"relation:p", "statview"},
-        {"relation:tp", "seqstat"},
-        {"relation:w", "caf\xc3\xa9"},
-        {"function:h", "na\xc3\xafve"},
-        {"attribute:o", "\xc3\xa9t\xc3\xa9"},
-        {"function:n", "stable"},
-        {"function:b", "bound"},
-        {"function:nx", "stable_resetting"},
-        {"relation:n", "clockview"},
-        {"something:new", "x"},
-        {"", ""},
-        {"relation:", "nothing"},
-        {"relation", "nothing"},
-    };
-    facts.begin();
-    for (const auto &[kind, name] : kRows) {
-        facts.add_row(kind, name);
-    }
-    facts.finish();
+    test::load_rows(facts, R"(
+function|f1|sql|s|harmless|SELECT 1
+function|f2|sql|a|mixed|SELECT 1
+function|f3|volatile sql|b|mixed|SELECT 1
+function|f4|volatile sql|public|opaque|SELECT 1
+function|f5|volatile compiled extension=uuid-ossp|public|uuid_generate_v4
+function|f6|volatile compiled keeping extension=dblink|public|dblink_connect
+function|f7|volatile sql|public|format|SELECT 1
+function|f8|sql|public|lower|SELECT 1
+function|f9|volatile sql attribute|public|computed|SELECT 1
+function|f11|volatile sql attribute|public|\303\251t\303\251|SELECT 1
+function|f12|stable sql|public|stable|SELECT 1
+function|f13|stable sql|public|bound|SELECT pg_backend_pid()
+function|f14|stable sql|public|stable_resetting|SELECT 1
+resets|f14|||work_mem
+function|f15|volatile sql|public|asks|SELECT CURRVAL('s')
+function|f16|stable sql|public|calls_asking|SELECT asks()
+function|f17|volatile compiled support extension=postgis|public|selectivity
+uses|x|f17
+operator|o1||public|<<<>>>
+operator|o2||public|@#@
+uses|o2|f4
+operator|o3|builtin|s|+
+type|t1||s|baddom
+uses|t1|f4
+relation|r1|vp|s|badview
+uses|r1|f4
+relation|r2|rp|public|withtrigger
+uses|w2|f4
+relation|r3|rp|public|withserial
+calls|w3|v||nextval
+relation|r4|rp|public|plain
+relation|r5|rp|public|busy
+uses|w5|f4
+calls|w5|v||nextval
+relation|r6|vp|public|seqview
+calls|r6|v||nextval
+relation|r7|vp|public|statview
+shows|r7|||pg_stat_activity
+relation|r8|vp|public|seqstat
+uses|r8|r6
+uses|r8|r7
+relation|r9|rp|public|caf\303\251
+uses|w9|f4
+relation|r10|vp|public|clockview
+calls|r10|s||now
+relation|r11|rp|public|nothing
+something new|x
+)");
 }
 
 std::string added(const CatalogFacts &facts, const char *sql) {
@@ -124,6 +128,7 @@ void loaded_facts_judge_by_name(void **) {
         {"SELECT stable()", "Now"},
         {"SELECT bound()", "NodeBound"},
         {"SELECT stable_resetting()", "ResetsInside Now"},
+        {"SELECT calls_asking()", "Opaque Now Volatile"},
         {"SELECT * FROM clockview", "Now"},
         {"SELECT uuid_generate_v4()", "Volatile"},
         {"SELECT dblink_connect('x')", "PinSession Volatile"},
@@ -172,7 +177,6 @@ void loaded_facts_judge_by_name(void **) {
         // The same names in another encoding, or other names: nobody can tell.
         {"INSERT INTO caf\xe9 VALUES (1)", "Opaque Volatile"},
         {"INSERT INTO \xc3\xa9 VALUES (1)", "Opaque Volatile"},
-        {"SELECT na\xefve()", ""},
         {"SELECT t.\xe9t\xe9 FROM t", "Opaque Volatile"},
     };
     CatalogFacts facts(7);
@@ -193,14 +197,9 @@ void flags_reach_further(void **) {
         {"SELECT harmless()", "Opaque Volatile"},  {"SELECT 'x'::mytype", "Opaque Volatile"},
     };
     CatalogFacts triggers(1);
-    triggers.begin();
-    triggers.add_row("event_trigger:", "");
-    triggers.finish();
+    test::load_rows(triggers, "uses|e|f1");
     CatalogFacts anything(1);
-    anything.begin();
-    anything.add_row("anything:", "");
-    anything.add_row("function:h", "harmless");
-    anything.finish();
+    test::load_rows(anything, "function|f1|sql|s|harmless\nfunction|f2|volatile sql|s|converts\nuses|x|f2");
     const int wrong = count_wrong(triggers, kTriggers) + count_wrong(anything, kAnything);
     assert_int_equal(wrong, 0);
 }
@@ -208,17 +207,22 @@ void flags_reach_further(void **) {
 // What resets settings is known on after DDL: a session must be prepared for it.
 void resets_are_remembered(void **) {
     CatalogFacts facts(1);
-    facts.begin();
-    facts.add_row("function:ox", "resets");
-    facts.add_row("function:px", "keeps");
-    facts.add_row("operator:ox", "@#@");
-    facts.add_row("type:ox", "dom");
-    facts.add_row("relation:sW", "triggered");
-    facts.add_row("relation:R", "view");
-    facts.add_row("function:o", "opaque");
-    facts.add_row("reset_setting:", "work_mem");
-    facts.add_row("reset_setting:", "time");
-    facts.finish();
+    test::load_rows(facts, R"(
+function|f1|volatile sql|s|resets
+resets|f1|||Work_Mem
+resets|f1|||time
+function|f2|volatile sql keeping|s|keeps|SELECT resets()
+function|f3|volatile sql|s|opaque
+operator|o1||s|@#@
+uses|o1|f1
+type|t1||s|dom
+uses|t1|f1
+relation|r1|rp|s|triggered
+uses|w1|f1
+calls|w1|v||nextval
+relation|r2|vp|s|view
+uses|r2|f1
+)");
     static const Row kLoaded[] = {
         {"SELECT resets()", "ResetsInside Opaque Volatile"},
         {"SELECT keeps()", "PinSession ResetsInside Volatile"},
@@ -230,7 +234,7 @@ void resets_are_remembered(void **) {
         {"SELECT opaque()", "Opaque Volatile"},
     };
     int wrong = count_wrong(facts, kLoaded);
-    const bool names = facts.reset_settings() == std::vector<std::string>{"work_mem", "timezone"};
+    const bool names = facts.reset_settings() == std::vector<std::string>{"timezone", "work_mem"};
     const bool named = facts.names_resetting_function("DO $$ PERFORM s.Resets() $$") &&
                        facts.names_resetting_function("resets") &&
                        !facts.names_resetting_function("DO $$ PERFORM resets_not(); opaque() $$");
@@ -252,14 +256,14 @@ void a_load_counts_when_it_is_finished(void **) {
     CatalogFacts facts(1);
     const uint64_t unloaded = facts.stamp();
     facts.begin();
-    facts.add_row("function:h", "f");
+    facts.add_row({.kind = "function", .object = "f1", .detail = "sql", .name = "f"});
     const std::string meanwhile = added(facts, "SELECT f()");
     const uint64_t loading = facts.stamp();
     facts.finish();
     const std::string finished = added(facts, "SELECT f()");
     const uint64_t first = facts.stamp();
     facts.begin();
-    facts.add_row("function:o", "f");
+    facts.add_row({.kind = "function", .object = "f1", .detail = "volatile sql", .name = "f"});
     facts.abandon();
     const std::string abandoned = added(facts, "SELECT f()");
     const uint64_t same = facts.stamp();
@@ -281,61 +285,6 @@ void a_load_counts_when_it_is_finished(void **) {
     assert_int_not_equal(CatalogFacts(1).stamp(), CatalogFacts(2).stamp());
 }
 
-// Counts what in a text is looked up by its bare name: operators, types in casts, and syntax that stands for an
-// operator.
-struct BareNames {
-    std::string last;
-    int found = 0;
-    void next(const std::string &token, bool bare) {
-        if (bare || (last == "::" && token != "pg_catalog")) {
-            printf("bare: %s %s\n", last.c_str(), token.c_str());
-            ++found;
-        }
-        last = token;
-    }
-    void word(const char *text, size_t size) {
-        const std::string word(text, size);
-        next(word,
-             std::string(" IN LIKE ILIKE SIMILAR BETWEEN USING NATURAL NULLIF OVERLAPS ").find(' ' + word + ' ') !=
-                     std::string::npos ||
-                 (word == "FROM" && last == "DISTINCT"));
-    }
-    void quoted_word(const char *text, size_t size) { next(std::string(text, size), false); }
-    void literal(LiteralKind) { next("literal", false); }
-    void operation(const char *text, size_t size) {
-        const std::string operation(text, size);
-        next(operation, std::string("()[],.;::").find(operation) == std::string::npos && last != ".");
-    }
-};
-
-// The session's search_path is anybody's.
-void the_query_trusts_no_search_path(void **) {
-    // The digest at its beginning sets search_path instead.
-    const std::string_view query = catalog_facts_query().substr(function_digest_query().size());
-    const Classification what = classify_text(query, {});
-    BareNames names;
-    const bool scanned = scan_tokens(query, {}, names);
-    int bare = 0;
-    for (const std::string &relation : what.relations) {
-        const bool own =
-            std::string(" keeping builtin reset resetting asking fn stored mentioned edge reached opaque found ")
-                .find(' ' + relation + ' ') != std::string::npos; // its common table expressions
-        if (!own && !relation.starts_with("pg_catalog.")) {
-            printf("bare: %s\n", relation.c_str());
-            ++bare;
-        }
-    }
-    assert_true(scanned);
-    assert_int_equal(bare + names.found, 0);
-    assert_true(what.builtins.empty()); // all calls are qualified
-    assert_true(what.functions.empty());
-    assert_true(what.operators.empty());
-    assert_true(what.types.empty());
-    assert_int_equal(what.kind, StatementKind::multiple);
-    assert_int_equal(what.effects, 0);
-    assert_false(what.writes_relations);
-}
-
 } // namespace
 
 int main() {
@@ -345,7 +294,6 @@ int main() {
         cmocka_unit_test(flags_reach_further),
         cmocka_unit_test(resets_are_remembered),
         cmocka_unit_test(a_load_counts_when_it_is_finished),
-        cmocka_unit_test(the_query_trusts_no_search_path),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);
 }

@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "unit/catalog_rows.h"
 #include "unit/cmocka_cpp.h"
 
 namespace {
@@ -122,21 +123,15 @@ void effects_follow_the_facts(void **) {
     CatalogFacts other(2);
     const StatementRef statement = cache.classify("SELECT f(1), nextval('s')", {});
     const uint32_t unloaded = statement->effects(one);
-    one.begin();
-    one.add_row("function:h", "f");
-    one.finish();
-    other.begin();
-    other.add_row("function:o", "f");
-    other.finish();
+    test::load_rows(one, "function|f1|sql|s|f");
+    test::load_rows(other, "function|f1|volatile sql|s|f");
     std::vector<uint32_t> loaded;
     for (int i = 0; i < 3; ++i) { // more databases than are remembered at once
         loaded.push_back(statement->effects(one));
         loaded.push_back(statement->effects(other));
         loaded.push_back(statement->effects(CatalogFacts(3)));
     }
-    one.begin();
-    one.add_row("function:o", "f");
-    one.finish();
+    test::load_rows(one, "function|f1|volatile sql|s|f");
     const uint32_t reloaded = statement->effects(one);
     one.forget();
     const uint32_t forgotten = statement->effects(one);

@@ -23,8 +23,9 @@ Key key_of(const std::array<unsigned char, Key::kSize> &bytes) {
 
 Worker::Worker(WorkerContext context)
     : context_(std::move(context)), counters_(context_.shared->worker(context_.index).counters),
-      control_(std::move(context_.control)), client_scratch_(new char[kScratchBytes]),
-      server_scratch_(new char[kScratchBytes]), to_clients_(&counters_.client_bytes_out),
+      table_marks_(context_.shared->table_marks()), control_(std::move(context_.control)),
+      client_scratch_(new char[kScratchBytes]), server_scratch_(new char[kScratchBytes]),
+      to_clients_(&counters_.client_bytes_out),
       statements_(static_cast<size_t>(std::max(context_.config.statement_cache_size, 8))),
       no_settings_(parameters_.empty()), keys_(key_of(context_.login_key)), auth_query_(*this), lookups_(*this),
       checks_(*this, context_.questions), write_lease_(*this), announcement_(*context_.shared, context_.watchdog_bell),

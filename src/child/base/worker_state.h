@@ -128,12 +128,19 @@ class Worker {
     RouteDice &dice() { return dice_; }
     // How far a standby must have replayed for it; see RouteSession.
     uint64_t lsn_to_show(const LogTicket &ticket) const;
-    // By a hint in its text a read may have to see more than the session's others.
-    void note_hinted_ticket(RoutingNeed &need, std::string_view text) const {
+    // RoutingRules::need_of() with what a standby must show for the statement: its tables, and a ticket in its hint.
+    RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
+                        const ParameterSet &settings) const {
+        RoutingNeed need = routing_.need_of(statement, facts, text, &settings);
         if (need.ticket) {
             need.shown_lsn = hinted_lsn(text);
         }
+        if (routing_.how().by_table && (need.standby || need.hint != RoutingHint::none)) {
+            add_table_marks(need, statement.tables(facts).read, facts, table_marks_);
+        }
+        return need;
     }
+    TableMarksShm &table_marks() { return table_marks_; }
     const RedirectPreferences &preferences() const { return preferences_; }
     void report_suspect(int node);
 
@@ -155,6 +162,7 @@ class Worker {
 
     WorkerContext context_;
     WorkerCountersShm &counters_;
+    TableMarksShm &table_marks_;
     EventLoop loop_;
     ControlChannel control_;
     int64_t now_ms_ = 0;

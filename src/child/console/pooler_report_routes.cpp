@@ -81,15 +81,14 @@ PoolerRows explain_rows(const Asker &asker, std::string_view text) {
     Worker &worker = asker.worker;
     const LoadBalancing &how = worker.routing().how();
     const StatementRef statement = worker.statements().classify(text, asker.lex_rules);
-    RoutingNeed need = worker.routing().need_of(*statement, asker.facts, text, &asker.settings);
-    worker.note_hinted_ticket(need, text);
+    const RoutingNeed need = worker.need_of(*statement, asker.facts, text, asker.settings);
     RouteSession state = asker.route;
     state.changed_us = worker.last_change_us();
     Route route = decide_route(need, state, worker.topology(), how, worker.global_mark_us(), worker.dice().roll());
     if (asker.node >= 0) {
         route.node = asker.node;
     }
-    const std::string reason(route_reason_text(route.reason));
+    const std::string reason = describe_reason(route, asker.facts);
     if (route.node < 0) {
         return {{std::nullopt, std::nullopt, std::nullopt, std::nullopt, reason}};
     }

@@ -51,7 +51,7 @@ Pool &Pools::find_or_make(const std::string &database, const std::string &user) 
     }
     auto &known = databases_[database];
     if (known == nullptr) {
-        known = std::make_unique<Database>(++last_database_);
+        known = std::make_unique<Database>(++last_database_, database, worker_.shared().catalog_version(database));
     }
     auto pool = std::make_unique<Pool>(database, user, *known, worker_.shared().node_places());
     pool->note_defaults_changed(worker_.shared().defaults_changed_us(user, database));

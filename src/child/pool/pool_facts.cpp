@@ -12,6 +12,7 @@ namespace {
 
 // However much DDL goes by, catalog facts are not read again sooner; see also Database::finish_facts().
 constexpr int64_t kFactsIntervalMs = 500;
+constexpr int64_t kBudgetRetryMs = 100;
 
 } // namespace
 
@@ -36,7 +37,7 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     if (known.facts_loading || !known.facts_wanted || !may_ask(server.node())) {
         return;
     }
-    const uint64_t generation = worker_.shared().facts_generation().load(std::memory_order_acquire);
+    const uint64_t generation = known.version.facts.load(std::memory_order_acquire);
     const auto expire = worker_.config().relcache_expire.count();
     const bool outdated =
         known.facts_generation != generation || (expire > 0 && worker_.now_ms() - known.facts_ms > expire);
@@ -48,6 +49,10 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     }
     if (save_numbers(server, nullptr)) {
         return; // it takes long, and its owner may draw elsewhere meanwhile
+    }
+    if (known.facts_wait_for_budget() && !worker_.shared().take_catalog_time(worker_.now_ms(), known.cost_ms)) {
+        known.retry_ms = worker_.now_ms() + kBudgetRetryMs;
+        return;
     }
     if (known.facts_generation != generation) {
         known.facts.forget(); // sessions must not rely on the old facts while the new ones are read
@@ -63,16 +68,17 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     worker_.to_servers().flush();
 }
 
-// After relcache_expire, also where nothing but reads goes by.
+// After relcache_expire, also where nothing but reads goes by; and after DDL, if the query had to wait.
 void Pools::want_outdated_facts() {
     const auto expire = worker_.config().relcache_expire.count();
-    if (expire == 0 || primary_ < 0 || bars(primary_)) {
+    if (primary_ < 0 || bars(primary_)) {
         return;
     }
     for (const auto &[key, pool] : pools_) {
         Database &known = pool->known();
         Lane &lane = pool->lane(primary_);
-        if (!known.facts.loaded() || !known.used || worker_.now_ms() - known.facts_ms <= expire) {
+        const bool expired = expire > 0 && known.used && worker_.now_ms() - known.facts_ms > expire;
+        if (known.facts.loaded() ? !expired : !known.facts_wanted) {
             continue;
         }
         known.facts_wanted = true;

@@ -29,7 +29,7 @@ bool Pools::inspect(ServerConnection &server) {
         }
         return true;
     }
-    const uint64_t generation = worker_.shared().functions_generation().load(std::memory_order_acquire);
+    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
     inspection.question =
         known.functions.question_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
     if (inspection.question) {
@@ -56,8 +56,9 @@ bool Pools::inspect_after_ddl(ServerConnection &server) {
     if (server.node() != primary_ || inspection.just_checked) {
         return false;
     }
-    const uint64_t generation = worker_.shared().functions_generation().load(std::memory_order_acquire);
-    inspection.question = server.account().known().functions.question_after_ddl(primary_, worker_.now_ms(), generation);
+    Database &known = server.account().known();
+    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
+    inspection.question = known.functions.question_after_ddl(primary_, worker_.now_ms(), generation);
     if (inspection.question) {
         begin_inspection(server, inspection.question.sql());
     }

@@ -16,7 +16,10 @@ class Choice {
   public:
     Choice(const RoutingNeed &need, const RouteSession &session, const Topology &nodes, const LoadBalancing &how,
            int64_t global_mark_us, uint64_t random)
-        : session_(session), nodes_(nodes), how_(how), mark_us_(std::max(session.mark_us, global_mark_us)),
+        : session_(session), nodes_(nodes), how_(how), need_(need),
+          // Without positions no standby is ever known to be fresh, so only the session's own writes count.
+          mark_us_(std::max(how.by_table && nodes.positions_expected() ? need.table_mark_us : session.mark_us,
+                            global_mark_us)),
           shown_lsn_(std::max(session.shown_lsn, need.shown_lsn)), random_(random) {}
 
     Route make();
@@ -70,16 +73,22 @@ class Choice {
     // No standby shows what must be seen.
     Route to_primary() const {
         bool any = shown_lsn_ == 0;
+        bool lacks_table = false;
         for (int i = 0; i < nodes_.size(); i++) {
-            any = any || (nodes_[i].standby && nodes_[i].shown_lsn >= shown_lsn_);
+            const RoutingNode &node = nodes_[i];
+            any = any || (node.standby && node.shown_lsn >= shown_lsn_);
+            lacks_table |= node.standby && node.fresh_until_us != 0 && node.fresh_until_us <= need_.table_mark_us;
         }
-        return to_primary(any ? RouteReason::stale : RouteReason::ticket);
+        Route route = to_primary(any ? RouteReason::stale : RouteReason::ticket);
+        route.table = any && lacks_table ? need_.table : kNoTable;
+        return route;
     }
     uint32_t low_bits() const { return static_cast<uint32_t>(random_); }
 
     const RouteSession &session_;
     const Topology &nodes_;
     const LoadBalancing &how_;
+    const RoutingNeed &need_;
     int64_t mark_us_;
     uint64_t shown_lsn_;
     uint64_t random_;
@@ -254,6 +263,10 @@ void RoutingNeed::merge(const RoutingNeed &other) {
     several |= other.several;
     queries |= other.queries;
     shown_lsn = std::max(shown_lsn, other.shown_lsn);
+    if (other.table_mark_us > table_mark_us) {
+        table_mark_us = other.table_mark_us;
+        table = other.table;
+    }
     if (other.hint == RoutingHint::none || hint == RoutingHint::primary) {
         return;
     }
@@ -268,6 +281,7 @@ LoadBalancing LoadBalancing::of(const Config &config) {
             .per_statement = config.statement_level_load_balance,
             .prefer_lower_lag = config.prefer_lower_delay_standby,
             .fresh = config.read_your_writes != ReadYourWrites::off,
+            .by_table = config.read_your_writes == ReadYourWrites::table,
             .global = config.read_your_writes == ReadYourWrites::global,
             .policy = config.load_balance_policy,
             .on_write = config.disable_load_balance_on_write,

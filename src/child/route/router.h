@@ -13,6 +13,7 @@
 #include "child/route/topology.h"
 #include "config/config.h"
 #include "shm/route_reason.h"
+#include "shm/table_marks.h"
 #include "sql/classification.h"
 
 #include <algorithm>
@@ -20,6 +21,8 @@
 #include <limits>
 
 namespace pgbalancer {
+
+inline constexpr TableKey kNoTable = kAllDatabases; // no table has that key
 
 // What a statement, or a batch of them, asks of a node. Made by RoutingRules (routing_need.h).
 struct RoutingNeed {
@@ -34,6 +37,9 @@ struct RoutingNeed {
     uint16_t hint_node = 0;
     bool ticket = false;    // a hint names one: who knows the text says what that means
     uint64_t shown_lsn = 0; // a standby must show the primary's log up to here; see RouteSession
+    // With read_your_writes = table: the newest mark of the tables that it reads, and the table that has that mark.
+    int64_t table_mark_us = 0;
+    TableKey table = kNoTable;
 
     // A batch is one implicit transaction: it needs what any statement of it needs.
     void merge(const RoutingNeed &other);
@@ -115,6 +121,7 @@ struct LoadBalancing {
     bool per_statement = false;    // statement_level_load_balance
     bool prefer_lower_lag = false; // prefer_lower_delay_standby
     bool fresh = true;             // read_your_writes is not off
+    bool by_table = true;          // read_your_writes = table
     bool global = false;           // read_your_writes = global
     LoadBalancePolicy policy = LoadBalancePolicy::random;
     DisableOnWrite on_write = DisableOnWrite::transaction;
@@ -131,6 +138,7 @@ struct Route {
     // too far behind just now. -1: no choice was made that is to be kept. See note_route().
     int16_t chosen = -1;
     bool by_preference = false; // how it was chosen
+    TableKey table = kNoTable;  // whose last change keeps the read on the primary
 };
 
 // `global_mark_us`: with read_your_writes = global the newest write acknowledged to any session, else 0. `random` is

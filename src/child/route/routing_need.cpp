@@ -2,7 +2,7 @@
 
 #include "child/state/shown_settings.h"
 #include "common/pattern.h"
-#include "sql/catalog_facts.h"
+#include "common/words.h"
 
 #include <algorithm>
 #include <iterator>
@@ -169,6 +169,14 @@ RoutingNeed routing_need(const Classification &what, uint32_t effects, bool fact
 
 RoutingNeed unreadable_need() {
     return {.standby = false, .why = RouteReason::unreadable, .changes = true, .hintable = false};
+}
+
+std::string describe_reason(const Route &route, const CatalogFacts &facts) {
+    std::string text(route_reason_text(route.reason));
+    if (const std::string_view table = facts.table_name(route.table); !table.empty()) {
+        text.append(": ").append(visible(table));
+    }
+    return text;
 }
 
 Announced announced_by(const Classification &begin, DefaultIsolation isolation) {

@@ -9,14 +9,14 @@
 #include "child/route/router.h"
 #include "child/state/parameter_set.h"
 #include "config/config.h"
+#include "sql/catalog_facts.h"
 #include "sql/statement_cache.h"
 
 #include <memory>
+#include <string>
 #include <string_view>
 
 namespace pgbalancer {
-
-class CatalogFacts;
 
 // Without any list: what the text and the facts say. `effects` is CachedStatement::effects().
 [[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded);
@@ -24,6 +24,22 @@ class CatalogFacts;
 [[nodiscard]] Announced announced_by(const Classification &begin, DefaultIsolation isolation);
 // Of a function-call message and of messages too large to be looked at: the primary.
 [[nodiscard]] RoutingNeed unreadable_need();
+
+// Sets the need's table_mark_us and table. A mark of the whole database, or of all, counts as unknown_change_key().
+inline void add_table_marks(RoutingNeed &need, const TableSet &read, const CatalogFacts &facts,
+                            const TableMarksShm &marks) {
+    const bool known = facts.loaded() && !read.unknown();
+    need.table = facts.unknown_change_key();
+    need.table_mark_us = std::max(marks.of(kAllDatabases), marks.of(known ? need.table : facts.any_change_key()));
+    for (const TableKey key : read.keys()) {
+        if (const int64_t mark_us = marks.of(key); mark_us > need.table_mark_us) {
+            need.table_mark_us = mark_us;
+            need.table = key;
+        }
+    }
+}
+// The route's reason as users see it, with the name of its table: "read your writes: orders".
+[[nodiscard]] std::string describe_reason(const Route &route, const CatalogFacts &facts);
 
 class RoutingRules {
   public:

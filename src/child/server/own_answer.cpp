@@ -26,12 +26,17 @@ void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known)
     } else if (purpose == Purpose::defaults || purpose == Purpose::rights) {
         value_ = fields.bytes(fields.u32());
     } else if (purpose == Purpose::facts) {
-        const std::string_view kind = fields.bytes(fields.u32());
-        const std::string_view name = fields.bytes(fields.u32());
+        CatalogRow row;
+        for (std::string_view *column : {&row.kind, &row.object, &row.detail, &row.schema, &row.name, &row.text}) {
+            if (columns > 0) {
+                columns--;
+                *column = fields.bytes(fields.u32());
+            }
+        }
         if (!fields.ok()) {
             failed_ = true;
         } else {
-            known.facts.add_row(kind, name);
+            known.facts.add_row(row);
         }
     }
 }

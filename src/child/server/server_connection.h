@@ -20,6 +20,7 @@
 #include "child/server/own_answer.h"
 #include "child/server/resolver.h"
 #include "child/server/shown_connection.h"
+#include "child/state/changed_tables.h"
 #include "child/state/loss_policy.h"
 #include "child/state/parameter_set.h"
 #include "child/state/read_guard.h"
@@ -199,6 +200,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::string &mapped_user() { return mapped_user_; }
 
     // Whose numbers of sequences it knows.
+    ChangedTables &changed_tables() { return changed_tables_; }
     DrawnHere &drawn_here() { return drawn_here_; }
     const DrawnHere &drawn_here() const { return drawn_here_; }
     bool has_numbers_of(const Lessee &lessee) const;
@@ -363,6 +365,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     Inspection inspection_;
     std::string mapped_user_;
     DrawnHere drawn_here_;
+    ChangedTables changed_tables_;
     OwnAnswer own_answer_;
     ShownConnection shown_;
     std::unique_ptr<Opening> opening_; // until it has logged in

@@ -433,12 +433,26 @@ class Session final : public Waiter {
     void count_statement_sent(const StatementRef &statement, std::string_view text);
     void count_unread_sent() { bump(count_route().others); } // one that could not be read
     void tell_route(std::string_view text);
-    void note_changes(const StatementRef &statement, std::string_view text);
-    void begin_changes();
-    void end_changes();
-    void note_completion(char status, bool quiet);
+    std::string route_reason() const;
     void end_transaction(bool committed);
     ServerConnection *detach();
+
+    // session_changes.cpp: which tables and catalogs it changes
+    void note_changes(const StatementRef &statement, uint32_t effects, std::string_view text);
+    void note_changes_by_words(StatementKind kind, std::string_view text);
+    void note_ddl(const Classification &what, bool calls_ddl);
+    void note_catalog_change();
+    void note_changed_tables(const Classification &what, const StatementTables &tables);
+    void note_unknown_change();
+    bool has_temporary_objects() const;
+    bool has_temporary_code() const;
+    bool is_temporary(const std::string &relation);
+    void begin_changes();
+    void raise_marks(ServerConnection &server, int64_t time_us);
+    void mark_running_commit();
+    void note_completion(char status, bool quiet);
+    void end_changes(ServerConnection &server);
+    void publish_ddl();
 
     // session_lease.cpp: from the pool, with the session's settings
     bool lease();
@@ -534,7 +548,6 @@ class Session final : public Waiter {
     void apply_probe();
     bool take_function_answer(FunctionAnswer answer);
     uint16_t pins_for_code(const FunctionAnswer &details);
-    void publish_ddl();
     void release_ready();
     void deliver_cancel();
     void report_changes();

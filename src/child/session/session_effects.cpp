@@ -5,6 +5,7 @@
 #include "child/session/session.h"
 #include "child/state/reset_names.h"
 #include "child/state/setting_names.h"
+#include "common/clock.h"
 
 #include <algorithm>
 #include <iterator>
@@ -25,6 +26,7 @@ bool changes_meaning(const Classification &what, uint32_t effects, std::string_v
     case StatementKind::set:
     case StatementKind::reset: return what.name.empty() || what.name == "all" || decides_meaning(what.name);
     case StatementKind::multiple: return !what.only_queries;
+    case StatementKind::unknown: return true;
     default:
         return (effects & (kResets | kResetsInside)) != 0 ||
                ((effects & (kSetsSetting | kSetsLocally)) != 0 && calls_set_config_for_others(text));
@@ -58,7 +60,10 @@ void Session::note_meaning(const Classification &what, uint32_t effects, std::st
 }
 
 void Session::note_unknown_statement(SentKinds kinds) {
-    begin_changes();
+    note_unknown_change();
+    if (!lease_.in_block) {
+        raise_marks(*server_, monotonic_now_us());
+    }
     lease_.statements.mean_something_else();
     note_kind(Classification{});
     lease_.footprint.note_unread(kinds);
@@ -69,8 +74,7 @@ void Session::note_unknown_statement(SentKinds kinds) {
 
 const CatalogFacts &Session::catalog() {
     Database &known = pool_->known();
-    if (known.facts.loaded() &&
-        known.facts_generation != worker_.shared().facts_generation().load(std::memory_order_acquire)) {
+    if (known.facts.loaded() && known.facts_generation != known.version.facts.load(std::memory_order_acquire)) {
         known.facts.forget(); // DDL went by: the cautious answers until they are read again
         known.sequence_sources.forget();
     }
@@ -82,7 +86,7 @@ uint32_t Session::effects_of(const StatementRef &statement) { return statement->
 void Session::note_effects(const StatementRef &statement, uint32_t effects, std::string_view text) {
     const Classification &what = statement->what();
     lease_.footprint.follow(sent_kind(what));
-    note_changes(statement, text);
+    note_changes(statement, effects, text);
     note_kind(what);
     note_meaning(what, effects, text);
     note_two_phases(what.kind);
@@ -96,6 +100,7 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
     Database &known = pool_->known();
     if (!known.facts.loaded()) {
         known.facts_wanted = true;
+        known.unjudged++;
     }
     note_unread_calls(what);
     if ((effects & (kOpaque | kDdl)) != 0) {
@@ -111,11 +116,9 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
 
 // DDL that was prepared counts when it is committed, by whichever session.
 inline void Session::note_two_phases(StatementKind kind) {
-    if (kind == StatementKind::prepare_transaction && lease_.footprint.ever_may(kDdl)) {
-        worker_.shared().ddl_prepared().store(true, std::memory_order_relaxed);
-    }
     if (kind == StatementKind::commit_prepared && worker_.shared().ddl_prepared().load(std::memory_order_relaxed)) {
-        lease_.footprint.add(kDdl);
+        note_catalog_change();
+        server_->changed_tables().all_databases = true; // it may have been about a role
         lease_.to_settle().defines_function = true;
     }
 }
@@ -128,7 +131,8 @@ void Session::note_whom_it_concerns(const Classification &what, uint32_t effects
             worker_.shared().renew(Renewal::role, whose);
         }
     }
-    if ((effects & kAltersDefaults) != 0) {
+    // Afterwards another database may have the name, so the workers forget its catalog facts.
+    if ((effects & (kAltersDefaults | kNeedsIdleDatabase)) != 0) {
         lease_.to_settle().altered_defaults.merge(whose_defaults(what));
     }
 }
@@ -226,7 +230,8 @@ void Session::note_code(const Classification &what, uint32_t effects, std::strin
     Database &known = pool_->known();
     Unsettled &unsettled = lease_.to_settle();
     const bool calls_ddl = (effects & ~what.effects & kDdl) != 0;
-    if (calls_ddl || ((effects & kDdl) != 0 && may_define_function(text))) {
+    const bool may_be_ddl = (effects & kDdl) != 0 || what.kind == StatementKind::unknown;
+    if (calls_ddl || (may_be_ddl && may_define_function(text))) {
         unsettled.defines_function = true;
         // No function check sees a temporary function, or one that is dropped in the same transaction.
         known.add_settings_of_functions(custom_settings_in_ddl(text));

@@ -106,7 +106,7 @@ class StateReader {
             PreparedStatementTable::Context context{};
             context.settings = text();
             context.rules = plain<LexRules>();
-            context.catalog_generation = worker.shared().facts_generation().load(std::memory_order_acquire);
+            context.catalog_generation = worker.shared().ddl_generation().load(std::memory_order_acquire);
             context.now_ms = worker.now_ms();
             if (ok_) {
                 named = {named.name, worker.prepared().intern(sql, types, context, worker.statements())};

@@ -75,6 +75,9 @@ void Session::check_limits(int64_t now_ms) {
         }
         break;
     case Phase::ready:
+        if (lease_.changes) {
+            mark_running_commit();
+        }
         if (is_kept_waiting()) {
             limit_waiting(now_ms);
         } else if (!is_replication()) {

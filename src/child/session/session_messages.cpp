@@ -359,7 +359,7 @@ bool Session::on_sync(std::string_view message) {
     server_->send(message);
     if (!server_->copying_in()) {
         if (News *news = this->news()) {
-            news->note_reason(destination_.route().reason);
+            news->note_reason(route_reason());
         }
         server_->stop_skipping();
         server_->expect(Reply::sync);

@@ -27,7 +27,7 @@ void Session::note_where_it_ran() {
     for (int tries = 10000; tries > 0 && !worker_.shared().read_node(server_->node(), node); tries--) {
     }
     news->note_place(address_of(node), name_of(destination_.is_read() ? NodeRole::standby : NodeRole::primary),
-                     destination_.route().reason);
+                     route_reason());
 }
 
 void Session::append_news(std::string &out) {

@@ -37,8 +37,7 @@ bool Session::ensure_server_for_query(const StatementRef &statement, std::string
     if (server_ == nullptr) {
         destination_.reconsider();
         if (worker_.topology().any_standby()) {
-            RoutingNeed need = worker_.routing().need_of(*statement, pool_->known().facts, text, &*settings_.now());
-            worker_.note_hinted_ticket(need, text);
+            RoutingNeed need = worker_.need_of(*statement, pool_->known().facts, text, *settings_.now());
             if (message.size() > BatchReader::kMaxBytes) {
                 need.merge(unfit_batch());
             }
@@ -124,6 +123,12 @@ NodeCountersShm &Session::count_route() {
     if (destination_.note_sent()) {
         bump(counters.routed[static_cast<size_t>(destination_.route().reason)]);
         server_->note_batch_begin(worker_.turn_ms());
+        if (const TableKey table = destination_.route().table; table != kNoTable) {
+            HeldReadsShm &held = worker_.shared().held_reads_of(worker_.index());
+            if (!held.count(table)) {
+                held.add(table, pool_->database(), pool_->known().facts.table_name(table));
+            }
+        }
     }
     return counters;
 }
@@ -140,20 +145,22 @@ void Session::tell_route(std::string_view text) {
     constexpr size_t kLongestShown = 1024;
     NodeSnapshot node;
     (void)worker_.shared().read_node(server_->node(), node);
-    const std::string_view reason = route_reason_text(destination_.route().reason);
+    const std::string reason = route_reason();
     const std::string where = "DB node id: " + std::to_string(node.id);
     const std::string what(text.substr(0, kLongestShown));
     if (worker_.config().log_per_node_statement) {
-        log_at(LogLevel::log, "%s backend pid: %u reason: %.*s statement: %s", where.c_str(), server_->server_pid(),
-               static_cast<int>(reason.size()), reason.data(), masked_statement(text, kLongestShown).c_str());
+        log_at(LogLevel::log, "%s backend pid: %u reason: %s statement: %s", where.c_str(), server_->server_pid(),
+               reason.c_str(), masked_statement(text, kLongestShown).c_str());
     }
     // In the middle of a reply there is no place for it.
     if (worker_.config().notice_per_node_statement && !server_->mid_reply()) {
         std::string out;
-        append_notice(out, "NOTICE", "00000", where + " reason: " + std::string(reason) + " statement: " + what);
+        append_notice(out, "NOTICE", "00000", where + " reason: " + reason + " statement: " + what);
         reply(out);
     }
 }
+
+std::string Session::route_reason() const { return describe_reason(destination_.route(), pool_->known().facts); }
 
 // What comes next stays on the server connection.
 void Session::note_tied() {
@@ -183,7 +190,7 @@ Asker Session::asker() {
     RouteSession state = remember_state();
     state.tie = tie();
     return {.worker = worker_,
-            .facts = pool_->known().facts,
+            .facts = catalog(),
             .settings = *settings_.now(),
             .lex_rules = settings_.lex_rules(),
             .client_encoding = settings_.client_encoding(),
@@ -215,10 +222,7 @@ RouteSession &Session::remember_state() {
 
 RoutingNeed Session::need_of(const PreparedStatementRef &statement) {
     (void)effects_of(statement->statement()); // the facts may have to be forgotten first
-    RoutingNeed need =
-        worker_.routing().need_of(*statement->statement(), pool_->known().facts, statement->text(), &*settings_.now());
-    worker_.note_hinted_ticket(need, statement->text());
-    return need;
+    return worker_.need_of(*statement->statement(), pool_->known().facts, statement->text(), *settings_.now());
 }
 
 // -- The batch as a whole.
@@ -299,58 +303,7 @@ bool Session::merge_need_of(std::string_view name, const ParsedAhead &parsed, Ro
     return true;
 }
 
-// -- What a session must see.
-
-void Session::note_changes(const StatementRef &statement, std::string_view text) {
-    if (!worker_.notes_changes()) {
-        destination_.memory().unnoted = true;
-        return;
-    }
-    if (lease_.changes || destination_.is_read()) {
-        return;
-    }
-    if (worker_.routing().need_of(*statement, pool_->known().facts, text, nullptr).changes) {
-        begin_changes();
-    }
-}
-
-void Session::begin_changes() {
-    if (!lease_.changes) {
-        lease_.changes = true;
-        bump(worker_.counters().changing);
-        if (worker_.announces()) {
-            worker_.announcement().make();
-        }
-    }
-}
-
-void Session::end_changes() {
-    if (std::exchange(lease_.changes, false)) {
-        drop(worker_.counters().changing);
-    }
-}
-
-// The server's ReadyForQuery is about to be passed on. `quiet`: nothing is under way behind it.
-void Session::note_completion(char status, bool quiet) {
-    // COMMIT AND CHAIN, or COMMIT; BEGIN in one Query: something is done, and the next transaction is open already.
-    if (lease_.changes && worker_.notes_changes() && (status == 'I' || may_commit(lease_.footprint.sent()))) {
-        const int64_t now_us = monotonic_now_us();
-        note_write(destination_.memory(), now_us, lease_.in_block);
-        worker_.shared().note_write(now_us);
-        if (News *news = this->news()) {
-            news->note_commit();
-        }
-    }
-    if (status != 'I') {
-        lease_.in_block = true;
-        return;
-    }
-    if (quiet) {
-        end_changes();
-    }
-    lease_.in_block = false;
-    end_transaction(true); // else on_rollback() has been there before
-}
+// -- The end of a transaction, and of a lease.
 
 void Session::end_transaction(bool committed) {
     note_transaction_end(destination_.memory(), worker_.routing().how());
@@ -366,8 +319,10 @@ ServerConnection *Session::detach() {
         drop(worker_.counters().active_connections);
         worker_.topology().lease_ends(server->node());
         if (lease_.changes) { // its outcome is not known: it may be done by now
-            worker_.shared().note_write(monotonic_now_us());
-            end_changes();
+            const int64_t now_us = monotonic_now_us();
+            worker_.shared().note_write(now_us);
+            raise_marks(*server, now_us);
+            end_changes(*server);
         }
         if (lease_.footprint.may(kDdl)) { // likewise
             publish_ddl();

@@ -12,12 +12,12 @@
 namespace pgbalancer {
 
 PreparedStatementRef Session::intern(std::string_view text, std::string_view types) {
-    const PreparedStatementTable::Context context{
-        .settings = lease_.statements.meaning(*settings_.now()),
-        .rules = lex_rules(),
-        .catalog_generation = worker_.shared().facts_generation().load(std::memory_order_acquire),
-        .now_ms = worker_.now_ms(),
-        .likely = ahead_ ? ahead_ : statements_.unnamed().statement};
+    const PreparedStatementTable::Context context{.settings = lease_.statements.meaning(*settings_.now()),
+                                                  .rules = lex_rules(),
+                                                  .catalog_generation =
+                                                      worker_.shared().ddl_generation().load(std::memory_order_acquire),
+                                                  .now_ms = worker_.now_ms(),
+                                                  .likely = ahead_ ? ahead_ : statements_.unnamed().statement};
     return worker_.prepared().intern(text, types, context, worker_.statements());
 }
 

@@ -5,6 +5,7 @@
 #include "child/session/session.h"
 #include "child/state/boundary_policy.h"
 #include "child/state/setting_names.h"
+#include "common/clock.h"
 #include "common/log.h"
 
 #include <algorithm>
@@ -164,15 +165,6 @@ bool Session::settle() {
     return true;
 }
 
-// Tells all workers that the catalog may have changed.
-void Session::publish_ddl() {
-    if (lease_.unsettled && std::exchange(lease_.unsettled->defines_function, false)) {
-        const uint64_t before = worker_.shared().functions_generation().fetch_add(1, std::memory_order_acq_rel);
-        pool_->known().functions.note_own_ddl(before + 1);
-    }
-    worker_.shared().facts_generation().fetch_add(1, std::memory_order_acq_rel);
-}
-
 // What others must know of it: workers, and who leases the connection next.
 void Session::note_left_behind(uint32_t effects) {
     if ((effects & kDdl) != 0) {
@@ -209,7 +201,7 @@ void Session::send_probe() {
     check = {};
     if (unsettled != nullptr && (unsettled->unread_code || !unsettled->opaque_names.empty()) &&
         server_->node() == worker_.pools().primary()) {
-        const uint64_t generation = worker_.shared().functions_generation().load(std::memory_order_acquire);
+        const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
         check = known.functions.question_with_probe(server_->node(), worker_.now_ms(), generation);
     }
     const std::string probe = probe_query({.custom_settings = known.custom_settings,
@@ -397,7 +389,16 @@ void Session::on_command_complete(std::string_view tag) {
     if (tag == "DROP DATABASE" && lease_.unsettled && !lease_.unsettled->dropped_by_force.empty()) {
         worker_.terminate_clients(std::exchange(lease_.unsettled->dropped_by_force, {}));
     }
-    lease_.footprint.complete(tag);
+    if (lease_.footprint.complete(tag)) {
+        note_catalog_change();
+        server_->changed_tables().all_databases = true; // it may have been about a role
+    }
+    if (tag == "PREPARE TRANSACTION" && lease_.footprint.ever_may(kDdl)) {
+        worker_.shared().ddl_prepared().store(true, std::memory_order_relaxed);
+    }
+    if (tag == "COMMIT" && lease_.changes && worker_.notes_changes()) { // a client need not wait for ReadyForQuery
+        raise_marks(*server_, monotonic_now_us());
+    }
     if (lease_.footprint.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
         server_->forget_statements();
         statements_.remove_named();

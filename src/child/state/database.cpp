@@ -9,20 +9,28 @@ namespace pgbalancer {
 
 namespace {
 
-// However much DDL goes by, catalog facts are read for no more than a tenth of the time: in a database of thousands of
-// tables it takes a second, and every worker asks.
+// However much DDL goes by, one worker reads one database's facts for no more than a tenth of the time.
 constexpr int64_t kFactsTimeShare = 10;
 // Who asks for numbers where there are none would have them read again and again.
 constexpr int64_t kFactsBelievedMs = 1000;
+// On a busy server a catalog query mostly waits. These bound the processor time that it is charged with.
+constexpr int64_t kQueryMs = 20;
+constexpr int64_t kRowsPerMs = 40;
+// A probe takes the server about a millisecond.
+constexpr int64_t kProbesPerQueryMs = 4;
 constexpr size_t kMaxSettingsOfFunctions = 2000;
 
 } // namespace
+
+bool Database::facts_wait_for_budget() const { return unjudged < kProbesPerQueryMs * cost_ms; }
 
 void Database::finish_facts(int64_t now_ms) {
     facts.finish();
     sequence_sources.forget();
     facts_loading = false;
     facts_ms = now_ms;
+    cost_ms = std::clamp<int64_t>(now_ms - asked_ms, 1, kQueryMs + static_cast<int64_t>(facts.rows()) / kRowsPerMs);
+    unjudged = 0;
     retry_ms = std::max(retry_ms, asked_ms + kFactsTimeShare * (now_ms - asked_ms));
 }
 

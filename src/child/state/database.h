@@ -14,9 +14,13 @@
 namespace pgbalancer {
 
 struct Database {
-    explicit Database(uint32_t number) : facts(number) {}
+    Database(uint32_t number, std::string_view name, CatalogVersionShm &shared_version)
+        : facts(number, name), version(shared_version) {}
     CatalogFacts facts;
-    uint64_t facts_generation = 0; // of shared memory, when the facts were asked for
+    CatalogVersionShm &version;
+    uint64_t facts_generation = 0; // version.facts when the facts were asked for
+    int64_t cost_ms = 0;           // server time of the last catalog query; 0 = there was none
+    int64_t unjudged = 0;          // statements that have run without facts since then
     int64_t facts_ms = 0;          // when they were read
     int64_t asked_ms = 0;          // when they were asked for
     int64_t retry_ms = 0;          // not again before
@@ -26,6 +30,9 @@ struct Database {
     std::vector<std::string> custom_settings; // names with a dot that were set in it, or that a function sets
     std::string watched_settings;             // ProbeResult::watched
 
+    // Whether the next catalog query has to wait for the budget that all workers share. The first one does not, nor one
+    // that saves the server more than it costs: without facts, a probe follows most transactions.
+    bool facts_wait_for_budget() const;
     void finish_facts(int64_t now_ms);         // the last row has been added
     void abandon_facts();                      // the rest of them will not come
     void facts_misled(int64_t now_ms);         // something speaks for a change of the catalog that nobody has told of

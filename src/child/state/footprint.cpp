@@ -21,6 +21,7 @@ void Footprint::note(const Classification &what, uint32_t effects, bool catalog_
     sent_ |= (seen & kProbedEffects) != 0 || unseen_calls ? kSentTraces : 0;
     sent_ |= (seen & kOpaque) != 0 || unseen_calls ? kSentWrites : 0;
     effects_ |= effects;
+    unknown_ = unknown_ || what.kind == StatementKind::unknown;
 }
 
 void Footprint::note_unread(SentKinds kinds) {
@@ -47,12 +48,14 @@ void Footprint::note_end_executed(std::string_view portal) {
     }
 }
 
-void Footprint::complete(std::string_view tag) {
-    static constexpr std::string_view kPlain[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "COPY"};
-    if (unknown_ && std::ranges::none_of(kPlain, [tag](std::string_view plain) { return tag.starts_with(plain); })) {
-        effects_ |= kDdl; // whatever it was, it was none of these
-    }
+bool Footprint::complete(std::string_view tag) {
+    static constexpr std::string_view kDdlTags[] = {"CREATE", "ALTER",    "DROP",     "GRANT", "REVOKE", "COMMENT",
+                                                    "IMPORT", "REASSIGN", "SECURITY", "DO",    "CALL"};
+    const bool unread_ddl =
+        unknown_ && std::ranges::any_of(kDdlTags, [tag](std::string_view ddl) { return tag.starts_with(ddl); });
+    effects_ |= unread_ddl ? kDdl : kNoEffect;
     loaded_ = loaded_ || ((effects_ & kPinLoad) != 0 && tag == "LOAD");
+    return unread_ddl;
 }
 
 Footprint::Passed Footprint::pass_boundary() {

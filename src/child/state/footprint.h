@@ -49,7 +49,8 @@ class Footprint {
     }
 
     // -- What the server says.
-    void complete(std::string_view tag);
+    // True: by its command tag, a statement that could not be read may have been DDL.
+    bool complete(std::string_view tag);
     void note_error() { failed_ = true; }
     void end_batch() { failed_ = false; }
     // All is answered. `idle`: no transaction is open.

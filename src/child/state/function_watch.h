@@ -44,7 +44,7 @@ struct FunctionQuestion {
     enum class Asks : uint8_t { nothing, digest, details };
     Asks asks = Asks::nothing;
     int64_t sent_ms = 0;
-    uint64_t generation = 0;       // SharedState::functions_generation() when it was sent
+    uint64_t generation = 0;       // CatalogVersionShm::functions when it was sent
     uint64_t number = 0;           // answers on different connections may arrive out of order
     std::string known_digest = {}; // of the details that were known when it was sent
 

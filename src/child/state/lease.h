@@ -1,6 +1,7 @@
 // lease.h: what a session keeps in mind of the server connection that it has. Ends with the lease, all at once.
 #pragma once
 
+#include "child/state/changed_tables.h"
 #include "child/state/exchange.h"
 #include "child/state/footprint.h"
 #include "child/state/pending_setting.h"
@@ -31,7 +32,8 @@ struct Unsettled {
     bool unread_code = false;                  // since the last probe, a statement was too long to be read
     bool defines_function = false;             // the DDL of this transaction may create or replace one
     std::string dropped_by_force;              // the database of a DROP DATABASE … WITH (FORCE) under way
-    std::unique_ptr<std::string> large;        // of a Query passing through, what has not been searched for settings
+    TemporaryTables temporary_tables;
+    std::unique_ptr<std::string> large; // of a Query passing through, what has not been searched for settings
 };
 
 struct Lease {
@@ -55,10 +57,13 @@ struct Lease {
     std::unique_ptr<Unsettled> unsettled; // null: nothing is
 
     StatementsHere statements;
-    bool drew = false;         // from a sequence, since the last transaction boundary
-    bool hidden_reset = false; // a setting may have been reset out of sight: the server must be asked
-    bool changes = false;      // something not proven a read was sent since the last transaction boundary
-    bool in_block = false;     // and an explicit transaction is open on the server
+    bool drew = false;               // from a sequence, since the last transaction boundary
+    bool hidden_reset = false;       // a setting may have been reset out of sight: the server must be asked
+    bool changes = false;            // something not proven a read was sent since the last transaction boundary
+    bool in_block = false;           // and an explicit transaction is open on the server
+    bool unnoted = false;            // something was sent while there was only one node, so its tables were not noted
+    bool changes_catalog = false;    // DDL was sent that concerns other sessions, and they have not been told yet
+    bool may_have_made_code = false; // a view, trigger or function, which may be a temporary one
 
     // -- What comes next.
     bool barrier = false; // nothing is sent behind the current statement or batch

@@ -25,8 +25,8 @@ bool News::want(const ClientWishes &wishes) {
     return of_route_ || of_ticket_;
 }
 
-void News::note_place(std::string_view node, std::string_view role, RouteReason reason) {
-    place_ = place_text(node, role, route_reason_text(std::exchange(reason_, std::nullopt).value_or(reason)),
+void News::note_place(std::string_view node, std::string_view role, const std::string &reason) {
+    place_ = place_text(node, role, std::exchange(reason_, std::nullopt).value_or(reason),
                         std::exchange(writes_, false) ? "write" : "read");
 }
 

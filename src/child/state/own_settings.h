@@ -4,12 +4,12 @@
 
 #include "child/protocol/pooler_settings.h"
 #include "child/state/prepared_statement.h"
-#include "shm/route_reason.h"
 
 #include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -41,9 +41,9 @@ class News {
 
     void note_statement(bool writes) { writes_ = writes_ || writes; }
     // Of a batch that has been sent whole: the next one has another.
-    void note_reason(RouteReason reason) { reason_ = reason; }
+    void note_reason(std::string reason) { reason_ = std::move(reason); }
     // It is done. `reason`: of the one under way.
-    void note_place(std::string_view node, std::string_view role, RouteReason reason);
+    void note_place(std::string_view node, std::string_view role, const std::string &reason);
     void note_commit() { ticket_due_ = of_ticket_; }
     bool ticket_due() const { return ticket_due_; }
 
@@ -55,7 +55,7 @@ class News {
     bool of_ticket_ = false;
     bool writes_ = false;
     bool ticket_due_ = false; // something was committed
-    std::optional<RouteReason> reason_;
+    std::optional<std::string> reason_;
     std::string place_; // as messages; empty: on no node
 };
 

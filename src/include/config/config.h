@@ -24,7 +24,7 @@ enum class PoolMode : uint8_t { transaction, session };
 enum class UseOfRing : uint8_t { automatic, off };
 enum class DisableOnWrite : uint8_t { off, transaction, trans_transaction, always };
 enum class LoadBalancePolicy : uint8_t { random, least_connections };
-enum class ReadYourWrites : uint8_t { off, session, global };
+enum class ReadYourWrites : uint8_t { off, session, table, global };
 // One entry of a redirect preference list.
 struct RedirectEntry {
     enum class Kind : uint8_t { primary, standby, node };
@@ -199,7 +199,7 @@ struct Config {
     LoadBalancePolicy load_balance_policy = LoadBalancePolicy::random;
     bool statement_level_load_balance = false;
     DisableOnWrite disable_load_balance_on_write = DisableOnWrite::transaction;
-    ReadYourWrites read_your_writes = ReadYourWrites::session;
+    ReadYourWrites read_your_writes = ReadYourWrites::table;
     std::vector<std::string> read_only_function_list; // POSIX extended regular expressions, for whole names
     std::vector<std::string> write_function_list;
     std::vector<std::string> primary_routing_query_pattern_list;  // likewise, for whole texts

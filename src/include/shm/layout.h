@@ -410,10 +410,10 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::atomic<uint32_t> num_sync;
     std::atomic<SynchronousDoubt> synchronous_doubt;
     SeqlockShm<TimelineHistory> timelines;
-    // Bumped by any worker that saw a statement through which catalog facts changed.
-    alignas(kCacheLineBytes) std::atomic<uint64_t> facts_generation;
-    // Bumped before facts_generation if the statement may have created or replaced a function or trigger.
-    std::atomic<uint64_t> functions_generation;
+    // Raised by any worker after DDL in any database, also on temporary tables: prepared statements may have changed.
+    alignas(kCacheLineBytes) std::atomic<uint64_t> ddl_generation;
+    // Monotonic milliseconds; see SharedState::take_catalog_time().
+    std::atomic<int64_t> catalog_paid_ms;
     // Renewals so far, and the last of them: number n in n % kRenewals. Written by any process with `mutex` held, the
     // entry first.
     std::atomic<uint64_t> renewals;

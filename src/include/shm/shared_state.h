@@ -205,8 +205,7 @@ class SharedState {
     FailedLoginsShm &failed_logins() const { return *table<FailedLoginsShm>(layout_.failed_logins); }
 
     // -- Grow when a worker saw DDL / found a server full. Compared once per loop turn.
-    std::atomic<uint64_t> &facts_generation() const { return segment().facts_generation; }
-    std::atomic<uint64_t> &functions_generation() const { return segment().functions_generation; }
+    std::atomic<uint64_t> &ddl_generation() const { return segment().ddl_generation; }
     std::atomic<uint64_t> &room_wanted() const { return segment().room_wanted; }
     std::atomic<bool> &ddl_prepared() const { return segment().ddl_prepared; }
 
@@ -250,6 +249,8 @@ class SharedState {
     CatalogVersionShm &catalog_version(std::string_view database) const {
         return table<CatalogVersionShm>(layout_.catalog_versions)[name_key(database) % kCatalogVersions];
     }
+    // The catalog queries of all workers share a budget of server time. False: it is used up, and nothing was taken.
+    [[nodiscard]] bool take_catalog_time(int64_t now_ms, int64_t query_ms) const;
 
     // -- The other pgbalancers, see watchdog_layout.h.
     WatchdogShm &watchdog() const { return segment().watchdog; }

@@ -76,7 +76,7 @@ enum Effect : uint32_t {
     kNamesPrepared = 1U << 12,  // EXECUTE, DEALLOCATE name, PREPARE, CREATE TABLE AS EXECUTE, or mentions
                                 // pg_prepared_statements: virtual statements must exist under their real names
     // Catalog:
-    kDdl = 1U << 13, // changes the catalog, not of its own session only: facts are read again
+    kDdl = 1U << 13, // may change the catalog for other sessions, too
     kAltersDefaults =
         1U << 14, // ALTER ROLE|DATABASE … SET, ALTER SYSTEM, pg_reload_conf(), DROP ROLE: pooled connections are stale
     // Not visible in the text what it does to the session: probe after the transaction.
@@ -122,6 +122,10 @@ enum class TransactionIsolation : uint8_t {
 // The hint in a comment before the first token: /*NO LOAD BALANCE*/ and /*+ pgbalancer: primary */ both say `primary`.
 enum class RoutingHint : uint8_t { none, primary, standby, node };
 
+// What a text's DDL changes, other than the relations that it names as `temporary`, `altered` or `dropped`. Shared
+// objects are roles, databases and tablespaces.
+enum class DdlScope : uint8_t { none, database, shared_objects, both };
+
 struct Classification {
     StatementKind kind = StatementKind::unknown;
     uint32_t effects = kNoEffect;
@@ -144,6 +148,7 @@ struct Classification {
     std::vector<std::string> functions;
     std::vector<std::string> relations;
     std::vector<std::string> filled;    // of these, those in which a column may be given its default
+    std::vector<std::string> queries;   // the names that WITH gives; `relations` has them, too
     std::vector<std::string> operators; // those that are not builtin operator names
     std::vector<std::string> types;     // in casts and column definitions: those that are not builtin type names
     // Builtin functions called without schema: a user's function of that name, with other arguments, may be meant.
@@ -173,6 +178,19 @@ struct Classification {
     StatementVerb verb = StatementVerb::other;
     std::array<uint16_t, kStatementVerbs> verbs{}; // kind multiple: how many statements of each
     bool writes_relations = false; // INSERT/UPDATE/DELETE/MERGE/COPY FROM/TRUNCATE: triggers of `relations` fire
+
+    // -- Changes. Names are written as in `relations`.
+    std::vector<std::string> written;   // by INSERT, UPDATE, DELETE, MERGE, COPY FROM, TRUNCATE or REFRESH
+    std::vector<std::string> temporary; // created, without schema; an index is so only if `altered` are
+    std::vector<std::string> altered;   // by ALTER TABLE, CREATE INDEX or DROP; they may be temporary
+    std::vector<std::string> dropped;   // by DROP … IF EXISTS; they may also not exist
+    DdlScope ddl_scope = DdlScope::none;
+    bool temporary_code = false; // it creates a temporary view, or a temporary table that calls a user's function
+    // It may read or change tables that no name leads to: EXECUTE, TRUNCATE … CASCADE, query_to_xml().
+    bool uses_unnamed_tables = false;
+    bool by_words = false; // see word_classifier.h: most of its names are no objects
+
+    bool has_relation_ddl() const { return !temporary.empty() || !altered.empty() || !dropped.empty(); }
 };
 
 } // namespace pgbalancer

@@ -8,6 +8,7 @@
 
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
+#include "sql/table_set.h"
 
 #include <array>
 #include <cstddef>
@@ -29,6 +30,8 @@ class CachedStatement {
     // The effects visible in the text together with those only the catalog knows. Computed once per state of the facts
     // and remembered for the last few databases.
     uint32_t effects(const CatalogFacts &facts);
+    // CatalogFacts::tables_of(), remembered likewise. Valid until the next call with other facts.
+    const StatementTables &tables(const CatalogFacts &facts);
     // What its user made of the effects, by rules of its own that have a number: kept as long as the effects are.
     // 0: nothing is kept.
     uint32_t verdict(const CatalogFacts &facts, uint32_t rules);
@@ -47,6 +50,8 @@ class CachedStatement {
         uint32_t effects = 0;
         uint32_t rules = 0;
         uint32_t verdict = 0;
+        bool has_tables = false;
+        StatementTables tables;
     };
     Memo &memo(const CatalogFacts &facts);
     Classification what_;

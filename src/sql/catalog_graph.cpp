@@ -1,0 +1,375 @@
+#include "sql/catalog_graph.h"
+
+#include "common/words.h"
+#include "sql/attribute_hash.h"
+#include "sql/builtin_names.h"
+
+#include <algorithm>
+#include <cctype>
+#include <deque>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// The effects that pass along an edge.
+constexpr uint32_t kToAnyUser = kOpaque | kResetsInside;
+constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert;
+constexpr uint32_t kToReader = kToWriter | kNodeBound | kNow;
+// A word in a function's text may mean something else, so only what no probe could find passes.
+constexpr uint32_t kToNamingFunction = kResetsInside | kReadsSequenceState;
+constexpr uint32_t kToSharedName = ~uint32_t{0};
+
+uint32_t passed_effects(uint32_t effects, uint32_t passing) {
+    const bool hides_pin = (effects & ~passing & kPinSession) != 0 && (passing & kOpaque) != 0;
+    const bool asks_for_sequence = (effects & passing & kReadsSequenceState) != 0;
+    return (effects & passing) | (hides_pin || asks_for_sequence ? kOpaque : kNoEffect);
+}
+
+// Undoes encode(…, 'escape'): a backslash is doubled, and other bytes are \ooo.
+std::string unescaped(std::string_view text) {
+    std::string bytes;
+    for (size_t at = text.find('\\'); at != std::string_view::npos && at + 1 < text.size(); at = text.find('\\')) {
+        bytes.append(text.substr(0, at));
+        const bool octal = text[at + 1] != '\\' && at + 3 < text.size();
+        const auto digit = [&](size_t i) { return (text[at + i] - '0') & 7; };
+        bytes.push_back(octal ? static_cast<char>(digit(1) << 6 | digit(2) << 3 | digit(3)) : '\\');
+        text.remove_prefix(at + (octal ? 4 : 2));
+    }
+    return bytes.append(text);
+}
+
+} // namespace
+
+// -- Vertices and names.
+
+CatalogGraph::Vertex CatalogGraph::add_vertices(bool relation) {
+    const auto first = static_cast<Vertex>(roles_.size());
+    roles_.push_back(relation ? kReads : 0);
+    if (relation) {
+        roles_.push_back(kWrites);
+    }
+    names_.uses.resize(roles_.size());
+    return first;
+}
+
+CatalogGraph::Vertex CatalogGraph::vertex_of(std::string_view object) {
+    const bool writing = object.starts_with('w');
+    std::string key(object);
+    if (writing) {
+        key[0] = 'r';
+    }
+    const auto [known, is_new] = objects_.try_emplace(std::move(key));
+    if (is_new) {
+        known->second = add_vertices(writing || object.starts_with('r'));
+    }
+    return known->second + (writing ? 1 : 0);
+}
+
+void CatalogGraph::add_use(std::string_view user, std::string_view used) {
+    if (user.empty() || user == used) {
+        return;
+    }
+    const uint32_t passing = user[0] == 'r' ? kToReader : user[0] == 'w' ? kToWriter : kToAnyUser;
+    const Vertex from = vertex_of(user);
+    edges_.push_back({from, vertex_of(used), passing});
+}
+
+// Objects that have the same name get a vertex in common, which uses all of them.
+void CatalogGraph::add_key(CatalogNames::Index &index, std::string_view key, Vertex vertex, bool relation) {
+    const auto [known, is_new] = index.try_emplace(std::string(key), vertex);
+    if (is_new) {
+        return;
+    }
+    const auto share = [&](Vertex object) {
+        edges_.push_back({known->second, object, kToSharedName});
+        if (relation) {
+            edges_.push_back({known->second + 1, object + 1, kToSharedName});
+        }
+    };
+    if ((roles_[known->second] & kShared) == 0) {
+        const Vertex first = std::exchange(known->second, add_vertices(relation));
+        roles_[known->second] |= kShared;
+        share(first);
+    }
+    share(vertex);
+}
+
+void CatalogGraph::add_name(CatalogNames::Index &index, const CatalogRow &row, Vertex vertex) {
+    const std::string name = unescaped(row.name);
+    const bool relation = &index == &names_.relations;
+    add_key(index, CatalogNames::key_of(name), vertex, relation);
+    add_key(index, CatalogNames::key_of(unescaped(row.schema) + '.' + name), vertex, relation);
+}
+
+// -- The rows.
+
+void CatalogGraph::add_row(const CatalogRow &row) {
+    names_.rows++;
+    if (row.kind == "relation") {
+        add_relation(row);
+    } else if (row.kind == "function") {
+        add_function(row);
+    } else if (row.kind == "operator") {
+        add_name(names_.operators, row, vertex_of(row.object));
+        if (row.detail == "builtin") { // which operator a statement means depends on the types
+            add_use("x", row.object);
+        }
+    } else if (row.kind == "type") {
+        add_name(names_.types, row, vertex_of(row.object));
+    } else if (row.kind == "uses") {
+        add_use(row.object, row.detail);
+    } else if (row.kind == "inherits") {
+        add_inheritance(row);
+    } else if (row.kind == "calls") {
+        add_builtin_call(row);
+    } else if (row.kind == "shows") {
+        add_system_relation(row);
+    } else if (row.kind == "resets") {
+        add_reset(row);
+    } else if (row.kind == "functions") {
+        names_.function_digest = row.object;
+    } else if (row.kind == "rules") {
+        names_.rules = true;
+    }
+}
+
+void CatalogGraph::add_relation(const CatalogRow &row) {
+    const Vertex reading = vertex_of(row.object);
+    add_name(names_.relations, row, reading);
+    const bool sequence = row.detail.starts_with('S');
+    const bool foreign = row.detail.starts_with('f');
+    if (sequence || foreign || row.detail.ends_with('u')) {
+        names_.uses[reading].effects |= kNodeBound;
+    }
+    if (sequence || foreign) { // no statement says that it moves a sequence; a foreign table may lead back here
+        names_.uses[reading].read.add_unknown();
+    }
+    if (foreign) {
+        names_.uses[reading + 1].changed.add_unknown();
+    }
+    if (!sequence && !row.detail.starts_with('v')) {
+        tables_.push_back({reading, unescaped(row.name)});
+    }
+    edges_.push_back({reading + 1, reading, kNoEffect}); // writing a table applies its policies, too
+}
+
+void CatalogGraph::add_function(const CatalogRow &row) {
+    const Vertex vertex = vertex_of(row.object);
+    if (!function_ || function_->vertex != vertex) {
+        judge_last_function();
+        function_ = {.vertex = vertex, .name = unescaped(row.name), .traits = std::string(row.detail), .text = {}};
+        add_name(names_.functions, row, vertex);
+    }
+    function_->text += unescaped(row.text);
+}
+
+void CatalogGraph::judge_last_function() {
+    if (!function_) {
+        return;
+    }
+    const FunctionTraits traits(function_->traits);
+    FunctionVerdict verdict = judge_function(traits, function_->name, function_->text);
+    CatalogUse &use = names_.uses[function_->vertex];
+    use.effects |= verdict.effects;
+    names_.asks_sequences |= (verdict.effects & kReadsSequenceState) != 0;
+    if (verdict.reads_unknown_tables) {
+        use.read.add_unknown();
+    }
+    if (verdict.changes_unknown_tables) {
+        use.changed.add_unknown();
+    }
+    if (traits.attribute) {
+        const auto [known, is_new] = names_.attributes.try_emplace(attribute_hash(function_->name));
+        if (is_new) {
+            known->second = add_vertices(false);
+        }
+        edges_.push_back({known->second, function_->vertex, kOpaque});
+    }
+    if (!function_->text.empty()) {
+        bodies_.emplace_back(function_->vertex, std::move(verdict));
+    }
+    function_.reset();
+}
+
+// Reading or writing a parent does the same to its children. A child gets its parent's tables and none of its own, so
+// a partitioned table has one mark, however many partitions it has.
+void CatalogGraph::add_inheritance(const CatalogRow &row) {
+    const Vertex child = vertex_of(row.object);
+    const Vertex parent = vertex_of(row.detail);
+    roles_[child] |= kChild;
+    edges_.insert(edges_.end(), {{parent, child, kToReader},
+                                 {parent + 1, child + 1, kToWriter},
+                                 {child, parent, kNoEffect},
+                                 {child + 1, parent + 1, kNoEffect}});
+}
+
+void CatalogGraph::add_builtin_call(const CatalogRow &row) {
+    const Vertex vertex = vertex_of(row.object);
+    const bool of_relation = (roles_[vertex] & (kReads | kWrites)) != 0;
+    const bool is_shown = (roles_[vertex] & kReads) != 0 || row.object.starts_with('f');
+    const uint32_t effects = builtin_function_effects(row.name).value_or(kNoEffect);
+    CatalogUse &use = names_.uses[vertex];
+    if ((effects & (kOpaque | kPinAdvisoryLock | kPinSession)) != 0) {
+        use.effects |= kOpaque;
+    } else if ((effects & kReadsSequenceState) != 0) {
+        use.effects |= of_relation ? kSerialInsert : kOpaque;
+        names_.asks_sequences = true;
+    } else if ((effects & kPinSequence) != 0) {
+        use.effects |= of_relation ? kSerialInsert : kNoEffect;
+    } else if (is_shown) {
+        use.effects |= row.detail == "v" || (effects & kVolatile) != 0 ? kNodeBound : effects & (kNodeBound | kNow);
+    }
+    if (builtin_runs_queries(row.name)) {
+        use.read.add_unknown();
+        use.changed.add_unknown();
+    }
+}
+
+void CatalogGraph::add_system_relation(const CatalogRow &row) {
+    const Vertex vertex = vertex_of(row.object);
+    CatalogUse &use = names_.uses[vertex];
+    if ((roles_[vertex] & kWrites) != 0) {
+        use.effects |= row.name == "pg_settings" ? kOpaque : kNoEffect; // a rule that updates it runs SET
+    } else {
+        use.effects |= builtin_relation_effects(row.name) & kNodeBound;
+        use.read.add_unknown();
+    }
+}
+
+void CatalogGraph::add_reset(const CatalogRow &row) {
+    const Vertex vertex = vertex_of(row.object);
+    names_.uses[vertex].effects |= kResetsInside;
+    std::string setting = lower_case(row.name);
+    const auto is_part = [](unsigned char c) { return std::isalnum(c) != 0 || c == '_' || c == '.'; };
+    if (setting.empty() || !std::ranges::all_of(setting, is_part)) {
+        setting = "all"; // its name is computed
+    } else if (setting == "time") {
+        setting = "timezone"; // RESET TIME ZONE
+    }
+    names_.reset_settings.push_back(std::move(setting));
+}
+
+// -- After the last row.
+
+// Names that the catalog does not have are variables, columns, key words or temporary tables.
+void CatalogGraph::link_body(Vertex function, const FunctionVerdict &verdict) {
+    const Classification &body = verdict.body;
+    const auto link = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, Vertex offset,
+                          uint32_t passing) {
+        for (const std::string &name : names) {
+            if (const auto known = index.find(CatalogNames::key_of(name)); known != index.end()) {
+                edges_.push_back({function, known->second + offset, passing});
+            }
+        }
+    };
+    link(names_.relations, body.relations, 0, kNoEffect);
+    link(names_.relations, body.written, 1, kNoEffect);
+    link(names_.functions, body.functions, 0, kToNamingFunction);
+    link(names_.operators, body.operators, 0, kNoEffect);
+    link(names_.types, body.types, 0, kNoEffect);
+    for (const uint32_t hash : body.attributes) {
+        if (const auto known = names_.attributes.find(hash); known != names_.attributes.end()) {
+            edges_.push_back({function, known->second, kNoEffect});
+        }
+    }
+    if (names_.event_triggers && body.has_relation_ddl()) {
+        edges_.push_back({function, *names_.event_triggers, kNoEffect});
+    }
+    const auto is_permanent = [this](const std::string &name) { return names_.has_relation(name); };
+    if (!std::ranges::all_of(body.written, is_permanent)) {
+        edges_.push_back({function, names_.defaults, kNoEffect});
+    }
+    const bool alters = std::ranges::any_of(body.altered, is_permanent);
+    CatalogUse &use = names_.uses[function];
+    if (alters || std::ranges::any_of(body.dropped, is_permanent)) {
+        use.changed.add_unknown();
+    }
+    const auto may_be_catalog = [](const std::string &word) {
+        return word == "information_schema" || (word.starts_with("pg_") && word != "pg_catalog");
+    };
+    if (std::ranges::any_of(body.relations, may_be_catalog)) {
+        use.read.add_unknown();
+    }
+    if (verdict.creates_objects && (alters || body.uses_unnamed_tables || body.ddl_scope != DdlScope::none)) {
+        use.effects |= kDdl;
+    }
+}
+
+void CatalogGraph::mark_tables() {
+    for (Table &table : tables_) {
+        if ((roles_[table.vertex] & kChild) != 0) {
+            continue;
+        }
+        const TableKey key = table_key(database_hash_, table.name);
+        names_.uses[table.vertex].read.add(key);
+        names_.uses[table.vertex + 1].changed.add(key);
+        if (CatalogNames::key_of(table.name) == table.name) {
+            names_.table_names.try_emplace(key, std::move(table.name));
+        }
+    }
+}
+
+void CatalogGraph::propagate() {
+    std::ranges::sort(edges_, {}, &Edge::used);
+    // A queue, not a stack: a vertex that many others change is then visited once for all of them.
+    std::deque<Vertex> changed;
+    std::vector<bool> queued(roles_.size(), true);
+    for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
+        changed.push_back(vertex);
+    }
+    while (!changed.empty()) {
+        const Vertex vertex = changed.front();
+        changed.pop_front();
+        queued[vertex] = false;
+        const CatalogUse &used = names_.uses[vertex];
+        for (auto edge = std::ranges::lower_bound(edges_, vertex, {}, &Edge::used);
+             edge != edges_.end() && edge->used == vertex; ++edge) {
+            CatalogUse &user = names_.uses[edge->user];
+            const uint32_t effects = passed_effects(used.effects, edge->effects);
+            bool grows = (effects & ~user.effects) != 0;
+            user.effects |= effects;
+            grows |= user.changed.add(used.changed);
+            grows |= (roles_[edge->user] & kWrites) == 0 && user.read.add(used.read);
+            if (grows && !queued[edge->user]) {
+                queued[edge->user] = true;
+                changed.push_back(edge->user);
+            }
+        }
+    }
+}
+
+// Whatever may write when it is called or read needs the primary.
+void CatalogGraph::finish_effects() {
+    for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
+        CatalogUse &use = names_.uses[vertex];
+        const bool writes = (use.effects & kSerialInsert) != 0 || !use.changed.empty();
+        if ((use.effects & kOpaque) != 0 || (writes && (roles_[vertex] & kWrites) == 0)) {
+            use.effects |= kVolatile;
+        }
+        use.effects &= ~uint32_t{kReadsSequenceState};
+    }
+}
+
+CatalogNames CatalogGraph::finish() {
+    judge_last_function();
+    const Vertex unnamed = vertex_of("x");
+    names_.defaults = vertex_of("d");
+    if (objects_.contains("e")) {
+        names_.event_triggers = vertex_of("e");
+    }
+    for (const auto &[function, verdict] : bodies_) {
+        link_body(function, verdict);
+    }
+    mark_tables();
+    propagate();
+    finish_effects();
+    names_.unnamed = names_.uses[unnamed];
+    std::vector<std::string> &settings = names_.reset_settings;
+    std::ranges::sort(settings);
+    settings.erase(std::unique(settings.begin(), settings.end()), settings.end());
+    return std::move(names_);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,86 @@
+// catalog_graph.h: follows the rows of the catalog query to what each function, operator, type and relation does.
+//
+// Objects are the vertices. An edge says that using one object uses another: a view reads a table, writing a table runs
+// a trigger's function, a function's text names a relation. Effects and tables pass along the edges until nothing
+// changes. Each vertex changes a bounded number of times, so the work is linear in the size of the catalog.
+//
+// Lives for one load of one database's facts. No I/O.
+#pragma once
+
+#include "sql/catalog_facts.h"
+#include "sql/function_traits.h"
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+class CatalogGraph {
+  public:
+    // `database_hash`: see table_key().
+    explicit CatalogGraph(uint32_t database_hash) : database_hash_(database_hash) {}
+
+    void add_row(const CatalogRow &row);
+    // Once, after the last row.
+    CatalogNames finish();
+
+  private:
+    using Vertex = uint32_t; // an index into CatalogNames::uses
+    struct Edge {
+        Vertex user;
+        Vertex used;
+        uint32_t effects; // those that pass along it
+    };
+    struct Function {
+        Vertex vertex;
+        std::string name;
+        std::string traits;
+        std::string text;
+    };
+    struct Table {
+        Vertex vertex;
+        std::string name;
+    };
+
+    // Of an object as the query names it. A relation has two: for reading, and the next one for writing.
+    Vertex vertex_of(std::string_view object);
+    Vertex add_vertices(bool relation);
+    void add_use(std::string_view user, std::string_view used);
+    void add_name(CatalogNames::Index &index, const CatalogRow &row, Vertex vertex);
+    void add_key(CatalogNames::Index &index, std::string_view key, Vertex vertex, bool relation);
+
+    void add_relation(const CatalogRow &row);
+    void add_function(const CatalogRow &row);
+    void add_inheritance(const CatalogRow &row);
+    void add_builtin_call(const CatalogRow &row);
+    void add_system_relation(const CatalogRow &row);
+    void add_reset(const CatalogRow &row);
+
+    void judge_last_function();
+    void link_body(Vertex function, const FunctionVerdict &verdict);
+    void mark_tables();
+    void propagate();
+    void finish_effects();
+
+    // What a vertex is, as far as the later steps need to know.
+    enum Role : uint8_t {
+        kWrites = 1, // writing a relation
+        kReads = 2,  // reading a relation
+        kShared = 4, // stands for all objects of one name
+        kChild = 8,  // a partition or child table
+    };
+
+    uint32_t database_hash_;
+    CatalogNames names_;
+    CatalogNames::Index objects_;
+    std::vector<uint8_t> roles_; // of each vertex
+    std::vector<Edge> edges_;
+    std::vector<Table> tables_;
+    std::optional<Function> function_; // the last one; more of its text may come
+    std::vector<std::pair<Vertex, FunctionVerdict>> bodies_;
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,201 @@
+#include "sql/function_traits.h"
+
+#include "common/words.h"
+#include "sql/word_classifier.h"
+
+#include <algorithm>
+#include <cctype>
+#include <span>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+namespace {
+
+// Their functions in C leave nothing in the session. Except for dblink's, they use no table that a statement does not
+// name.
+constexpr std::string_view kKnownExtensions[] = {"adminpack",
+                                                 "amcheck",
+                                                 "bloom",
+                                                 "btree_gin",
+                                                 "btree_gist",
+                                                 "citext",
+                                                 "cube",
+                                                 "dblink",
+                                                 "earthdistance",
+                                                 "file_fdw",
+                                                 "fuzzystrmatch",
+                                                 "hstore",
+                                                 "intarray",
+                                                 "lo",
+                                                 "ltree",
+                                                 "moddatetime",
+                                                 "pageinspect",
+                                                 "pg_buffercache",
+                                                 "pg_freespacemap",
+                                                 "pg_prewarm",
+                                                 "pg_stat_statements",
+                                                 "pg_trgm",
+                                                 "pg_visibility",
+                                                 "pg_walinspect",
+                                                 "pgcrypto",
+                                                 "pgrowlocks",
+                                                 "pgstattuple",
+                                                 "postgres_fdw",
+                                                 "seg",
+                                                 "sslinfo",
+                                                 "tcn",
+                                                 "unaccent",
+                                                 "uuid-ossp"};
+
+// A function with one of these in its text is opaque, even if it is declared stable or immutable.
+constexpr std::string_view kSessionWords[] = {"set_config", "advisory_lock", "setseed", "dblink"};
+constexpr std::string_view kSequenceWords[] = {"currval", "lastval"};
+// A function with one of these in its text may show what differs between nodes.
+constexpr std::string_view kNodeWords[] = {"pg_stat",
+                                           "pg_locks",
+                                           "pg_is_in_recovery",
+                                           "pg_backend_pid",
+                                           "pg_postmaster",
+                                           "pg_last_",
+                                           "pg_xact",
+                                           "pg_current_",
+                                           "txid_",
+                                           "inet_server",
+                                           "inet_client",
+                                           "hot_standby",
+                                           "transaction_read_only",
+                                           "transaction_isolation",
+                                           "pg_settings"};
+
+constexpr std::string_view kDefiningCommands[] = {"create", "alter", "import"};
+constexpr std::string_view kModifiers[] = {"or",        "replace",      "unlogged", "unique", "constraint",
+                                           "recursive", "materialized", "event",    "foreign"};
+constexpr std::string_view kObjectKinds[] = {"table",   "view",     "index",     "function",  "procedure",
+                                             "trigger", "rule",     "policy",    "type",      "domain",
+                                             "cast",    "operator", "aggregate", "extension", "schema"};
+
+bool is_listed(std::span<const std::string_view> list, std::string_view word) {
+    return std::ranges::find(list, word) != list.end();
+}
+
+bool contains_any(std::string_view text, std::span<const std::string_view> parts) {
+    return std::ranges::any_of(parts, [text](std::string_view part) { return text.find(part) != std::string::npos; });
+}
+
+// All words, also those in literals: EXECUTE and other languages keep their SQL there.
+std::vector<std::string_view> every_word(std::string_view text) {
+    const auto is_part = [](unsigned char c) { return c >= 0x80 || std::isalnum(c) != 0 || c == '_'; };
+    std::vector<std::string_view> words;
+    while (!text.empty()) {
+        const auto length = static_cast<size_t>(std::ranges::find_if_not(text, is_part) - text.begin());
+        if (length > 0) {
+            words.push_back(text.substr(0, length));
+        }
+        text.remove_prefix(std::max<size_t>(length, 1));
+    }
+    return words;
+}
+
+bool creates_objects(const std::vector<std::string_view> &words) {
+    bool in_command = false;
+    for (const std::string_view word : words) {
+        if (in_command && is_listed(kObjectKinds, word)) {
+            return true;
+        }
+        in_command = is_listed(kDefiningCommands, word) || (in_command && is_listed(kModifiers, word));
+    }
+    return false;
+}
+
+// As in SELECT last_value FROM a_sequence.
+bool reads_sequence(const std::vector<std::string_view> &words) {
+    return std::ranges::adjacent_find(words, [](std::string_view word, std::string_view next) {
+               return word.ends_with("_value") && next == "from";
+           }) != words.end();
+}
+
+FunctionVerdict judge_compiled(const FunctionTraits &traits, std::string_view name) {
+    const bool known = is_listed(kKnownExtensions, traits.extension);
+    FunctionVerdict verdict;
+    if (traits.is_volatile) {
+        verdict.effects = known && name != "set_limit" ? kVolatile : kOpaque;
+    } else if (traits.stable) {
+        verdict.effects = kNow;
+    }
+    const bool may_use_tables = !known || traits.extension == "dblink";
+    verdict.reads_unknown_tables = may_use_tables && (traits.is_volatile || traits.stable);
+    verdict.changes_unknown_tables = may_use_tables && traits.is_volatile;
+    return verdict;
+}
+
+FunctionVerdict judge_source(const FunctionTraits &traits, std::string_view text) {
+    const std::string lowered = lower_case(text);
+    const std::vector<std::string_view> words = every_word(lowered);
+    FunctionVerdict verdict;
+    if (traits.is_volatile || contains_any(lowered, kSessionWords)) {
+        verdict.effects = kOpaque;
+    } else if (contains_any(lowered, kNodeWords) || reads_sequence(words)) {
+        verdict.effects = kNodeBound;
+    } else if (traits.stable) {
+        verdict.effects = kNow;
+    }
+    if (contains_any(lowered, kSequenceWords)) {
+        verdict.effects |= kOpaque | kReadsSequenceState;
+    }
+    verdict.creates_objects = creates_objects(words);
+    Classification &body = verdict.body;
+    if (traits.sql) {
+        body = classify_body(text);
+    }
+    body.uses_unnamed_tables |= !traits.sql;
+    if (body.uses_unnamed_tables) {
+        body.functions.insert(body.functions.end(), words.begin(), words.end());
+        for (const std::string_view word : every_word(text)) {
+            body.functions.emplace_back(word); // a quoted name keeps its case
+        }
+        std::ranges::sort(body.functions);
+        body.functions.erase(std::unique(body.functions.begin(), body.functions.end()), body.functions.end());
+    }
+    // PostgreSQL lets only volatile functions write.
+    verdict.reads_unknown_tables = body.uses_unnamed_tables;
+    verdict.changes_unknown_tables =
+        traits.is_volatile && (body.uses_unnamed_tables || body.ddl_scope != DdlScope::none);
+    return verdict;
+}
+
+} // namespace
+
+FunctionTraits::FunctionTraits(std::string_view words) {
+    constexpr std::string_view kExtension = "extension=";
+    while (!words.empty()) {
+        const std::string_view word = take_until(words, ' ');
+        is_volatile |= word == "volatile";
+        stable |= word == "stable";
+        compiled |= word == "compiled";
+        sql |= word == "sql";
+        system |= word == "system";
+        keeping |= word == "keeping";
+        support |= word == "support";
+        attribute |= word == "attribute";
+        if (word.starts_with(kExtension)) {
+            extension = word.substr(kExtension.size());
+        }
+    }
+}
+
+FunctionVerdict judge_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
+    // Support functions of indexes and of the planner are often declared without a volatility.
+    if (traits.support && !traits.keeping) {
+        return {};
+    }
+    FunctionVerdict verdict =
+        traits.compiled || traits.system ? judge_compiled(traits, name) : judge_source(traits, text);
+    if (traits.keeping) {
+        verdict.effects = (verdict.effects & kReadsSequenceState) | kPinSession | kVolatile;
+    }
+    return verdict;
+}
+
+} // namespace pgbalancer

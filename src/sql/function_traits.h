@@ -1,0 +1,38 @@
+// function_traits.h: what a user's function does by itself, judged from its declaration and its text. What it does
+// through other objects is added by CatalogGraph. Pure.
+#pragma once
+
+#include "sql/classification.h"
+
+#include <cstdint>
+#include <string_view>
+
+namespace pgbalancer {
+
+// What the catalog query says of a function, as words with spaces between.
+struct FunctionTraits {
+    explicit FunctionTraits(std::string_view words);
+
+    bool is_volatile = false; // or a procedure
+    bool stable = false;
+    bool compiled = false;      // in C, or internal
+    bool sql = false;           // in SQL or PL/pgSQL
+    bool system = false;        // information_schema's
+    bool keeping = false;       // see state_keeping_functions()
+    bool support = false;       // takes the type internal, so only the server can call it
+    bool attribute = false;     // can be called as row.name
+    std::string_view extension; // of a function in C
+};
+
+struct FunctionVerdict {
+    // With kReadsSequenceState if its text asks for currval() or lastval().
+    uint32_t effects = kNoEffect;
+    bool reads_unknown_tables = false;
+    bool changes_unknown_tables = false;
+    bool creates_objects = false; // its text has CREATE, ALTER or IMPORT for something that the catalog facts describe
+    Classification body;          // see classify_body()
+};
+[[nodiscard]] FunctionVerdict judge_function(const FunctionTraits &traits, std::string_view name,
+                                             std::string_view text);
+
+} // namespace pgbalancer

@@ -1,0 +1,13 @@
+// statement_changes.h: which relations a utility statement creates, alters, drops or rewrites, from its parse tree.
+// The session needs the names to tell DDL on temporary tables from DDL that changes the catalog for everybody. Pure.
+#pragma once
+
+#include "sql/classification.h"
+#include "sql/parse_tree.h"
+
+namespace pgbalancer {
+
+// Adds to the members of `what` that describe changes. `is_ddl`: the statement has the effect kDdl.
+void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification &what);
+
+} // namespace pgbalancer

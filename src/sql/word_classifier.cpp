@@ -1,0 +1,258 @@
+#include "sql/word_classifier.h"
+
+#include "common/words.h"
+#include "sql/attribute_hash.h"
+#include "sql/builtin_names.h"
+#include "sql/token_scanner.h"
+
+#include <algorithm>
+#include <initializer_list>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr size_t kLongestName = 63; // PostgreSQL cuts longer identifiers
+
+struct WordToken {
+    enum class Kind : uint8_t { word, quoted_word, symbol, literal };
+    Kind kind = Kind::literal;
+    std::string text; // of a word: in lower case
+
+    bool is_name() const { return kind == Kind::word || kind == Kind::quoted_word; }
+    // Whether it is one of these key words or symbols.
+    bool is(std::initializer_list<std::string_view> choices) const {
+        return kind != Kind::quoted_word && std::ranges::find(choices, text) != choices.end();
+    }
+};
+
+// A sink of scan_tokens().
+struct WordTokens {
+    static constexpr bool kTakesNewerNumbers = true;
+    std::vector<WordToken> all;
+
+    void word(const char *text, size_t size) {
+        all.push_back({WordToken::Kind::word, lower_case({text, std::min(size, kLongestName)})});
+    }
+    void quoted_word(const char *text, size_t size) {
+        std::string name;
+        for (size_t i = 0; i < size && name.size() < kLongestName; i += text[i] == '"' ? 2 : 1) {
+            name.push_back(text[i]);
+        }
+        all.push_back({WordToken::Kind::quoted_word, std::move(name)});
+    }
+    void literal(LiteralKind) { all.emplace_back(); }
+    void operation(const char *text, size_t size) { all.push_back({WordToken::Kind::symbol, {text, size}}); }
+};
+
+class WordReader {
+  public:
+    WordReader(const std::vector<WordToken> &tokens, bool in_body, Classification &what)
+        : tokens_(tokens), in_body_(in_body), what_(what) {}
+
+    void read() {
+        for (size_t i = 0; i < tokens_.size(); i++) {
+            note_name(i);
+            if (tokens_[i].kind != WordToken::Kind::word || at(i - 1).is({"."})) {
+                continue;
+            }
+            next_ = i + 1;
+            note_write(tokens_[i], at(i - 1));
+            if (begins_statement(i) && at(i + 1).kind != WordToken::Kind::symbol) {
+                next_ = i + 1;
+                note_command(tokens_[i]);
+            }
+        }
+    }
+
+  private:
+    // Before the first token and behind the last one there is a semicolon.
+    const WordToken &at(size_t i) const { return i < tokens_.size() ? tokens_[i] : semicolon_; }
+    bool skip(std::initializer_list<std::string_view> choices) {
+        const bool found = next_ < tokens_.size() && at(next_).is(choices);
+        next_ += found ? 1 : 0;
+        return found;
+    }
+    void skip_all(std::initializer_list<std::string_view> choices) {
+        while (skip(choices)) {
+        }
+    }
+    void take_relation(std::vector<std::string> &names) {
+        skip_all({"if", "not", "exists", "only", "("});
+        while (at(next_ + 1).is({"."})) {
+            next_ += 2;
+        }
+        if (at(next_).is_name()) {
+            names.push_back(at(next_++).text);
+        }
+    }
+    void take_relations(std::vector<std::string> &names) {
+        do {
+            take_relation(names);
+            skip_all({"*", ")"});
+        } while (skip({","}));
+    }
+
+    bool begins_statement(size_t i) const {
+        return at(i - 1).is({";"}) || (in_body_ && at(i - 1).is({"begin", "then", "else", "loop", ">>"})) ||
+               at(i - 1).is({"analyze", "analyse", "verbose"}) || (at(i - 1).is({")"}) && at(i).is({"create"}));
+    }
+
+    void note_other_ddl() { what_.ddl_scope = std::max(what_.ddl_scope, DdlScope::database); }
+
+    void note_name(size_t i) {
+        const WordToken &token = tokens_[i];
+        if (token.kind == WordToken::Kind::symbol && token.text.find_first_of(",()[].;:") == std::string::npos) {
+            what_.operators.push_back(token.text);
+        }
+        if (!token.is_name()) {
+            return;
+        }
+        what_.relations.push_back(token.text);
+        if (at(i + 1).is({"("})) {
+            what_.functions.push_back(token.text);
+            what_.uses_unnamed_tables |= builtin_runs_queries(token.text);
+        } else if (at(i - 1).is({"."})) {
+            what_.attributes.push_back(attribute_hash(token.text));
+        }
+    }
+
+    // These may stand anywhere, because of WITH and of PL/pgSQL's loops.
+    void note_write(const WordToken &word, const WordToken &before) {
+        if (word.is({"update"})) {
+            note_update();
+        } else if ((word.is({"insert", "merge"}) && skip({"into"})) || (word.is({"delete"}) && skip({"from"}))) {
+            take_relation(what_.written);
+        } else if (word.is({"execute"})) {
+            what_.uses_unnamed_tables = true;
+        } else if (word.is({"into"}) && !in_body_ && !before.is({"insert", "merge"})) {
+            note_select_into();
+        }
+    }
+    // The word also stands in FOR UPDATE, DO UPDATE and ON UPDATE. There no name and SET follow, but for an alias.
+    void note_update() {
+        std::vector<std::string> table;
+        if (!at(next_).is({"set"})) {
+            take_relation(table);
+            skip_all({"*", ")", "as"});
+        }
+        if (!table.empty() && (at(next_).is({"set"}) || at(next_ + 1).is({"set"}))) {
+            what_.written.push_back(table.front());
+        }
+    }
+    void note_select_into() {
+        skip({"global", "local"});
+        if (skip({"temp", "temporary"})) {
+            skip({"table"});
+            take_relation(what_.temporary);
+        } else {
+            note_other_ddl();
+        }
+    }
+
+    void note_command(const WordToken &command) {
+        if (command.is({"grant", "revoke", "reassign"}) ||
+            (command.is({"create", "alter", "drop"}) && skip({"role", "user", "group", "database", "owned"}))) {
+            what_.ddl_scope = DdlScope::both;
+        } else if (command.is({"create"})) {
+            note_create();
+        } else if (command.is({"alter"}) && skip({"table"})) {
+            take_relation(what_.altered);
+        } else if (command.is({"drop"}) && skip({"table"})) {
+            take_relations(what_.dropped);
+        } else if (command.is({"truncate"})) {
+            skip({"table"});
+            take_relations(what_.written);
+            skip_all({"restart", "continue", "identity"});
+            what_.uses_unnamed_tables |= skip({"cascade"});
+        } else if (command.is({"copy", "refresh"})) {
+            skip_all({"binary", "materialized", "view", "concurrently"});
+            take_relation(what_.written);
+        } else if (command.is({"alter", "drop", "do", "import"}) ||
+                   (command.is({"comment", "security"}) && skip({"on", "label"}))) {
+            note_other_ddl();
+        } else if (command.is({"commit"}) && skip({"prepared"})) {
+            what_.uses_unnamed_tables = true;
+        }
+    }
+    void note_create() {
+        skip({"global", "local", "unique"});
+        if (skip({"temp", "temporary"}) && skip({"table"})) {
+            take_relation(what_.temporary);
+        } else if (skip({"index"})) {
+            while (!at(next_).is({";"}) && !skip({"on"})) {
+                next_++;
+            }
+            take_relation(what_.altered);
+        } else {
+            note_other_ddl();
+        }
+    }
+
+    const std::vector<WordToken> &tokens_;
+    const WordToken semicolon_{WordToken::Kind::symbol, ";"};
+    bool in_body_;
+    Classification &what_;
+    size_t next_ = 0;
+};
+
+template <class Names> void drop_repetitions(Names &names) {
+    std::ranges::sort(names);
+    names.erase(std::unique(names.begin(), names.end()), names.end());
+}
+
+Classification read_words(std::string_view text, LexRules rules, bool in_body) {
+    Classification what;
+    what.by_words = true;
+    WordTokens tokens;
+    if (!scan_tokens(text, rules, tokens)) {
+        what.uses_unnamed_tables = true;
+        return what;
+    }
+    WordReader(tokens.all, in_body, what).read();
+    drop_repetitions(what.relations);
+    drop_repetitions(what.functions);
+    drop_repetitions(what.operators);
+    drop_repetitions(what.attributes);
+    what.types = what.relations;
+    return what;
+}
+
+// Whether the text around a block's body says nothing but DO and LANGUAGE plpgsql.
+bool is_plpgsql_wrapping(std::string_view text) {
+    WordTokens tokens;
+    return scan_tokens(text, {}, tokens) &&
+           std::ranges::all_of(tokens.all,
+                               [](const WordToken &token) {
+                                   return token.is({"do", "language", "plpgsql", ";"});
+                               }) &&
+           text.find("--") == std::string_view::npos;
+}
+
+} // namespace
+
+Classification classify_words(std::string_view sql, LexRules rules) { return read_words(sql, rules, false); }
+
+Classification classify_body(std::string_view body) { return read_words(body, {}, true); }
+
+Classification classify_block(std::string_view statement) {
+    constexpr size_t kNone = std::string_view::npos;
+    const size_t quote = statement.find('$');
+    const size_t quote_end = quote == kNone ? kNone : statement.find('$', quote + 1);
+    if (quote_end != kNone) {
+        const std::string_view tag = statement.substr(quote, quote_end + 1 - quote);
+        const size_t end = statement.find(tag, quote_end + 1);
+        if (end != kNone && is_plpgsql_wrapping(statement.substr(0, quote)) &&
+            is_plpgsql_wrapping(statement.substr(end + tag.size()))) {
+            return classify_body(statement.substr(quote_end + 1, end - quote_end - 1));
+        }
+    }
+    Classification what;
+    what.by_words = what.uses_unnamed_tables = true;
+    what.ddl_scope = DdlScope::database;
+    return what;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,25 @@
+// catalog_rows.h: catalog facts for tests, from rows of the catalog query written as text.
+#pragma once
+
+#include "common/words.h"
+#include "sql/catalog_facts.h"
+
+#include <string_view>
+
+namespace pgbalancer::test {
+
+// One row in each line. Columns that are left out at the end are empty.
+inline void load_rows(CatalogFacts &facts, std::string_view lines, char separator = '|') {
+    facts.begin();
+    while (!lines.empty()) {
+        std::string_view line = take_until(lines, '\n');
+        CatalogRow row;
+        for (std::string_view *column : {&row.kind, &row.object, &row.detail, &row.schema, &row.name, &row.text}) {
+            *column = take_until(line, separator);
+        }
+        facts.add_row(row);
+    }
+    facts.finish();
+}
+
+} // namespace pgbalancer::test
