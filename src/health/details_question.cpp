@@ -9,9 +9,11 @@
 namespace pgbalancer {
 
 const char *const kDetailsQuestion =
-    "SELECT (1000000 * pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time()))::pg_catalog.int8, "
+    "SELECT (1000000 OPERATOR(pg_catalog.*) "
+    "pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time()))::pg_catalog.int8, "
     "(SELECT pg_catalog.bool_or(s.pending_restart) FROM pg_catalog.pg_settings s), "
-    "(1000000 * pg_catalog.date_part('epoch', pg_catalog.pg_last_xact_replay_timestamp()))::pg_catalog.int8, "
+    "(1000000 OPERATOR(pg_catalog.*) "
+    "pg_catalog.date_part('epoch', pg_catalog.pg_last_xact_replay_timestamp()))::pg_catalog.int8, "
     "CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.pg_is_wal_replay_paused() END, "
     "pg_catalog.current_setting('restore_command') OPERATOR(pg_catalog.<>) '', "
     "r.usename, r.application_name, r.client_addr, r.state, r.sync_state, r.sync_priority, r.pid "

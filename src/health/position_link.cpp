@@ -17,6 +17,7 @@ using namespace std::chrono_literals;
 constexpr auto kReopenSpacing = 1s;
 constexpr auto kRefusedSpacing = 10s;
 constexpr auto kDetailsSpacing = 2s;
+constexpr auto kSettingsSpacing = 1s;
 
 } // namespace
 
@@ -50,15 +51,27 @@ void PositionLink::ask() {
 }
 
 void PositionLink::on_connection_open() {
-    prepared_ = asks_details_ = false;
-    details_due_ = 0ns;
+    prepared_ = asks_details_ = asks_settings_ = false;
+    details_due_ = settings_due_ = 0ns;
     connection_.ask(kPreparePositionQuestion);
 }
 
 void PositionLink::question() {
     began_ = monotonic_now();
     asked_us_ = std::chrono::duration_cast<std::chrono::microseconds>(began_).count();
-    connection_.ask(kPositionQuestion);
+    asks_settings_ = began_ >= settings_due_;
+    connection_.ask(asks_settings_ ? kSettingsQuestion : kPositionQuestion);
+}
+
+void PositionLink::on_settings_answer(const PGresult &answer) {
+    if (connection_.stage() != NodeConnection::Stage::idle) {
+        owner_.on_position_lost(node_);
+        return;
+    }
+    ServerSettings settings = read_settings_answer(answer);
+    settings_due_ = monotonic_now() + (settings.refusal.empty() ? kSettingsSpacing : kRefusedSpacing);
+    owner_.on_settings(node_, std::move(settings), asked_us_);
+    question();
 }
 
 // When a position has just come, so that none is late for it.
@@ -82,6 +95,10 @@ void PositionLink::on_details_answer(const PGresult &answer) {
 void PositionLink::on_connection_answer(const PGresult &answer) {
     if (asks_details_) {
         on_details_answer(answer);
+        return;
+    }
+    if (asks_settings_) {
+        on_settings_answer(answer);
         return;
     }
     if (!prepared_ && PQresultStatus(&answer) == PGRES_COMMAND_OK &&

@@ -45,7 +45,7 @@ std::optional<NodeTarget> target_of_questions(const Config &config, const Addres
 PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const AddressBook &addresses,
                                  const Config &config, Owner &owner)
     : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), table_(application_names(config)),
-      synchronous_(synchronous_members(shared)), published_(table_.positions()) {
+      synchronous_(synchronous_members(shared)), settings_(shared, config), published_(table_.positions()) {
     for (int i = 0; i < static_cast<int>(config.backends.size()); i++) {
         shared_.publish_position(i, published_[static_cast<size_t>(i)]);
         shared_.publish_details(i, {});
@@ -62,6 +62,9 @@ void PositionSampler::configure(const Config &config) {
         nosync_.push_back(backend.tags.nosync());
     }
     for (size_t i = 0; i < links_.size(); i++) {
+        if (settings_.hides_any(static_cast<int>(i))) {
+            links_[i]->configure(std::nullopt, 0ms); // only a new login shows that a role's setting was reset
+        }
         links_[i]->configure(
             config.sr_check_period == 0ms ? std::nullopt : target_of_questions(config, addresses_, static_cast<int>(i)),
             config.backends[i].health_check_timeout);
@@ -120,8 +123,15 @@ void PositionSampler::note_synchronous(PositionSample sample) {
     }
 }
 
+void PositionSampler::on_settings(int node, ServerSettings settings, int64_t asked_us) {
+    note_primary();
+    settings_.take(node, std::move(settings), asked_us);
+    publish();
+}
+
 void PositionSampler::on_position_lost(int node) {
     note_primary();
+    settings_.lose(node);
     table_.forget(node);
     publish();
     shared_.publish_details(node, {});
@@ -141,6 +151,7 @@ void PositionSampler::note_primary() {
     // As long as there is none, what the standbys show of the former one's writes stays true.
     if (primary >= 0 && (primary != table_.primary() || snapshot.epoch != table_.epoch())) {
         table_.restart(primary, snapshot.epoch);
+        settings_.follow(primary);
         publish();
     }
 }
@@ -153,6 +164,7 @@ void PositionSampler::publish() {
         if (nosync_[i] && !now.replication_sync_state.view().empty()) {
             now.replication_sync_state.set("async");
         }
+        settings_.describe(static_cast<int>(i), now);
         if (!(now == published_[i])) {
             published_[i] = now;
             shared_.publish_position(static_cast<int>(i), published_[i]);

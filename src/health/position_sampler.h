@@ -10,6 +10,7 @@
 #include "health/address_book.h"
 #include "health/position_link.h"
 #include "health/position_table.h"
+#include "health/settings_comparison.h"
 #include "health/synchronous_set.h"
 #include "shm/shared_state.h"
 
@@ -45,6 +46,7 @@ class PositionSampler final : private PositionLink::Owner {
     void on_position(int node, const PositionSample &sample) override;
     void on_position_lost(int node) override;
     void on_details(int node, const NodeDetails &details) override { shared_.publish_details(node, details); }
+    void on_settings(int node, ServerSettings settings, int64_t asked_us) override;
     void note_primary();
     void note_synchronous(PositionSample sample);
     void publish();
@@ -56,6 +58,7 @@ class PositionSampler final : private PositionLink::Owner {
     uint64_t nodes_generation_ = 0;
     PositionTable table_;
     SynchronousSet synchronous_;
+    SettingsComparison settings_;
     SynchronousDoubt told_doubt_ = SynchronousDoubt::none; // in the log
     std::vector<NodePosition> published_;
     std::vector<bool> nosync_; // by node: backend_tagsN

@@ -8,7 +8,10 @@ std::string SessionOptions::text() const {
     }
     std::string options = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 "
                           "-c default_transaction_read_only=off -c default_transaction_isolation=read\\ committed "
-                          "-c search_path=pg_catalog,pg_temp -c synchronous_commit=local";
+                          "-c synchronous_commit=local";
+    if (!keeps_search_path_) {
+        options += " -c search_path=pg_catalog,pg_temp";
+    }
     if (server_version_ >= 140000) {
         options += " -c idle_session_timeout=0";
     }

@@ -165,6 +165,7 @@ void SharedState::vacate_node(int index) {
     place.logins.write({});
     place.details.write({});
     place.answers.write({});
+    place.settings_remark.write({});
     place.synchronous.store(false, std::memory_order_relaxed);
     for (int worker = 0; worker < worker_count(); worker++) {
         static_assert(sizeof(NodeCountersShm) % sizeof(CounterShm) == 0);
@@ -175,6 +176,23 @@ void SharedState::vacate_node(int index) {
     forget_node<Operation>(operations().entries, index);
     forget_node<Event>(events().entries, index);
     forget_node<Event>(events().milestone_entries, index);
+}
+
+std::string SharedState::settings_remark(int index) const {
+    FixedText<1024> text;
+    return node(index).settings_remark.read(text) ? std::string(text.view()) : std::string();
+}
+
+void SharedState::publish_settings_remark(int index, std::string_view remark) {
+    FixedText<1024> text;
+    text.set(remark);
+    node(index).settings_remark.write(text);
+}
+
+void SharedState::note_server_reload() {
+    segment().server_reload_us.store(monotonic_now_us(), std::memory_order_relaxed);
+    segment().positions_generation.fetch_add(1, std::memory_order_release);
+    note_change();
 }
 
 uint64_t SharedState::answers(int node) const {

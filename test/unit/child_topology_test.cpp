@@ -119,6 +119,40 @@ void a_promotion_makes_positions_unknown_until_they_are_sampled_anew(void **) {
     assert_string_equal(sampled_anew.c_str(), "primary=1 any | 0 down 1 0 ? -1 | 1 up 1 0 0 0 | 2 up standby 1 90 1 2");
 }
 
+void settings_are_compared_with_the_primarys(void **) {
+    Cluster cluster;
+    const auto answer = [&](int index, uint64_t digest, int64_t asked_us) {
+        cluster.shared.publish_position(index, {.settings_digest = digest, .settings_asked_us = asked_us});
+    };
+    std::string seen;
+    const auto look = [&] {
+        (void)cluster.read();
+        for (const int index : {1, 2}) {
+            seen += cluster.nodes[index].settings_differ ? 'x' : cluster.nodes[index].settings_unknown ? '?' : '=';
+        }
+        seen += ' ';
+    };
+    cluster.publish({node(0, kUp, kPrimary, 1), node(1, kUp, kStandby, 2), node(2, kUp, kStandby, 3)}, 0);
+    look();
+    answer(0, 7, 1);
+    answer(1, 7, 1);
+    answer(2, 9, 1);
+    look();
+    // An answer just after a reload may still have the former values.
+    cluster.shared.note_server_reload();
+    const int64_t reload_us = cluster.shared.server_reload_us();
+    answer(0, 7, reload_us + 1000);
+    answer(1, 7, reload_us + 2'000'000);
+    look();
+    answer(0, 7, reload_us + 2'000'000);
+    look();
+    // Without a primary, only a known difference counts.
+    answer(1, 0, 0);
+    cluster.publish({node(0, kDown, kPrimary, 4), node(1, kUp, kStandby, 2), node(2, kUp, kStandby, 3)}, -1);
+    look();
+    assert_string_equal(seen.c_str(), "?? =x ?x =x =x ");
+}
+
 void it_is_read_again_when_something_has_changed(void **) {
     Cluster cluster;
     cluster.publish({node(0, kUp, kPrimary, 1), node(1, kUp, kStandby, 2), node(2, kUp, kStandby, 3)}, 0);
@@ -170,6 +204,7 @@ int main() {
         cmocka_unit_test(nodes_and_positions_are_read),
         cmocka_unit_test(a_tag_takes_the_weight),
         cmocka_unit_test(a_promotion_makes_positions_unknown_until_they_are_sampled_anew),
+        cmocka_unit_test(settings_are_compared_with_the_primarys),
         cmocka_unit_test(it_is_read_again_when_something_has_changed),
         cmocka_unit_test(positions_are_expected_where_somebody_asks_for_them),
     };

@@ -32,6 +32,11 @@ std::string row_with(std::span<const char *const> values) {
     return frame('T', description) + frame('D', row) + frame('C', std::string("SELECT 1\0", 9)) + kReadyForQuery;
 }
 
+std::string settings_answer() {
+    const char *values[] = {"TimeZone", "UTC", "configuration file"};
+    return row_with(values);
+}
+
 // A standby's answer at 0/5000000.
 std::string standby_answer() {
     const char *values[] = {"t",     nullptr,    nullptr, "0/5000000", "0/5000000", "0.25",
@@ -89,6 +94,7 @@ struct Fixture : PositionLink::Owner {
     }
     void on_position_lost(int) override { losses++; }
     void on_details(int, const NodeDetails &seen) override { details = seen; }
+    void on_settings(int, ServerSettings, int64_t) override {}
 
     // Asks every 10 ms.
     void run(std::chrono::milliseconds duration) {
@@ -105,7 +111,8 @@ struct Fixture : PositionLink::Owner {
 };
 
 void questions_follow_each_other_on_one_connection(void **) {
-    Fixture f({kLoggedIn, kPrepared, standby_answer(), details_answer(), standby_answer(), standby_answer(), ""});
+    Fixture f({kLoggedIn, kPrepared, settings_answer(), standby_answer(), details_answer(), standby_answer(),
+               standby_answer(), ""});
     const auto before = std::chrono::duration_cast<std::chrono::microseconds>(monotonic_now()).count();
     f.run(200ms);
     assert_int_equal(f.answers, 3);
@@ -117,9 +124,10 @@ void questions_follow_each_other_on_one_connection(void **) {
 }
 
 void what_monitoring_shows_may_be_forbidden(void **) {
-    Fixture allowed({kLoggedIn, kPrepared, standby_answer(), details_answer(), standby_answer(), ""});
+    Fixture allowed(
+        {kLoggedIn, kPrepared, settings_answer(), standby_answer(), details_answer(), standby_answer(), ""});
     allowed.run(100ms);
-    Fixture forbidden({kLoggedIn, kPrepared, standby_answer(), kForbidden, standby_answer(), ""});
+    Fixture forbidden({kLoggedIn, kPrepared, settings_answer(), standby_answer(), kForbidden, standby_answer(), ""});
     forbidden.run(100ms);
     const NodeDetails &seen = allowed.details;
     assert_int_equal(seen.postmaster_start_us, 1700000000000000);
@@ -136,7 +144,9 @@ void what_monitoring_shows_may_be_forbidden(void **) {
 
 // As a stopped process: the question is not repeated, and after a while what was known is given up.
 void a_silent_server_is_asked_once(void **) {
-    Fixture f({kLoggedIn, kPrepared, standby_answer(), "", kLoggedIn, kPrepared, standby_answer(), ""}, 400ms);
+    Fixture f({kLoggedIn, kPrepared, settings_answer(), standby_answer(), "", kLoggedIn, kPrepared, settings_answer(),
+               standby_answer(), ""},
+              400ms);
     f.run(250ms);
     const int answers = f.answers;
     const int losses = f.losses;
@@ -144,14 +154,15 @@ void a_silent_server_is_asked_once(void **) {
     f.run(1500ms);
     assert_int_equal(answers, 1);
     assert_int_equal(losses, 0);
-    assert_int_equal(unsaid, 4);
+    assert_int_equal(unsaid, 5);
     assert_int_equal(f.answers, 2);
     assert_in_range(f.losses, 1, 2);
     assert_int_equal(f.server.connections, 2);
 }
 
 void a_lost_connection_is_opened_again_but_not_at_once(void **) {
-    Fixture f({kLoggedIn, kPrepared, standby_answer(), kHangUp, kHangUp, kLoggedIn, kPrepared, standby_answer(), ""});
+    Fixture f({kLoggedIn, kPrepared, settings_answer(), standby_answer(), kHangUp, kHangUp, kLoggedIn, kPrepared,
+               settings_answer(), standby_answer(), ""});
     f.run(900ms);
     const int connections = f.server.connections;
     const int losses = f.losses;
@@ -172,13 +183,13 @@ void a_refusal_is_not_provoked_every_second(void **) {
     NodeTarget corrected = f.target();
     corrected.password = "secret";
     f.link.configure(corrected, 5s);
-    f.server.script = {kLoggedIn, kPrepared, standby_answer(), ""};
+    f.server.script = {kLoggedIn, kPrepared, settings_answer(), standby_answer(), ""};
     f.run(100ms);
     assert_int_equal(f.answers, 1);
 }
 
 void a_question_that_is_refused_leaves_nothing_known(void **) {
-    Fixture f({kLoggedIn, kPrepared, standby_answer(), details_answer(), kForbidden});
+    Fixture f({kLoggedIn, kPrepared, settings_answer(), standby_answer(), details_answer(), kForbidden});
     f.run(200ms);
     assert_int_equal(f.answers, 1);
     assert_int_equal(f.losses, 1);

@@ -29,7 +29,7 @@ class Choice {
     // The standby is known to show what the session must see.
     bool shows_enough(int index) const {
         const RoutingNode &node = nodes_[index];
-        if (node.shown_lsn < shown_lsn_) {
+        if (node.shown_lsn < shown_lsn_ || node.settings_unknown) {
             return false;
         }
         if (node.fresh_until_us < session_.defaults_us && node.fresh_until_us != 0) {
@@ -97,7 +97,7 @@ class Choice {
 bool Choice::eligible(int index, const Among &among) const {
     const RoutingNode &node = nodes_[index];
     if ((among.only >= 0 && index != among.only) || index == among.but || (among.but_standbys && node.standby) ||
-        node.silent) {
+        node.silent || node.settings_differ) {
         return false;
     }
     if (node.standby) {

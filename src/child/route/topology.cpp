@@ -8,6 +8,13 @@
 
 namespace pgbalancer {
 
+namespace {
+
+// pg_reload_conf() only sends a signal. This is the time that the server's processes are given to follow it.
+constexpr int64_t kReloadTakesUs = 1'000'000;
+
+} // namespace
+
 bool Topology::refresh(const SharedState &shared, const Config &config, bool force) {
     const uint64_t nodes = shared.nodes_generation();
     const uint64_t positions = shared.positions_generation();
@@ -81,6 +88,26 @@ void Topology::read_positions(const SharedState &shared) {
         node.delay_us = known ? position.delay_us : -1;
         node.lag_known = known && primary_known && position.lsn != 0;
         node.lag_bytes = node.lag_known ? position.lag_bytes : 0;
+        compare_settings(node, position, of_primary, shared.server_reload_us());
+    }
+}
+
+void Topology::compare_settings(RoutingNode &node, const NodePosition &own, const NodePosition &primary,
+                                int64_t reload_us) {
+    const bool known = own.settings_digest != 0 && primary.settings_digest != 0;
+    const bool differ = positions_expected_ && node.standby && known && own.settings_digest != primary.settings_digest;
+    if (std::exchange(node.settings_differ, differ) != differ) {
+        version_++;
+    }
+    const bool outdated =
+        reload_us != 0 && std::min(own.settings_asked_us, primary.settings_asked_us) < reload_us + kReloadTakesUs;
+    // Without a primary the comparison may never come, and standbys are all that can answer.
+    node.settings_unknown = positions_expected_ && has_primary_ && (!known || outdated);
+}
+
+void Topology::note_server_reload() {
+    for (RoutingNode &node : nodes_) {
+        node.settings_unknown = positions_expected_;
     }
 }
 

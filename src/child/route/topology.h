@@ -13,6 +13,7 @@ namespace pgbalancer {
 
 class SharedState;
 struct Config;
+struct NodePosition;
 
 struct RoutingNode {
     int32_t id = 0; // N of backend_*N
@@ -30,6 +31,10 @@ struct RoutingNode {
     bool lag_known = false;
     uint64_t lag_bytes = 0;
     int64_t delay_us = -1; // -1 = not known
+    // A standby: a setting that changes answers differs from the primary's, so only a hint `node=N` leads there.
+    bool settings_differ = false;
+    // A standby: its settings have not been compared with the primary's yet, or not since a client caused a reload.
+    bool settings_unknown = false;
     // Server connections of this worker that are leased there: kept up to date by leases, across read().
     uint32_t active = 0;
 };
@@ -69,6 +74,9 @@ class Topology {
         version_++;
     }
 
+    // Holds until the next refresh(), which finds SharedState::note_server_reload().
+    void note_server_reload();
+
     void lease_begins(int index) { nodes_[static_cast<size_t>(index)].active++; }
     void lease_ends(int index) { nodes_[static_cast<size_t>(index)].active--; }
 
@@ -78,6 +86,7 @@ class Topology {
   private:
     void read_nodes(const SharedState &shared, const Config &config);
     void read_positions(const SharedState &shared);
+    void compare_settings(RoutingNode &node, const NodePosition &own, const NodePosition &primary, int64_t reload_us);
 
     std::vector<RoutingNode> nodes_;
     uint64_t nodes_generation_ = ~uint64_t{0};

@@ -96,6 +96,10 @@ void Session::publish_altered_defaults() {
     if (lease_.unsettled) {
         for (const uint64_t whose : std::exchange(lease_.unsettled->altered_defaults, {})) {
             worker_.shared().renew(Renewal::role, whose);
+            if (whose == SharedState::kEverybody) { // pg_reload_conf() is among these statements
+                worker_.shared().note_server_reload();
+                worker_.topology().note_server_reload(); // the client may have sent its next read already
+            }
         }
     }
 }

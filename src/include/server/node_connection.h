@@ -73,6 +73,9 @@ class NodeConnection {
     NodeConnection(EventLoop &loop, const char *application_name, Owner &owner, const char *options = nullptr)
         : loop_(loop), application_name_(application_name), options_(options), owner_(owner) {}
 
+    // See SessionOptions. Holds from the next login on.
+    void keep_search_path() { usual_options_.keep_search_path(); }
+
     // Closed only. May report a failure from within.
     void open(const NodeTarget &target);
     // Idle only. May report a failure from within.

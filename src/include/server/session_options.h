@@ -17,6 +17,8 @@ class SessionOptions {
     explicit SessionOptions(int server_version = 0) : server_version_(server_version) {}
 
     std::string text() const;
+    // Leaves search_path as the server has it. Every statement must then give the schema of each name and operator.
+    void keep_search_path() { keeps_search_path_ = true; }
 
     // Both return true if text() has changed.
     bool note_login(int server_version);
@@ -24,6 +26,7 @@ class SessionOptions {
 
   private:
     int server_version_;
+    bool keeps_search_path_ = false;
     bool refused_ = false; // a pooler stands before the server, and takes no options
 };
 

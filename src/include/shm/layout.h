@@ -410,6 +410,8 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::atomic<uint32_t> num_sync;
     std::atomic<SynchronousDoubt> synchronous_doubt;
     SeqlockShm<TimelineHistory> timelines;
+    // Written by any worker: when a client last may have made a server read its configuration. Monotonic; 0 = never.
+    std::atomic<int64_t> server_reload_us;
     // Raised by any worker after DDL in any database, also on temporary tables: prepared statements may have changed.
     alignas(kCacheLineBytes) std::atomic<uint64_t> ddl_generation;
     // Monotonic milliseconds; see SharedState::take_catalog_time().

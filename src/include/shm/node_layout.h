@@ -149,6 +149,9 @@ struct NodePosition {
     // As the primary's pg_stat_replication shows the standby; empty = not there, or not allowed to see it.
     FixedText<16> replication_state = {};
     FixedText<16> replication_sync_state = {};
+    // Of the settings that change the answer of a read (health/settings_comparison.h), in any epoch. 0 = not known.
+    uint64_t settings_digest = 0;
+    int64_t settings_asked_us = 0; // monotonic, before the server was asked for them
 
     bool operator==(const NodePosition &) const = default;
 };
@@ -247,6 +250,8 @@ struct alignas(kCacheLineBytes) NodeShm {
     SeqlockShm<NodeLogins> logins;           // written by the health process
     SeqlockShm<NodeDetails> details;         // written by the health process
     SeqlockShm<NodeAnswers> answers;         // written by the health process
+    // Written by the health process: which settings keep reads from this standby.
+    SeqlockShm<FixedText<1024>> settings_remark;
     // Written by the health process, and before it begins by the supervisor, from what was remembered: commits on the
     // primary wait for this standby, or others like it, or did and it may be the only one that has them
     // (health/synchronous_set.h). Outlasts the loss of both.

@@ -100,6 +100,12 @@ class SharedState {
         segment().positions_generation.fetch_add(1, std::memory_order_release);
         note_change();
     }
+    // Which settings keep reads from a standby, and what to do; empty if none do. The health process publishes it.
+    std::string settings_remark(int index) const;
+    void publish_settings_remark(int index, std::string_view remark);
+    // A worker: a client may just have made a server read its configuration. Changes positions_generation().
+    void note_server_reload();
+    int64_t server_reload_us() const { return segment().server_reload_us.load(std::memory_order_relaxed); }
     // Health process: the primary had written up to here. Any process: the last that is known; 0 = nothing.
     void note_primary_lsn(uint64_t lsn) { segment().primary_lsn.store(lsn, std::memory_order_relaxed); }
     uint64_t primary_lsn() const { return segment().primary_lsn.load(std::memory_order_relaxed); }

@@ -61,8 +61,9 @@ std::string remark_of(const SharedState &shared, int index, const NodeSnapshot &
                      : index == shared.primary_node()       ? warning_of(shared.synchronous_doubt())
                                                             : "");
     NodeLogins logins;
-    if (const std::string remark = shared.read_logins(index, logins) ? login_remark(logins) : ""; !remark.empty()) {
-        text += (text.empty() ? "" : "; ") + remark;
+    for (const std::string &remark :
+         {shared.read_logins(index, logins) ? login_remark(logins) : "", shared.settings_remark(index)}) {
+        text += (text.empty() || remark.empty() ? "" : "; ") + remark;
     }
     return text;
 }

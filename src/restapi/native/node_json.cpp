@@ -23,7 +23,7 @@ std::string remark_on(const Api &api, const NodeReport &node) {
     std::string text;
     for (const std::string &part :
          {std::string(is_at_fault ? snapshot.last_error.view() : ""), login_remark(node.logins),
-          synchronous_remark(api.shared(), api.config(), node.index)}) {
+          synchronous_remark(api.shared(), api.config(), node.index), api.shared().settings_remark(node.index)}) {
         text += (text.empty() || part.empty() ? "" : "; ") + part;
     }
     return text;

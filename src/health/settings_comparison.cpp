@@ -1,0 +1,215 @@
+#include "health/settings_comparison.h"
+
+#include "common/log.h"
+#include "common/words.h"
+
+#include <algorithm>
+#include <functional>
+#include <string_view>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// So that the remark fits into NodeShm::settings_remark.
+constexpr size_t kMostNamedSettings = 3;
+constexpr size_t kMostValueBytes = 100;
+
+std::string normal_time_zone(std::string_view value) {
+    constexpr std::string_view kUtc[] = {"utc",  "uct",   "universal", "zulu",     "gmt",
+                                         "gmt0", "gmt+0", "gmt-0",     "greenwich"};
+    const std::string zone = lower_case(value);
+    const std::string_view name = std::string_view(zone).substr(zone.starts_with("etc/") ? 4 : 0);
+    return std::ranges::find(kUtc, name) != std::end(kUtc) ? "utc" : zone;
+}
+
+// language_territory.codeset@modifier. The server converts from the codeset, so that makes no difference.
+std::string normal_locale(std::string_view value) {
+    const std::string_view modifier = value.substr(std::min(value.find('@'), value.size()));
+    const std::string name = lower_case(value.substr(0, value.find_first_of(".@")));
+    return (name == "posix" ? "c" : name) + std::string(modifier);
+}
+
+// The names of a list as the server reads them, one in each line.
+std::string normal_names(std::string_view value) {
+    std::string names;
+    bool quoted = false;
+    for (size_t i = 0; i < value.size(); i++) {
+        const char c = value[i];
+        if (c == '"') {
+            names += !quoted && i > 0 && value[i - 1] == '"' ? "\"" : "";
+            quoted = !quoted;
+        } else if (quoted) {
+            names += c;
+        } else if (!is_space(c)) {
+            names += c == ',' ? '\n' : lower(c);
+        }
+    }
+    return names;
+}
+
+// One spelling for the values that mean the same. The server does this itself for the other settings.
+std::string normal_value(const ServerSettings &settings, const std::string &name) {
+    const std::string &value = settings.values.at(name);
+    if (name == "TimeZone") {
+        return normal_time_zone(value);
+    }
+    if (name.starts_with("lc_")) {
+        return normal_locale(value);
+    }
+    if (name == "search_path" || name == "restrict_nonsystem_relation_kind") {
+        return normal_names(value);
+    }
+    if (name == "default_text_search_config") {
+        return normal_names(value.find('.') == std::string::npos ? "pg_catalog." + value : value);
+    }
+    return value;
+}
+
+bool has_answered(const std::optional<ServerSettings> &settings) { return settings && settings->refusal.empty(); }
+
+uint64_t settings_digest(const ServerSettings &settings, const std::vector<std::string> &names) {
+    std::string all;
+    for (const std::string &name : names) {
+        all += normal_value(settings, name) + '\0';
+    }
+    return std::hash<std::string>{}(all) | 1;
+}
+
+// Why the standby gets no reads, and what to do. Empty if the settings agree.
+std::string settings_remark(const ServerSettings &standby, const ServerSettings &primary,
+                            const std::vector<std::string> &names) {
+    if (!standby.refusal.empty() || !primary.refusal.empty()) {
+        const bool own = !standby.refusal.empty();
+        return std::string("gets no reads: ") + (own ? "its" : "the primary's") +
+               " settings cannot be read: " + shortened((own ? standby : primary).refusal, 2 * kMostValueBytes) +
+               " (let sr_check_user read pg_settings)";
+    }
+    std::string text;
+    size_t count = 0;
+    for (const std::string &name : names) {
+        if (normal_value(standby, name) != normal_value(primary, name) && ++count <= kMostNamedSettings) {
+            text += (text.empty() ? "" : ", ") + name + " is '" + shortened(standby.values.at(name), kMostValueBytes) +
+                    "' here and '" + shortened(primary.values.at(name), kMostValueBytes) + "' on the primary";
+        }
+    }
+    if (count > kMostNamedSettings) {
+        text += ", and " + std::to_string(count - kMostNamedSettings) + " more";
+    }
+    return count == 0 ? "" : "gets no reads: " + text + " (give both servers the same value, and reload them)";
+}
+
+} // namespace
+
+SettingsComparison::SettingsComparison(SharedState &shared, const Config &config) : shared_(shared) {
+    for (const BackendConfig &backend : config.backends) {
+        nodes_.push_back({.id = backend.id});
+    }
+    compare();
+}
+
+void SettingsComparison::take(int node, ServerSettings settings, int64_t asked_us) {
+    Node &asked = nodes_[static_cast<size_t>(node)];
+    asked.asked_us = asked_us;
+    asked.lost = false;
+    if (asked.settings != settings) {
+        asked.settings = std::move(settings);
+        compare();
+    }
+}
+
+void SettingsComparison::lose(int node) {
+    Node &lost = nodes_[static_cast<size_t>(node)];
+    lost.lost = true;
+    if (node != primary_ && lost.settings) {
+        lost.settings.reset();
+        compare();
+    }
+}
+
+void SettingsComparison::follow(int primary) {
+    primary_ = primary;
+    for (Node &node : nodes_) {
+        if (node.lost) {
+            node.settings.reset();
+        }
+    }
+    compare();
+}
+
+bool SettingsComparison::hides_any(int node) const {
+    const auto &settings = nodes_[static_cast<size_t>(node)].settings;
+    return settings && !settings->hidden.empty();
+}
+
+void SettingsComparison::describe(int node, NodePosition &position) const {
+    position.settings_digest = nodes_[static_cast<size_t>(node)].digest;
+    position.settings_asked_us = nodes_[static_cast<size_t>(node)].asked_us;
+}
+
+void SettingsComparison::compare() {
+    const std::vector<std::string> names = comparable_names();
+    for (size_t i = 0; i < nodes_.size(); i++) {
+        Node &node = nodes_[i];
+        node.digest = has_answered(node.settings) ? settings_digest(*node.settings, names) : 0;
+        report(static_cast<int>(i), names);
+    }
+}
+
+// The settings that every answer has a value for.
+std::vector<std::string> SettingsComparison::comparable_names() const {
+    std::map<std::string, size_t> counts;
+    size_t answers = 0;
+    for (const Node &node : nodes_) {
+        if (has_answered(node.settings)) {
+            answers++;
+            for (const auto &[name, value] : node.settings->values) {
+                counts[name]++;
+            }
+        }
+    }
+    std::vector<std::string> names;
+    for (const auto &[name, count] : counts) {
+        if (count == answers) {
+            names.push_back(name);
+        }
+    }
+    return names;
+}
+
+void SettingsComparison::report(int index, const std::vector<std::string> &names) {
+    Node &node = nodes_[static_cast<size_t>(index)];
+    const bool has_primary = primary_ >= 0 && static_cast<size_t>(primary_) < nodes_.size();
+    if (!has_primary || index == primary_ || !node.settings || !nodes_[static_cast<size_t>(primary_)].settings) {
+        shared_.publish_settings_remark(index, "");
+        if (index == primary_) {
+            node.logged_remark.clear();
+        }
+        return;
+    }
+    const ServerSettings &primary = *nodes_[static_cast<size_t>(primary_)].settings;
+    const std::string remark = settings_remark(*node.settings, primary, names);
+    shared_.publish_settings_remark(index, remark);
+    if (std::exchange(node.logged_remark, remark) != remark) {
+        if (remark.empty()) {
+            log_at(LogLevel::notice, "node %d gets reads again: its settings agree with the primary's", node.id);
+        } else {
+            log_at(LogLevel::warning, "node %d %s", node.id, remark.c_str());
+        }
+    }
+    for (const ServerSettings *settings : {&std::as_const(*node.settings), &primary}) {
+        for (const std::string &name : settings->hidden) {
+            if (std::ranges::find(node.logged_hidden, name) == node.logged_hidden.end()) {
+                node.logged_hidden.push_back(name);
+                log_at(LogLevel::warning,
+                       "node %d: %s is not compared with the primary's: a setting of sr_check_user or "
+                       "sr_check_database hides the server's value (reset it or choose another user or database, "
+                       "then reload pgbalancer)",
+                       node.id, name.c_str());
+            }
+        }
+    }
+}
+
+} // namespace pgbalancer
