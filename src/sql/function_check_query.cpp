@@ -17,19 +17,18 @@ namespace pgbalancer {
 namespace {
 
 // Temporary objects are left out: only their own session can use them, and some applications make them all the time.
+// Numbers in it: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace. Keep it short: the catalog query follows it, and
+// pg_stat_activity shows only the first kilobyte of both.
 constexpr std::string_view kDigestQuery = R"sql(
 SET LOCAL statement_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
 SELECT 'functions', concat(count(*), ' ', sum(version::text::bigint)), ''
-  FROM (SELECT xmin FROM pg_proc
-         WHERE oid >= 16384 AND pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace)
-        UNION ALL
-        SELECT o.xmin
-          FROM (SELECT xmin, tgrelid FROM pg_trigger WHERE NOT tgisinternal
-                UNION ALL SELECT xmin, ev_class FROM pg_rewrite WHERE oid >= 16384
-                UNION ALL SELECT xmin, polrelid FROM pg_policy) o(xmin, relation)
-         WHERE (SELECT relpersistence FROM pg_class WHERE oid = o.relation) <> 't'
-        UNION ALL
-        SELECT xmin FROM pg_event_trigger) v(version);)sql";
+FROM (SELECT xmin, 1255::oid, oid FROM pg_proc WHERE oid >= 16384
+  UNION ALL SELECT xmin, 1259::oid, tgrelid FROM pg_trigger WHERE NOT tgisinternal
+  UNION ALL SELECT xmin, 1259::oid, ev_class FROM pg_rewrite WHERE oid >= 16384
+  UNION ALL SELECT xmin, 1259::oid, polrelid FROM pg_policy
+  UNION ALL SELECT xmin, 0::oid, oid FROM pg_event_trigger) v(version, class, object)
+WHERE (class, object) NOT IN (SELECT classid, objid FROM pg_depend
+  WHERE refclassid = 2615 AND refobjid = ANY (ARRAY(SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_temp_')));)sql";
 
 // Numbers in it: languages 12 and 13 are internal and C, function 2078 is set_config().
 constexpr std::string_view kDetailsQuery = R"sql(
@@ -64,7 +63,29 @@ library(object, name) AS MATERIALIZED (
    WHERE oid >= 16384 AND prolang = 13 AND provolatile = 'v' AND 'internal'::regtype <> ALL (proargtypes)
      AND probin !~ 'pgcrypto|uuid-ossp'
 ),
--- What keeps state or loads a library, and whatever calls that.
+-- Two indexes of the functions' texts, each built when it is first used. They are jsonb objects, so that a lookup costs
+-- the same with any plan. A word consists of letters, digits, underscores and characters that are not ASCII.
+source(object, text, writes) AS NOT MATERIALIZED (
+  SELECT oid, lower(lower(prosrc) COLLATE "default") COLLATE "C", prosrc ~* 'insert|update|delete|merge|truncate'
+    FROM pg_proc WHERE oid >= 16384 AND prolang > 13 OFFSET 0
+),
+-- word: the functions that have it before a parenthesis
+calls(index) AS MATERIALIZED (
+  SELECT jsonb_object_agg(word, functions)
+    FROM (SELECT word, array_agg(object)::text
+            FROM source, LATERAL (SELECT DISTINCT m[1] FROM regexp_matches(text, $r$((?:\w|[^\x01-\x7f])+)"?\s*\($r$, 'g') m) w(word)
+           GROUP BY word) e(word, functions)
+),
+-- word: [how many functions have it, these functions, those of them that may write]. Every function has the empty word.
+words(index) AS MATERIALIZED (
+  SELECT jsonb_object_agg(word, entry)
+    FROM (SELECT word, jsonb_build_array(count(*), array_agg(object)::text, (array_agg(object) FILTER (WHERE writes))::text)
+            FROM source, LATERAL (SELECT DISTINCT * FROM regexp_split_to_table(' ' || text, $r$[\x01-/:-@[-^`{-\x7f]+$r$)) w(word)
+           GROUP BY word) e(word, entry)
+),
+-- What keeps state or loads a library, and whatever calls that. A row with object 0 stands for a name: many schemas may
+-- have the same name, and the texts that use it are looked up once. Scalar subqueries and OFFSET 0 keep the planner from
+-- joining a whole catalog for each row.
 reach(kind, class, object, name, writes) AS (
   (SELECT 'keeps', class, object, name, writes FROM code
     WHERE text ~* 'set_config|execute|setseed|dblink_connect'
@@ -78,21 +99,32 @@ reach(kind, class, object, name, writes) AS (
   UNION
   SELECT r.kind, caller.*
     FROM reach r, LATERAL (
-      SELECT c.class, c.object, c.name, c.writes FROM code c
-       WHERE c.text ~* concat($r$\m$r$, regexp_replace(r.name, $r$\W$r$, '.', 'g'),
-                              CASE WHEN r.class = 'pg_proc'::regclass THEN $r$"?\s*\($r$ ELSE $r$\M$r$ END)
-         AND r.name IS NOT NULL AND (NOT r.writes OR c.text ~* 'insert|update|delete|merge|truncate')
+      SELECT r.class, 0::oid, r.name, r.writes
       UNION ALL
-      SELECT d.classid, f.oid, f.proname, false
-        FROM pg_depend d JOIN pg_proc f ON d.classid = 'pg_proc'::regclass AND f.oid = d.objid
-       WHERE d.refclassid = r.class AND d.refobjid = r.object
+      -- A name that is no plain word is searched in the texts that have its rarest word.
+      SELECT 'pg_proc'::regclass::oid, f, (SELECT proname FROM pg_proc WHERE oid = f), false
+        FROM (SELECT lower(lower(r.name) COLLATE "default") COLLATE "C", r.name ~ $r$^(?:\w|[^\x01-\x7f])+$$r$
+               WHERE r.object = 0 OFFSET 0) n(name, plain),
+             unnest(CASE WHEN plain AND r.class = 'pg_proc'::regclass THEN (TABLE calls) ->> n.name
+                         ELSE (TABLE words) #>> ARRAY[(SELECT word FROM regexp_split_to_table(n.name, $r$[\x01-/:-@[-^`{-\x7f]+$r$) word
+                                                        ORDER BY (TABLE words) #> ARRAY[word, '0'] NULLS FIRST LIMIT 1),
+                                                      CASE WHEN r.writes THEN '2' ELSE '1' END]
+                    END::oid[]) f
+       WHERE plain OR (SELECT prosrc FROM pg_proc WHERE oid = f)
+                      ~* concat($r$(?<!\w)$r$, regexp_replace(r.name, $r$\W+$r$, $r$\\W+$r$, 'g'),
+                                CASE WHEN r.class = 'pg_proc'::regclass THEN $r$"?\s*\($r$ ELSE $r$(?!\w)$r$ END)
       UNION ALL
-      SELECT 'pg_class'::regclass::oid, t.oid, t.relname, p.writes OR r.writes
-        FROM pg_depend d JOIN part p ON p.class = d.classid AND p.object = d.objid JOIN pg_class t ON t.oid = p.relation
-       WHERE d.refclassid = r.class AND d.refobjid = r.object
+      SELECT o.*
+        FROM (SELECT classid, objid FROM pg_depend
+               WHERE r.object <> 0 AND refclassid = r.class AND refobjid = r.object OFFSET 0) d, LATERAL (
+          SELECT d.classid, oid, proname, false FROM pg_proc WHERE d.classid = 'pg_proc'::regclass AND oid = d.objid
+          UNION ALL
+          SELECT 'pg_class'::regclass::oid, p.relation, (SELECT relname FROM pg_class WHERE oid = p.relation), p.writes OR r.writes
+            FROM part p WHERE p.class = d.classid AND p.object = d.objid
+          OFFSET 0) o
       UNION ALL
-      SELECT r.class, t.oid, t.relname, r.writes
-        FROM pg_inherits i JOIN pg_class t ON t.oid = i.inhparent WHERE r.class = 'pg_class'::regclass AND i.inhrelid = r.object
+      SELECT r.class, inhparent, (SELECT relname FROM pg_class WHERE oid = inhparent), r.writes
+        FROM pg_inherits WHERE r.class = 'pg_class'::regclass AND inhrelid = r.object
     ) caller
 )
 SELECT 'login trigger', '',

@@ -49,6 +49,7 @@ WAYS = {
     "computed name in a callee": (COMPUTED + function("enter", "PERFORM put(v)"), CALL),
     "computed name in a trigger": (COMPUTED + function("on_visit", "PERFORM put(NEW.tenant)", "trigger") + TRIGGER, VISIT),
     "computed name from a block": (COMPUTED, "DO $$BEGIN PERFORM put('a'); END$$"),
+    "computed name in a callee that is not ASCII": (COMPUTED.replace("put", "été") + function("enter", "PERFORM été(v)"), CALL),
 }
 
 
