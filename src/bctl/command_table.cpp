@@ -25,6 +25,7 @@ constexpr Command kCommands[] = {
     {"pool", "processes", "", 0, 0, 0, "the worker processes", list_processes},
     {"pool", "stats", "", 0, 0, 0, "how the server connections are used", show_pool_stats},
     {"", "reconnect", "", 0, 0, kNode, "make server connections anew, as they become idle", reconnect},
+    {"routing", "tables", "", 0, 0, 0, "the tables that keep most reads on the primary", list_routing_tables},
     {"watchdog", "status", "", 0, 0, 0, "do the pgbalancers agree, and who leads them?", show_watchdog},
     {"watchdog", "members", "", 0, 0, 0, "all of them", list_peers},
     {"watchdog", "transfer", "[ID]", 0, 1, 0, "let that one lead, or any other", transfer_lead},

@@ -17,6 +17,7 @@ ExitCode show_health(Session &session, const CommandLine &line);
 ExitCode show_version(Session &session, const CommandLine &line);
 ExitCode show_history(Session &session, const CommandLine &line);
 ExitCode show_forecast(Session &session, const CommandLine &line);
+ExitCode list_routing_tables(Session &session, const CommandLine &line);
 
 // watchdog_commands.cpp
 ExitCode show_watchdog(Session &session, const CommandLine &line);

@@ -121,6 +121,11 @@ ExitCode show_forecast(Session &session, const CommandLine &) {
     return session.show_rows(answer, "sessions", sessions);
 }
 
+ExitCode list_routing_tables(Session &session, const CommandLine &) {
+    constexpr Field fields[] = {{"DATABASE", "database"}, {"TABLE", "table"}, {"READS", "reads", Kind::number}};
+    return session.show_rows(session.api().get("routing/tables"), "tables", fields);
+}
+
 ExitCode show_history(Session &session, const CommandLine &) {
     constexpr Field fields[] = {
         {"TIME", "timestamp"},

@@ -185,7 +185,9 @@ def test_400_without_a_body(balancer, description, with_body):
     rest = CheckedClient(balancer.rest_port, description)
     expect(rest, 400, "GET", API + "/health/replica?lag=many")
     expect(rest, 400, "GET", API + "/events", headers={"Last-Event-ID": "x"})
-    assert description.giving(400) - with_body == {("GET", API + "/health/replica"), ("GET", API + "/events")}
+    for limit in "0", "-1", "many", "", "9" * 30:
+        expect(rest, 400, "GET", API + "/routing/tables?limit=" + limit)
+    assert description.giving(400) - with_body == {("GET", API + path) for path in ("/health/replica", "/events", "/routing/tables")}
 
 
 def test_404(guarded, description):

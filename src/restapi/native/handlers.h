@@ -54,6 +54,9 @@ Reply get_pool_processes(Api &api, ApiCall &call);
 Reply get_pool_stats(Api &api, ApiCall &call);
 Reply post_pool_reconnect(Api &api, ApiCall &call);
 
+// routing_handlers.cpp
+Reply get_routing_tables(Api &api, ApiCall &call);
+
 // forecast_handlers.cpp
 Reply get_failover_forecast(Api &api, ApiCall &call);
 

@@ -41,6 +41,7 @@ constexpr ApiRoute kNativeRoutes[] = {
     {get, "/api/v1/pool/processes", Access::viewer, get_pool_processes, "Workers and their server connections", "PoolProcesses"},
     {get, "/api/v1/pool/stats", Access::viewer, get_pool_stats, "Use of the server connections", "PoolStats"},
     {post, "/api/v1/pool/reconnect", Access::operate, post_pool_reconnect, "Makes server connections anew as they become idle", "Done", "Reconnect", "404 503 504"},
+    {get, "/api/v1/routing/tables", Access::viewer, get_routing_tables, "The tables that keep most reads on the primary", "RoutingTables", {}, "400", "limit"},
     {get, "/api/v1/failover/history", Access::viewer, get_failover_history, "What has happened", "History"},
     {get, "/api/v1/failover/forecast", Access::viewer, get_failover_forecast, "What would happen if the primary were lost now", "Forecast"},
     {get, "/api/v1/operations/:id", Access::viewer, get_operation, "A failover, switchover, recovery or restart, and how far it is", "Operation", {}, "404"},

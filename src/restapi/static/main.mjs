@@ -9,6 +9,7 @@ import { count, duration, milliseconds } from './format.mjs'
 import { Login } from './login.mjs'
 import { NodeDialog } from './node_dialog.mjs'
 import { PoolView } from './pool.mjs'
+import { showHeldReads } from './routing.mjs'
 import { address, Topology } from './topology.mjs'
 import { WatchdogView } from './watchdog.mjs'
 
@@ -55,9 +56,9 @@ function showTraffic(status) {
 async function load() {
   // The one question that anybody may ask.
   showHealth(await api.get('health'))
-  const [status, list, stats, processes, forecast, pgbalancers, history] = await Promise.all([
+  const [status, list, stats, processes, forecast, pgbalancers, history, held] = await Promise.all([
     api.get('status'), api.get('nodes'), api.get('pool/stats'), api.get('pool/processes'), api.get('failover/forecast'), api.get('watchdog'),
-    api.get('failover/history'),
+    api.get('failover/history'), api.get('routing/tables?limit=10'),
   ])
   nodes = await Promise.all(list.nodes.map((node) => api.get(`nodes/${node.node_id}`)))
   topology.show(nodes)
@@ -65,6 +66,7 @@ async function load() {
   outlook.show(forecast, nameOf)
   watchdog.show(pgbalancers)
   events.show(history.events, nameOf)
+  showHeldReads(held.tables)
   showTraffic(status)
   setText(byId('clients'), count(stats.clients))
   pool.show(stats, processes.processes.flatMap((worker) => worker.pools))
