@@ -64,7 +64,10 @@ void ConditionWatch::look() {
 }
 
 void ConditionWatch::on_connection_open() {
-    const bool costly = costly_asked_at_ == 0ns || asked_at_ - costly_asked_at_ >= kCostlyConditionsPeriod;
+    // Right after the start, a login with fewer rights may have been the only one that was accepted.
+    const bool was_superuser = std::exchange(asked_as_superuser_, connection_.is_superuser());
+    const bool costly = costly_asked_at_ == 0ns || asked_at_ - costly_asked_at_ >= kCostlyConditionsPeriod ||
+                        (asked_as_superuser_ && !was_superuser);
     costly_asked_at_ = costly ? asked_at_ : costly_asked_at_;
     const QuestionScope scope{.superuser = connection_.is_superuser(), .costly = costly};
     connection_.ask(conditions_question(config_.backends[static_cast<size_t>(index_)], scope).c_str());

@@ -45,6 +45,7 @@ class ConditionWatch final : private NodeConnection::Owner {
     std::chrono::nanoseconds asked_at_{0};
     std::chrono::nanoseconds costly_asked_at_{0};
     bool commits_wait_ = false;
+    bool asked_as_superuser_ = false; // the last time
     bool failure_logged_ = false;
     std::map<std::string_view, std::string> logged_; // messages by condition
     TimerEvent period_;

@@ -119,6 +119,16 @@ def test_no_acknowledged_commit_is_lost_where_the_check_users_have_no_rights(mov
     assert moving.nodes[1].scalar("SELECT count(*) FROM written") == 1
 
 
+@pytest.mark.long
+def test_unlogged_tables_are_named_as_soon_as_a_superuser_asks(moving, guard):
+    moving.primary.query("CREATE ROLE operator LOGIN; CREATE UNLOGGED TABLE cache (n int)", dbname="template1")
+    moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")
+    balancer = guard(cluster_admin_user="operator")
+    await_condition(lambda: "left behind: consumer" in balancer.log_text(), 20, "the primary has been asked")
+    moving.primary.query("ALTER ROLE operator SUPERUSER")
+    await_condition(lambda: "unlogged tables in these databases: template1" in balancer.log_text(), 30, "it is asked again")
+
+
 def test_what_a_switchover_leaves_behind_is_named_beforehand(moving, guard):
     configure([moving.primary], synchronous_standby_names="server2")
     moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")
