@@ -3,7 +3,7 @@
 //
 // Objects are named by a letter and their OID: f a function, o an operator, t a type, r reading a relation, w writing
 // it. `x` stands for all casts and operator classes, which statements use without naming them, `e` for all event
-// triggers, and `d` for all defaults of columns.
+// triggers, and `d` for all defaults and check constraints.
 //
 //   kind       object  detail                           schema, name  text
 //   relation   r       relkind and relpersistence       yes
@@ -185,7 +185,8 @@ found(kind, object, detail, schema, name, text) AS (
   UNION ALL
   SELECT 'rules', '', '', 0, '', '' WHERE EXISTS (SELECT FROM pg_rewrite WHERE ev_type <> '1' AND oid >= 16384)
   UNION ALL
-  SELECT 'uses', 'd', 'f' || refobjid, 0, '', '' FROM dependency WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_proc'::regclass
+  SELECT 'uses', 'd', 'f' || refobjid, 0, '', '' FROM dependency
+   WHERE classid IN ('pg_attrdef'::regclass, 'pg_constraint'::regclass) AND refclassid = 'pg_proc'::regclass
   UNION ALL
   SELECT 'uses', 'e', 'f' || evtfoid, 0, '', '' FROM pg_event_trigger WHERE evtenabled <> 'D'
 )

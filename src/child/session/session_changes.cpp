@@ -44,9 +44,9 @@ void Session::note_changes(const StatementRef &statement, uint32_t effects, std:
         if (need.changes) {
             note_changed_tables(what, statement->tables(facts));
         }
-        // A statement that a standby has refused writes where the catalog does not show it. So may reading a temporary
-        // view.
-        if (need.why == RouteReason::refused || (has_temporary_code() && !what.relations.empty())) {
+        // A stable function whose text tells nothing may write, if a standby has refused it. So may a temporary view.
+        if ((need.why == RouteReason::refused && statement->tables(facts).read.unknown()) ||
+            (has_temporary_code() && !what.relations.empty())) {
             note_unknown_change();
         }
     }
@@ -66,6 +66,8 @@ void Session::note_changes(const StatementRef &statement, uint32_t effects, std:
     const bool hides_ddl = block && (tables.changed.unknown() || !facts.ever_loaded());
     note_ddl(words, hides_ddl || (facts.effects_of(words) & kDdl) != 0);
     note_changed_tables(words, tables);
+    // The words do not tell whether a function is called now, or is the default of a new temporary table.
+    lease_.may_have_made_code |= !words.temporary.empty() && !tables.changed.empty();
 }
 
 // Decides whether the statement changes the catalog for other sessions, or only this session's temporary tables.

@@ -51,7 +51,7 @@ struct CatalogNames {
     size_t rows = 0; // of the catalog query
     bool asks_sequences = false;
     bool rules = false;    // some relation has one that is not a view's own
-    uint32_t defaults = 0; // the place of all defaults of columns; a temporary table may have copied any, by LIKE
+    uint32_t defaults = 0; // the place of all defaults and checks: a temporary table may use any of them
     std::optional<uint32_t> event_triggers; // the place of all of them, if there is one
 };
 
