@@ -15,6 +15,11 @@ namespace {
 // A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
 constexpr int64_t kLoginSettingsHoldMs = 8000;
 
+// See FunctionChecksShm.
+uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
+    return SharedState::name_key(server.account().database() + '\0' + std::to_string(server.node()) + ' ' + digest);
+}
+
 } // namespace
 
 // For a connection that is free, and in no idle list. True: it cannot be lent now.
@@ -30,6 +35,8 @@ bool Pools::inspect(ServerConnection &server) {
         return true;
     }
     const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
+    const uint64_t finding = finding_of(server, known.functions.digest(server.node()));
+    known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(finding), generation);
     inspection.question =
         known.functions.question_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
     if (inspection.question) {
@@ -132,6 +139,7 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
     Database &known = server.account().known();
     const bool primary = server.node() == primary_;
     const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
+    worker_.shared().function_checks().note(finding_of(server, answer.digest), server.inspection().question.sent_ms);
     const std::vector<std::string> names = std::move(answer.custom_settings);
     const FunctionWatch::Change change =
         known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));

@@ -156,6 +156,14 @@ FunctionWatch::Change FunctionWatch::take_answer(int node, bool primary, const F
     return change;
 }
 
+void FunctionWatch::confirm(int node, int64_t sent_ms, uint64_t generation) {
+    Node &there = node_at(node);
+    if (there.checked && there.generation == generation && sent_ms > there.checked_ms) {
+        there.checked_ms = sent_ms;
+        there.due_ms = sent_ms + kIntervalMs;
+    }
+}
+
 void FunctionWatch::take_failure(int node, const FunctionQuestion &question) {
     Node &there = node_at(node);
     there.failed = true;

@@ -5,7 +5,8 @@
 // and policies, and for those details if the digest is new. It runs
 //   - before the first server connection of the database is lent,
 //   - before the next lease and with the next probe, after DDL for a function has passed through any worker,
-//   - every five seconds on each node with a connection, because DDL may bypass pgbalancer.
+//   - every five seconds on each node with a connection, because DDL may bypass pgbalancer. One worker's check counts
+//     for the others if it finds the digest that they know.
 //
 // One object per database and worker. No I/O: Pools and Session send the questions. Times are monotonic milliseconds.
 #pragma once
@@ -90,6 +91,10 @@ class FunctionWatch {
         int64_t after_ms = 0;  // it was made later than this
     };
     Change take_answer(int node, bool primary, const FunctionQuestion &question, FunctionAnswer answer);
+    // The digest at the last regular check of a node.
+    const std::string &digest(int node) { return node_at(node).digest; }
+    // Another worker's check, sent at that time, has found the same digest.
+    void confirm(int node, int64_t sent_ms, uint64_t generation);
     // The server has refused the question. It is asked again at the next regular check.
     void take_failure(int node, const FunctionQuestion &question);
 

@@ -255,6 +255,7 @@ class SharedState {
     CatalogVersionShm &catalog_version(std::string_view database) const {
         return table<CatalogVersionShm>(layout_.catalog_versions)[name_key(database) % kCatalogVersions];
     }
+    FunctionChecksShm &function_checks() const { return *table<FunctionChecksShm>(layout_.function_checks); }
     // The catalog queries of all workers share a budget of server time. False: it is used up, and nothing was taken.
     [[nodiscard]] bool take_catalog_time(int64_t now_ms, int64_t query_ms) const;
 

@@ -83,4 +83,25 @@ struct CatalogVersionShm {
 };
 inline constexpr size_t kCatalogVersions = 16384;
 
+// When any worker last found a certain digest of functions in a database on a node (child/state/function_watch.h).
+// `finding` is a hash of those three. Times are monotonic milliseconds.
+class FunctionChecksShm {
+  public:
+    void note(uint64_t finding, int64_t time_ms) {
+        entries_[finding % kEntries].store((finding & ~kTimeBits) | (static_cast<uint64_t>(time_ms) & kTimeBits),
+                                           std::memory_order_relaxed);
+    }
+    // 0: no worker has found it, or another finding has taken its entry.
+    int64_t time_of(uint64_t finding) const {
+        const uint64_t entry = entries_[finding % kEntries].load(std::memory_order_relaxed);
+        return ((entry ^ finding) & ~kTimeBits) == 0 ? static_cast<int64_t>(entry & kTimeBits) : 0;
+    }
+
+  private:
+    static constexpr size_t kEntries = 16384;
+    static constexpr uint64_t kTimeBits = (uint64_t{1} << 40) - 1;
+
+    std::array<std::atomic<uint64_t>, kEntries> entries_;
+};
+
 } // namespace pgbalancer
