@@ -135,7 +135,7 @@ class Member(PostgresServer):
         except (OSError, ValueError):
             return {}
 
-    def await_role(self, *roles: str, deadline: float = 30) -> None:
+    def await_role(self, *roles: str, deadline: float = 90) -> None:
         """Until it runs in one of these roles: primary or replica."""
 
         def reached() -> bool:

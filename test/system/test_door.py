@@ -131,12 +131,19 @@ def test_who_does_not_wait_to_hear_it_keeps_his_place(make_balancer, dbname):
     balancer = make_balancer(login_failure_delay="1min", max_login_connections_per_address=20, num_init_children=1, **PASSWORDS)
     for _ in range(10):
         assert outcome(balancer, dbname, THERE, "wrong") == "28P01"
-    for failures in range(11, 31):
+
+    def guess_and_leave():
+        failures = metric(balancer, "login_failures_total")
         with RawClient(balancer, source=THERE) as client:
-            client.send(fe.startup({"user": "app", "database": dbname}) + fe.password("wrong"))
-            assert client.receive().kind == b"R"
-            await_condition(lambda: metric(balancer, "login_failures_total") == failures)
-    await_condition(lambda: outcome(balancer, dbname, THERE) == "53300")
+            client.send(fe.startup({"user": "app", "database": dbname}))
+            if (first := client.receive()).kind == b"E":
+                return first.sqlstate
+            client.send(fe.password("wrong"))
+            await_condition(lambda: metric(balancer, "login_failures_total") > failures)
+
+    # The first delays are short, so a slow machine needs more than 20 guesses.
+    assert await_condition(guess_and_leave, 60, "all places of that address are taken", interval=0) == "53300"
+    assert metric(balancer, "login_failures_total") >= 30
     assert outcome(balancer, dbname) is None
 
 

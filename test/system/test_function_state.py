@@ -63,9 +63,15 @@ def tenants_of_others(balancer, dbname):
         return tenants(one) + tenants(two)
 
 
-def await_catalog_facts(cluster, dbname):
-    read = "SELECT 1 FROM pg_stat_activity WHERE datname = %s AND state = 'idle' AND strpos(query, 'keeping(oid)') > 0"
-    await_condition(lambda: cluster.primary.query(read, [dbname]), what="the catalog facts are read")
+def await_catalog_facts(cluster, client):
+    """Until they are read, a probe follows each statement that calls a function, and takes its place as the last query."""
+    statement = "SELECT length('')"
+
+    def is_last_query():
+        client.execute(statement, prepare=False)
+        return cluster.primary.query("SELECT 1 FROM pg_stat_activity WHERE datname = %s AND query = %s", [client.info.dbname, statement])
+
+    await_condition(is_last_query, what="the catalog facts are read")
 
 
 def show(client, name):
@@ -92,7 +98,7 @@ def test_the_first_call_sets_for_its_caller_only(way, made, small, cluster, dbna
     cluster.primary.query(TENANTS + (ddl if made == "before the first login" else ""), dbname=dbname, user="app")
     with small.connect(dbname=dbname) as caller:
         if made == "through pgbalancer":
-            await_catalog_facts(cluster, dbname)
+            await_catalog_facts(cluster, caller)
             small.query(ddl, dbname=dbname)
         caller.execute(statement)
         assert (tenants_of_others(small, dbname), tenants(caller)) == ([], ["a"])
@@ -173,7 +179,7 @@ def test_a_change_at_the_server_is_noticed_within_ten_seconds(make_balancer, clu
             stack.enter_context(cluster.database(name))
             cluster.primary.query(TENANTS + before, dbname=name, user="app")
             callers[name] = caller = stack.enter_context(balancer.connect(dbname=name, application_name="early"))
-            await_catalog_facts(cluster, name)
+            await_catalog_facts(cluster, caller)
             caller.execute(statement)
             cluster.primary.query(change, dbname=name, user="app")
             if early:
@@ -238,7 +244,7 @@ def test_a_seed_set_by_a_function_is_its_callers(small, cluster, dbname):
         direct.execute("SELECT seed('0.5')")
         first = direct.execute("SELECT random()").fetchone()
     with small.connect(dbname=dbname) as caller, small.connect(dbname=dbname) as other:
-        await_catalog_facts(cluster, dbname)
+        await_catalog_facts(cluster, caller)
         caller.execute("SELECT seed('0.5')")
         with other.transaction(), small.connect(dbname=dbname) as third:
             assert first not in [client.execute("SELECT random()").fetchone() for client in (other, third)]
@@ -334,7 +340,7 @@ def test_a_value_that_a_login_trigger_looks_up_is_renewed(single, cluster, dbnam
 def test_a_temporary_table_of_a_login_trigger_is_not_shared(small, cluster, dbname):
     make_login_trigger(cluster, dbname, "CREATE TEMP TABLE notes (text text)")
     with small.connect(dbname=dbname) as first, small.connect(dbname=dbname) as second:
-        await_catalog_facts(cluster, dbname)  # until then every statement is probed
+        await_catalog_facts(cluster, first)  # until then every statement is probed
         for _ in range(3):
             first.execute("INSERT INTO notes VALUES ('mine')")
             assert second.execute("TABLE notes").fetchall() == []

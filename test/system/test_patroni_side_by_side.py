@@ -152,6 +152,9 @@ def test_what_is_read(sides):
 
 def test_what_is_refused_or_planned(sides):
     await_checks(sides, "both know their servers")
+    for primary in (sides.real.leader, sides.cluster.primary):  # else a first commit could come between the two answers
+        primary.query("CREATE TABLE replayed ()")
+    await_condition(lambda: all(side.json["xlog"]["replayed_timestamp"] for side in sides.ask("db2", "GET", "/patroni")), 20)
     assert differences(sides, CHANGES) == []
 
 

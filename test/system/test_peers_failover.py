@@ -90,11 +90,9 @@ def test_a_restart_of_the_primary_is_waited_for_by_all(moving, guards):
     began = moving.nodes[0].scalar("SELECT pg_postmaster_start_time()::text")
     done = other.command("ctl", "restart", "0")
     assert done.returncode == 0, done.stderr
-    refused = 0
     while not outcomes(peers.balancers[leader], "restart"):
-        refused += not writes(other)
+        other.query("INSERT INTO written VALUES (1)", dbname="postgres")
     assert outcomes(peers.balancers[leader], "restart")[0].startswith("succeeded")
-    assert refused == 0
     assert moving.nodes[0].scalar("SELECT pg_postmaster_start_time()::text") != began
     assert {primary_of(balancer) for balancer in peers.balancers} == {0}
 
