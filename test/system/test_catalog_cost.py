@@ -1,0 +1,375 @@
+"""What has the catalog read again and what does not, counted in the primary's log.
+
+A read goes to the standby only while the worker has catalog facts. So a read on the standby shows that no catalog query is
+still to come. While the standby's replay is paused, it also shows that no change has kept the read on the primary.
+"""
+
+import contextlib
+import itertools
+
+import pytest
+
+from support import frontend, processes
+from support.balancer import PgBalancer
+from support.catalog_queries import NEWER_SELECTS, TOO_DEEP, catalog_queries, log_entries, reporting_client, route_of
+from support.paths import postgres_major
+from support.postgres import PostgresCluster
+from support.waiting import await_condition
+
+pytestmark = pytest.mark.pooler_only
+
+READ = "SELECT n FROM resting"
+ON_STANDBY = ("standby", "balanced")
+USE_SCRATCH = "INSERT INTO scratch VALUES (1); UPDATE scratch SET n = 2; DELETE FROM scratch;"
+RESTING = "CREATE TABLE resting AS SELECT 1 AS n;"
+SCHEMA = f"""
+    {RESTING}
+    CREATE FUNCTION drops_on_commit() RETURNS void LANGUAGE plpgsql AS $$
+        BEGIN CREATE TEMP TABLE scratch (n int) ON COMMIT DROP; {USE_SCRATCH} END $$;
+    CREATE FUNCTION drops_first() RETURNS void LANGUAGE plpgsql AS $$
+        BEGIN
+            DROP TABLE IF EXISTS scratch;
+            CREATE TEMPORARY TABLE scratch AS SELECT n FROM resting;
+            CREATE INDEX ON scratch (n);
+            ANALYZE scratch;
+            TRUNCATE scratch;
+        END $$;
+    CREATE PROCEDURE drops_last() LANGUAGE plpgsql AS $$
+        BEGIN CREATE TEMP TABLE scratch (n int); {USE_SCRATCH} DROP TABLE scratch; END $$;
+"""
+
+_number = itertools.count(1)
+
+
+@pytest.fixture(scope="module")
+def logged(session_directory):
+    """A primary that logs every statement, and a standby."""
+    cluster = PostgresCluster(session_directory, standbys=1, log_statement="all", autovacuum="off")
+    yield cluster
+    cluster.stop()
+
+
+def make_database(cluster, schema: str = SCHEMA) -> str:
+    name = f"cost{next(_number)}"
+    cluster.primary.query(f"CREATE DATABASE {name} OWNER app")
+    cluster.primary.query(schema, dbname=name, user="app")
+    cluster.await_replay(30)
+    return name
+
+
+@contextlib.contextmanager
+def balancing(session_directory, cluster, workers: int = 1):
+    """A pgbalancer that sends every read to the standby if it may, and whose facts do not expire."""
+    balancer = PgBalancer(
+        session_directory, cluster, num_init_children=workers, max_pool=16, backend_weight0=0, sr_check_period="20ms", relcache_expire=0
+    )
+    try:
+        yield balancer
+    finally:
+        balancer.stop()
+
+
+@contextlib.contextmanager
+def replay_paused(cluster):
+    cluster.standbys[0].query("SELECT pg_wal_replay_pause()")
+    try:
+        yield
+    finally:
+        cluster.standbys[0].query("SELECT pg_wal_replay_resume()")
+
+
+def await_standby(reader) -> None:
+    await_condition(lambda: route_of(reader, READ) == ON_STANDBY, 30, "reads reach the standby")
+
+
+class Watched:
+    """A database with a session that reads a table at rest, and the catalog queries in it."""
+
+    def __init__(self, cluster, balancer, dbname: str):
+        self.cluster, self.balancer, self.dbname = cluster, balancer, dbname
+        self.reader = self.connect()
+        self._counted = 0
+        self.new_queries()
+
+    def connect(self):
+        return reporting_client(self.balancer, self.dbname)
+
+    def new_queries(self) -> int:
+        """Waits until reads reach the standby; returns the number of catalog queries since the last call."""
+        await_standby(self.reader)
+        before, self._counted = self._counted, catalog_queries(self.cluster.primary)[self.dbname]
+        return self._counted - before
+
+    @contextlib.contextmanager
+    def undisturbed(self):
+        """What the block does must cause no catalog query, and must leave reads on a standby that has not replayed it."""
+        self.new_queries()
+        with replay_paused(self.cluster):
+            yield
+            assert route_of(self.reader, READ) == ON_STANDBY
+            assert self.new_queries() == 0
+
+
+@pytest.fixture(scope="module")
+def shared(session_directory, logged):
+    """For the tests that change nothing permanent."""
+    dbname = make_database(logged)
+    with balancing(session_directory, logged) as balancer:
+        watched = Watched(logged, balancer, dbname)
+        with watched.reader:
+            yield watched
+
+
+@pytest.fixture
+def watch(session_directory, logged):
+    """watch(dbname): that database through a pgbalancer of the test's own, which has one worker."""
+    with balancing(session_directory, logged) as balancer, contextlib.ExitStack() as readers:
+
+        def make(dbname: str) -> Watched:
+            watched = Watched(logged, balancer, dbname)
+            readers.enter_context(watched.reader)
+            return watched
+
+        yield make
+
+
+def run(client, step: str | bytes) -> None:
+    """A Query's text, or messages that end with one ReadyForQuery."""
+    replies = client.query(step) if isinstance(step, str) else client.ask(step)
+    assert not [reply for reply in replies if reply.kind == b"E"]
+
+
+def batch(*statements: str) -> bytes:
+    return b"".join(map(frontend.extended, statements)) + frontend.sync()
+
+
+# Temporary tables
+
+CREATE, INSERT, DROP = "CREATE TEMP TABLE scratch (n int)", "INSERT INTO scratch SELECT n FROM resting", "DROP TABLE scratch"
+INDEX = "CREATE INDEX scratch_n ON scratch (n)"
+COPY = frontend.query("COPY scratch FROM STDIN") + frontend.copy_data(b"1\n2\n") + frontend.copy_done()
+
+USES_OF_TEMPORARY_TABLES = {
+    "create and drop": [CREATE, DROP],
+    "writes": [CREATE, INSERT, "UPDATE scratch SET n = 2", "SELECT * FROM scratch JOIN resting USING (n)", "DELETE FROM scratch", DROP],
+    "create as": ["CREATE TEMPORARY TABLE scratch AS SELECT n FROM resting", DROP],
+    "select into": ["SELECT n INTO TEMP scratch FROM resting", DROP],
+    "like": ["CREATE LOCAL TEMP TABLE IF NOT EXISTS scratch (LIKE resting INCLUDING ALL)", INSERT, DROP],
+    "serial key": ["CREATE TEMP TABLE scratch (n int, id serial PRIMARY KEY)", INSERT, DROP],
+    "pg_temp": ["CREATE TABLE pg_temp.scratch (n int)", "INSERT INTO pg_temp.scratch VALUES (1)", "DROP TABLE pg_temp.scratch"],
+    "on commit drop": ["BEGIN", f"{CREATE} ON COMMIT DROP", INSERT, "COMMIT"],
+    "on commit delete rows": [f"{CREATE} ON COMMIT DELETE ROWS", INSERT, DROP],
+    "drop if exists first": ["DROP TABLE IF EXISTS scratch", CREATE, "DROP TABLE IF EXISTS scratch", CREATE],
+    "two dropped at once": [CREATE, "CREATE TEMP TABLE second (n int)", "DROP TABLE scratch, second"],
+    "index": [CREATE, INDEX, "CREATE UNIQUE INDEX ON scratch (n)", DROP],
+    "drop index": [CREATE, INDEX, "DROP INDEX scratch_n", DROP],
+    "alter table": [CREATE, "ALTER TABLE scratch ADD note text", "ALTER TABLE scratch ADD PRIMARY KEY (n)", DROP],
+    "rename": [CREATE, "ALTER TABLE scratch RENAME TO second", "DROP TABLE second"],
+    "analyze": [CREATE, INSERT, "ANALYZE scratch", "VACUUM ANALYZE scratch", DROP],
+    "truncate": [CREATE, INSERT, "TRUNCATE scratch", DROP],
+    "copy": [CREATE, COPY, "COPY scratch TO STDOUT", DROP],
+    "one query": [f"DROP TABLE IF EXISTS scratch; {CREATE}; {INSERT}; {INDEX}; ANALYZE scratch; TRUNCATE scratch; {DROP}"],
+    "transaction": ["BEGIN", CREATE, INSERT, INDEX, "ANALYZE scratch", DROP, "COMMIT"],
+    "rollback": ["BEGIN", CREATE, INSERT, INDEX, "ROLLBACK"],
+    "extended protocol": [batch(CREATE), batch(INSERT), batch(INDEX), batch(DROP)],
+    "one batch": [batch(CREATE, INSERT, INDEX, DROP)],
+    "function": ["SELECT drops_on_commit()"] * 2,
+    "function that drops first": ["SELECT drops_first()"] * 2,
+    "procedure": ["CALL drops_last()"],
+    "do block": [f"DO $$ BEGIN {CREATE}; {INSERT}; {INDEX}; {DROP}; END $$"],
+    "discard temp": [CREATE, INSERT, "DISCARD TEMP"],
+    "discard all": [CREATE, INSERT, "DISCARD ALL"],
+    "left to the session's end": [CREATE, INSERT],
+}
+
+
+@pytest.mark.parametrize("use", USES_OF_TEMPORARY_TABLES)
+def test_temporary_tables_cause_no_catalog_query_and_hold_no_read(shared, use):
+    temporary = "SELECT 1 FROM pg_class WHERE relpersistence = 't' AND relname <> 'pgb_lastval'"
+    with shared.cluster.primary.connect(dbname=shared.dbname) as direct, shared.undisturbed():
+        with shared.connect() as client:
+            for step in USES_OF_TEMPORARY_TABLES[use]:
+                run(client, step)
+                assert route_of(shared.reader, READ) == ON_STANDBY, step
+        await_condition(lambda: not direct.execute(temporary).fetchall(), 30, "the session's tables are gone")
+
+
+# Steps before, and the statement that drops the permanent table `twin`
+DROPS_OF_A_PERMANENT_TABLE = {
+    "no temporary table": ([], "DROP TABLE twin"),
+    "by its schema": (["CREATE TEMP TABLE twin (n int)"], "DROP TABLE public.twin"),
+    "after the temporary one": (["CREATE TEMP TABLE twin (n int)", "DROP TABLE twin"], "DROP TABLE twin"),
+    "after a rollback": (["BEGIN", "CREATE TEMP TABLE twin (n int)", "ROLLBACK"], "DROP TABLE IF EXISTS twin"),
+    "first in search_path": (["CREATE TEMP TABLE twin (n int)", "SET search_path = public, pg_temp"], "DROP TABLE twin"),
+    "with a temporary one": ([CREATE], "DROP TABLE scratch, twin"),
+    "in a do block": ([], "DO $$ BEGIN DROP TABLE IF EXISTS twin; CREATE TEMP TABLE twin (n int); END $$"),
+}
+_QUICK_DROPS = ("by its schema", "after the temporary one", "in a do block")
+
+
+@pytest.mark.parametrize(
+    "how", [pytest.param(how, marks=() if how in _QUICK_DROPS else pytest.mark.long) for how in DROPS_OF_A_PERMANENT_TABLE]
+)
+def test_dropping_a_permanent_table_counts_beside_a_temporary_one(logged, watch, how):
+    before, drop = DROPS_OF_A_PERMANENT_TABLE[how]
+    watched = watch(make_database(logged, SCHEMA + "CREATE TABLE twin (n int)"))
+    with watched.connect() as client:
+        for step in before:
+            run(client, step)
+        watched.new_queries()
+        with replay_paused(logged):
+            run(client, drop)
+            assert [reply.sqlstate for reply in watched.reader.query("TABLE twin") if reply.kind == b"E"] == ["42P01"]
+        assert watched.new_queries() == 1
+
+
+# Other DDL
+
+
+def test_ddl_has_only_its_own_databases_catalog_read(logged, watch):
+    here, there = watch(make_database(logged)), watch(make_database(logged))
+    with there.connect() as client:
+        with here.undisturbed():
+            run(client, f"{CREATE}; {DROP}")
+        assert there.new_queries() == 0
+        for ddl in "CREATE TABLE made (n int)", "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'":
+            with here.undisturbed():
+                run(client, ddl)
+            assert there.new_queries() == 1, ddl
+
+
+def test_roles_and_databases_have_no_catalog_read(logged, watch):
+    watched = watch(make_database(logged))
+    name = f"made{next(_number)}"
+    with watched.balancer.connect(dbname=watched.dbname, user="postgres") as admin:
+        for ddl in "CREATE ROLE {}", "ALTER ROLE {} LOGIN", "DROP ROLE {}", "CREATE DATABASE {}", "DROP DATABASE {}":
+            admin.execute(ddl.format(name))
+            assert watched.new_queries() == 0, ddl
+
+
+@contextlib.contextmanager
+def readers_in_all_workers(balancer, dbname: str):
+    """Clients whose reads go to the standby, at least one in each worker."""
+    with contextlib.ExitStack() as stack:
+        readers = []
+
+        def add_reader():
+            readers.append(stack.enter_context(reporting_client(balancer, dbname)))
+            workers = balancer.worker_pids()
+            return set(processes.connection_owners(workers, balancer.port).values()) == set(workers)
+
+        await_condition(add_reader, 30, "every worker has a client")
+        for reader in readers:
+            await_standby(reader)
+        yield readers
+
+
+def test_ddl_causes_one_catalog_query_for_each_worker_at_most(session_directory, logged):
+    dbname = make_database(logged)
+    changes = [
+        "CREATE TABLE made (n int); CREATE INDEX ON made (n); ALTER TABLE made ADD note text",
+        "CREATE VIEW shown AS SELECT n FROM made",
+    ]
+    with balancing(session_directory, logged, workers=2) as balancer, readers_in_all_workers(balancer, dbname) as readers:
+        for ddl in changes:
+            before = catalog_queries(logged.primary)[dbname]
+            readers[0].rows(ddl)
+            for reader in readers:
+                await_standby(reader)
+            assert 1 <= catalog_queries(logged.primary)[dbname] - before <= 2, ddl
+
+
+@pytest.mark.long
+def test_the_function_check_causes_no_further_catalog_query(logged, watch):
+    watched = watch(make_database(logged))
+
+    def checks():
+        watched.reader.rows(f"/*NO LOAD BALANCE*/ {READ}")  # the check needs a connection to the primary
+        entries = log_entries(logged.primary.log_text())
+        return sum(database == watched.dbname and "SELECT 'functions'" in text for _, database, text in entries)
+
+    with watched.connect() as client:
+        run(client, "CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'")
+        assert watched.new_queries() == 1
+        run(client, "CREATE TEMP TABLE scratch (id serial PRIMARY KEY, n int CHECK (n > 0))")
+        before = checks()
+        await_condition(lambda: checks() >= before + 2, 60, "two function checks")
+        assert watched.new_queries() == 0
+
+
+@pytest.mark.parametrize(
+    "replace",
+    [
+        pytest.param(["DROP DATABASE {old}", "CREATE DATABASE {old} TEMPLATE {new} OWNER app"], id="dropped and made again"),
+        pytest.param(["ALTER DATABASE {old} RENAME TO {old}_before", "ALTER DATABASE {new} RENAME TO {old}"], id="renamed"),
+    ],
+)
+def test_another_database_under_the_same_name_gets_new_facts(logged, watch, replace):
+    """Only new facts tell that `things` is unlogged. The databases have no functions, so the function check sees no change."""
+    new = make_database(logged, RESTING + "CREATE UNLOGGED TABLE things (n int)")
+    old = watch(make_database(logged, RESTING + "CREATE TABLE things (n int)"))
+    assert route_of(old.reader, "TABLE things") == ON_STANDBY
+    old.reader.terminate()
+    with old.balancer.connect(dbname="postgres", user="postgres") as admin:
+        for statement in replace:
+            admin.execute(statement.format(old=old.dbname, new=new))
+    logged.await_replay(30)
+    reader = watch(old.dbname).reader
+
+    def reason_by_facts():
+        _, reason = route_of(reader, "TABLE things")
+        return reason != "catalog unknown" and reason
+
+    assert await_condition(reason_by_facts, 30) == "node-bound"
+
+
+# Texts that the grammar cannot read
+
+TOO_MANY_NAMES = ", ".join(f"1 AS {'c' * 55}{number}" for number in range(1300))
+UNREADABLE_SELECTS = {
+    "too deeply nested": f"SELECT {TOO_DEEP} FROM resting",
+    "too long for the parser": f"SELECT {TOO_MANY_NAMES} FROM resting",
+    "too long to be kept": f"SELECT n FROM resting WHERE '{'x' * 300_000}' <> ''",
+    "in a transaction": f"BEGIN; SELECT {TOO_DEEP} FROM resting; COMMIT",
+} | NEWER_SELECTS
+
+
+@pytest.mark.parametrize("why", UNREADABLE_SELECTS)
+def test_an_unreadable_select_causes_no_catalog_query_and_holds_no_read(shared, why):
+    if why in NEWER_SELECTS and postgres_major() < 16:
+        pytest.skip("needs PostgreSQL 16")
+    select = UNREADABLE_SELECTS[why]
+    with shared.connect() as client, shared.undisturbed():
+        assert route_of(client, select) == ("primary", "unreadable")
+        assert route_of(shared.reader, READ) == ON_STANDBY
+        run(client, batch(*select.split("; ")))
+
+
+def test_an_unreadable_text_that_makes_a_table_has_the_catalog_read(logged, watch):
+    """The second and the third statement have the command tag SELECT."""
+    statements = [
+        f"CREATE TABLE defined (n int DEFAULT {TOO_DEEP})",
+        f"CREATE TABLE created_as AS SELECT {TOO_DEEP} AS n",
+        f"SELECT {TOO_DEEP} AS n INTO selected_into",
+    ]
+    assert_each_has_the_catalog_read(watch(make_database(logged)), statements)
+
+
+@pytest.mark.long
+def test_rarer_unreadable_ddl_has_the_catalog_read(logged, watch):
+    statements = [
+        f"CREATE MATERIALIZED VIEW stored AS SELECT {TOO_DEEP} AS n",
+        f"EXPLAIN ANALYZE CREATE TABLE explained AS SELECT {TOO_DEEP} AS n",
+        f"SELECT {TOO_DEEP}; CREATE TABLE between_selects (n int); SELECT 1",
+        f"SELECT '{'x' * 300_000}' <> '' AS n INTO too_long_to_be_kept",
+    ]
+    if postgres_major() >= 16:
+        statements += ["CREATE TABLE newer AS SELECT * FROM (SELECT 1 AS n)", "SELECT * INTO newer_into FROM (SELECT 1 AS n)"]
+    assert_each_has_the_catalog_read(watch(make_database(logged)), statements)
+
+
+def assert_each_has_the_catalog_read(watched: Watched, statements: list[str]) -> None:
+    with watched.connect() as client:
+        for statement in statements:
+            assert route_of(client, statement) == ("primary", "unreadable"), statement[:50]
+            assert watched.new_queries() == 1, statement[:50]
