@@ -16,6 +16,9 @@ PLAIN_BYTES, STATE_BYTES = 1024, 2048  # user memory per idle client
 ROUNDS_NEEDED = 7
 BURST_MS = 20
 MANY_CLIENTS, MANY_WORKERS = 10000, 2
+ON_STANDBY = 0.95  # of the reads of a table at rest
+GROWTH = 1.2  # how much faster than the catalog the cost of its query may grow
+CORE_SHARE = 0.05  # of one core at each server, for pgbalancer's own queries
 
 
 @dataclass(frozen=True)
@@ -204,6 +207,42 @@ def answers_verdict(run: dict) -> Verdict:
     found += f"slowest answer {slowest:.2f} s"
     found += f"; first error: {wrong[0]['errors'][:1]}" if wrong else ""
     return Verdict(target, False if wrong else (True if enough else None), found)
+
+
+def catalog_growth(sizes: list[dict]) -> dict[tuple[str, int], tuple[float, float]]:
+    """(kind, count) → how many times the next smaller catalog's size it has, and how many times its query's median cost."""
+
+    def cost(size: dict) -> float:
+        return statistics.median(sample["query_ms"] for sample in size["samples"])
+
+    pairs = [(small, large) for small, large in zip(sizes, sizes[1:]) if small["kind"] == large["kind"]]
+    return {(large["kind"], large["count"]): (large["count"] / small["count"], cost(large) / cost(small)) for small, large in pairs}
+
+
+def freshness_verdicts(run: dict) -> list[Verdict]:
+    """`run` has the rows of each cell of freshness and of the catalog. A cell that ended with an error meets no target."""
+
+    def verdict(cell: str, target: str, found: list[tuple[float, str]], limit: float) -> Verdict:
+        if not found:
+            return Verdict(target, None, "not measured")
+        worst, text = max(found)
+        return Verdict(target, worst <= limit and cell not in run["unavailable"], text)
+
+    stale = [(row["stale"], f"{row['stale']} of {row['reads']}") for row in run["fresh-stale"] if row["mode"] == "table"]
+    at_rest = [row for row in run["fresh-share"] if row["mode"] == "table" and row["at_rest"]]
+    shares = [(-row["on_standby"], f"least {row['on_standby']:.1%}") for row in at_rest]
+    growth = [
+        (cost / size, f"most {cost:.1f} × for {size:g} × ({count:,} {kind})")
+        for (kind, count), (size, cost) in catalog_growth(run["catalog-query"]).items()
+    ]
+    own = [max(row["own_at_primary"], row["own_at_standby"]) for row in run["catalog-load"]]
+    cores = [(share, f"most {share:.1%}") for share in own]
+    return [
+        verdict("fresh-stale", "no stale read with `table`", stale, 0),
+        verdict("fresh-share", f"reads of a table at rest on the standby with `table`: ≥ {ON_STANDBY:.0%}", shares, -ON_STANDBY),
+        verdict("catalog-query", f"ten times the tables or functions cost ≤ {10 * GROWTH:.0f} times as much", growth, GROWTH),
+        verdict("catalog-load", f"pgbalancer's own queries take ≤ {CORE_SHARE:.0%} of one server core", cores, CORE_SHARE),
+    ]
 
 
 def verdicts(run: dict) -> list[Verdict]:

@@ -10,7 +10,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from crowd import Client, error_text, first_value, message  # noqa: E402
-from figures import Samples, cpu_verdict, memory_verdicts, peer_verdicts, routing_verdict, verdicts  # noqa: E402
+from figures import Samples, cpu_verdict, freshness_verdicts, memory_verdicts, peer_verdicts, routing_verdict, verdicts  # noqa: E402
 from throughput import PgbenchFailed, parse_pgbench  # noqa: E402
 
 CELLS = [f"{protocol}-{clients}" for protocol in ("simple", "extended", "prepared") for clients in (16, 48)]
@@ -110,6 +110,22 @@ class OtherTargets(unittest.TestCase):
         self.assertFalse(passed(1.1, "extended", "prepared"))
         self.assertFalse(passed(0.0, "extended"))
         self.assertIsNone(routing_verdict(Samples([])).passed)
+
+    def test_freshness_and_the_catalog(self):
+        def passed(stale, share, cost, own, **unavailable):
+            sizes = [("functions", 500, 1), ("tables", 500, 100), ("tables", 5000, cost)]
+            run = {
+                "fresh-stale": [{"mode": "session", "stale": 200, "reads": 200}, {"mode": "table", "stale": stale, "reads": 200}],
+                "fresh-share": [{"mode": "table", "at_rest": at_rest, "on_standby": share * at_rest} for at_rest in (True, False)],
+                "catalog-query": [{"kind": kind, "count": count, "samples": [{"query_ms": ms}]} for kind, count, ms in sizes],
+                "catalog-load": [{"own_at_primary": own, "own_at_standby": 0.01}],
+                "unavailable": unavailable,
+            }
+            return [verdict.passed for verdict in freshness_verdicts(run)]
+
+        self.assertEqual(passed(0, 0.95, 1200, 0.05), [True] * 4)
+        self.assertEqual(passed(1, 0.94, 1210, 0.051), [False] * 4)
+        self.assertEqual(passed(0, 1, 100, 0, **{"fresh-share": "error"}), [True, False, True, True])
 
     @staticmethod
     def idle(proxy, state, total, many=10000, answered=None, errors=0):

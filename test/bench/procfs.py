@@ -98,6 +98,10 @@ class MachineSample:
         foreign = (self._spent - earlier._spent) - (self._own - earlier._own)
         return max(0.0, foreign / total) if total else 0.0
 
+    def own_seconds(self, earlier: "MachineSample") -> float:
+        """Processor time of the tree since then, including processes that have ended."""
+        return (self._own - earlier._own) / _TICKS_PER_SECOND
+
 
 def _ticks_with_ended(root: int) -> int:
     """Of the tree's processes and of those of their children that ended and were waited for."""

@@ -77,6 +77,10 @@ def _version(argv: list[str], pattern: str) -> str:
     return match.group(1) if match else "?"
 
 
+def pgbalancer_version() -> str:
+    return _version([str(pgbalancer_binary()), "--version"], r"pgbalancer (\S+)")
+
+
 class Proxy:
     """One running contestant: where clients connect, and the root of its processes.
 
@@ -333,7 +337,7 @@ class PgBalancer(Proxy):
         return self._balancer.worker_pids()
 
     def version(self) -> str:
-        return _version([str(pgbalancer_binary()), "--version"], r"pgbalancer (\S+)")
+        return pgbalancer_version()
 
     def stop(self) -> None:
         self._balancer.stop()

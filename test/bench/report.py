@@ -1,12 +1,12 @@
 """The Markdown of a run: what doc/BENCHMARKS.md holds and `make bench` prints.
 
-A run has up to three parts, each with a section of its own in the document: pgbalancer beside its peers, what connections
-and encryption cost, and what routing costs.
+A run has up to four parts, each with a section of its own in the document: pgbalancer beside its peers, what connections
+and encryption cost, what routing costs, and freshness with the catalog's cost.
 """
 
 from collections.abc import Callable
 
-from figures import Samples, Spread, Verdict, connection_verdicts, routing_verdict, verdicts
+from figures import Samples, Spread, Verdict, catalog_growth, connection_verdicts, freshness_verdicts, routing_verdict, verdicts
 
 _TITLES = {"pgpool": "pgpool-II", "haproxy": "HAProxy"}
 
@@ -136,14 +136,20 @@ def _verdict_table(found: list[Verdict]) -> str:
     return _table(["target", "", "found"], [[v.target, words[v.passed], v.found] for v in found])
 
 
-def _head(run: dict) -> str:
+def _origin(run: dict) -> str:
     versions = ", ".join(f"{_title(name)} {version}" for name, version in run["proxies"].items() if version)
-    machine, options = run["machine"], run["options"]
+    machine = run["machine"]
     hardware = f"{machine['processor']}, {machine['cores']} cores, {machine['memory_gib']} GiB"
     return (
         f"Command: `{run['command']}`, {run['date']}.\n\n"
         f"Machine: {hardware}, Linux {machine['kernel']}.\n"
         f"PostgreSQL {machine['postgres']}; {versions}.\n"
+    )
+
+
+def _head(run: dict) -> str:
+    options = run["options"]
+    return _origin(run) + (
         f"To the server over {options['transport']}; {options['workers']} workers; {options['rounds']} rounds of "
         f"{options['seconds']} s; pgbench -S, scale {options['scale']}. Median (minimum–maximum).\n"
     )
@@ -229,6 +235,44 @@ def _connections(run: dict) -> str:
     return "\n".join([_head(run), *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
 
 
+def _freshness(run: dict) -> str:
+    """`run` has the rows of each cell of freshness and of the catalog."""
+    growth = catalog_growth(run["catalog-query"])
+
+    def table(cell: str, head: list[str], cells_of: Callable[[dict], list[str]]) -> str:
+        return _table(head, [cells_of(row) for row in run[cell]]) if run[cell] else ""
+
+    def stale(row: dict) -> list[str]:
+        return [f"`{row['mode']}`", f"{row['stale']} of {row['reads']}"]
+
+    def share(row: dict) -> list[str]:
+        tps = f"{row['tps']:.0f}" if "tps" in row else "–"
+        return [row["load"], f"`{row['mode']}`", f"{row['on_standby']:.1%}", str(row["reads"]), tps]
+
+    def query(row: dict) -> list[str]:
+        query_ms, *more = (_spread(Spread.of([s[name] for s in row["samples"]]), 0) for name in ("query_ms", "others_ms", "worker_ms"))
+        grown = growth.get((row["kind"], row["count"]))
+        return [f"{row['count']:,} {row['kind']}", query_ms, f"{grown[1]:.1f}" if grown else "–", *more]
+
+    def load(row: dict) -> list[str]:
+        figures = (f"{row[name]:.1%}" for name in ("own_at_primary", "own_at_standby", "whole_primary", "on_standby"))
+        return [row["load"], str(row["catalog_queries"]), *figures]
+
+    query_head = ["catalog", "catalog query", "× the smaller one", "other own queries", "worker"]
+    load_head = ["beside the reads", "catalog queries", "own, primary", "own, standby", "all of the primary", "reads on the standby"]
+    sections = {
+        "Targets": _verdict_table(freshness_verdicts(run)),
+        "Stale reads": table("fresh-stale", ["read_your_writes", "stale"], stale),
+        "Reads on the standby": table("fresh-share", ["beside the reads", "read_your_writes", "on the standby", "reads", "TPC-B/s"], share),
+        "CPU ms for a database's first read": table("catalog-query", query_head, query),
+        "Share of one server core": table("catalog-load", load_head, load),
+        "Remarks": _remarks(run | {"samples": []}),
+    }
+    options = run["options"]
+    head = _origin(run) + f"{options['workers']} workers; {options['databases']} small databases; {run['seconds']} s for each load.\n"
+    return "\n".join([head, *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
+
+
 def _sent(routes: list[list]) -> str:
     """`routes`: node's role, reason, count."""
     total = sum(count for _, _, count in routes)
@@ -246,6 +290,10 @@ _IN_THE_DOCUMENT = {
     "Idle clients",
     "Idle clients with TLS",
     "500 handshakes at once",
+    "Stale reads",
+    "Reads on the standby",
+    "CPU ms for a database's first read",
+    "Share of one server core",
     "Remarks",
 }
 
@@ -265,4 +313,6 @@ def sections(run: dict) -> dict[str, str]:
         found["make bench, connections"] = _connections(run | run["connections"])
     if run.get("routing"):
         found["make bench, routing"] = _routing(run | run["routing"])
+    if run.get("freshness"):
+        found["make bench, freshness"] = _freshness(run | run["freshness"])
     return found

@@ -25,12 +25,15 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+import catalog_cost  # noqa: E402
 import connections  # noqa: E402
+import freshness  # noqa: E402
 import idle  # noqa: E402
 import report  # noqa: E402
 import routing  # noqa: E402
 import skew  # noqa: E402
-from proxies import CONTESTANTS, PgBalancer, PgBouncer, Proxy, Setup, Unavailable  # noqa: E402
+from proxies import CONTESTANTS, PgBalancer, PgBouncer, Proxy, Setup, Unavailable, pgbalancer_version  # noqa: E402
+from schemas import Servers  # noqa: E402
 from stage import stage  # noqa: E402
 from support.paths import ROOT  # noqa: E402
 from throughput import CELLS, CLIENTS, Cell, Sample, Tournament  # noqa: E402
@@ -38,7 +41,8 @@ from throughput import CELLS, CLIENTS, Cell, Sample, Tournament  # noqa: E402
 IDLE_CELLS = ["idle-plain", "idle-state"]
 SKEW_CELL = "skew"
 ALL_CELLS = [cell.name for cell in CELLS] + IDLE_CELLS + [SKEW_CELL] + connections.ALL_CELLS
-ALL_CELLS += [cell.name for cell in routing.CELLS]
+FRESHNESS_CELLS = [freshness.STALE_CELL, freshness.SHARE_CELL, catalog_cost.LOAD_CELL, catalog_cost.QUERY_CELL]
+ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS
 DOCUMENT = ROOT / "doc" / "BENCHMARKS.md"
 
 
@@ -58,16 +62,22 @@ def arguments() -> argparse.Namespace:
     names = [kind.name for kind in CONTESTANTS]
     parser.add_argument("--proxies", default="*", help=f"comma-separated patterns of: {', '.join(names)}")
     parser.add_argument("--idle-clients", default="2000,10000", help="the two numbers the memory slope is between")
-    parser.add_argument("--quick", action="store_true", help="3 rounds of 1 s, 200 to 1000 idle clients: a try-out")
+    parser.add_argument("--tables", default="500,5000,50000", help="sizes of the catalogs; the first two also count functions")
+    parser.add_argument("--databases", type=int, default=50, help="small databases that are read together (default 50)")
+    parser.add_argument("--quick", action="store_true", help="3 rounds of 1 s, 200 to 1000 idle clients, small catalogs: a try-out")
     parser.add_argument("--json", type=Path, help="write everything recorded to this file")
     parser.add_argument("--from-json", type=Path, help="measure nothing, report a recorded run")
     parser.add_argument("--update-doc", action="store_true", help=f"put the report into doc/{DOCUMENT.name}")
     chosen = parser.parse_args()
     if chosen.quick:
         chosen.rounds, chosen.seconds, chosen.scale, chosen.idle_clients = 3, 1, 1, "200,1000"
+        chosen.tables, chosen.databases = "50,500", 5
     chosen.cells = matching(chosen.cells, ALL_CELLS, parser)
     chosen.proxies = matching(chosen.proxies, names, parser)
     chosen.idle_clients = [int(n) for n in chosen.idle_clients.split(",")]
+    chosen.tables = [int(n) for n in chosen.tables.split(",")]
+    if len(chosen.tables) < 2 or chosen.tables != sorted(set(chosen.tables)):
+        parser.error("--tables wants two or more ascending numbers")
     if chosen.workers < 2 and any(cell.split("-")[1] == "48" for cell in chosen.cells):
         parser.error(f"{max(CLIENTS)} clients need the server connections of two workers")
     if len(chosen.idle_clients) != 2 or not 0 < chosen.idle_clients[0] < chosen.idle_clients[1]:
@@ -200,6 +210,37 @@ def run_routing(setup: Setup, chosen: argparse.Namespace, record: dict) -> None:
         say(f"routing: {error}")
 
 
+def run_freshness(setup: Setup, chosen: argparse.Namespace, record: dict) -> None:
+    cells = [cell for cell in FRESHNESS_CELLS if cell in chosen.cells]
+    if not cells or "pgbalancer" not in chosen.proxies or "pgbalancer" in record["unavailable"]:
+        return
+    seconds = 2 * chosen.seconds
+    found = record["freshness"] = {"proxies": {"pgbalancer": pgbalancer_version()}, "seconds": seconds}
+    found |= {cell: [] for cell in FRESHNESS_CELLS}
+    servers = Servers(setup)
+    measurements = {
+        freshness.STALE_CELL: lambda note: freshness.stale_reads(servers, note),
+        freshness.SHARE_CELL: lambda note: freshness.shares(servers, seconds, chosen.databases, chosen.tables[1], note),
+        catalog_cost.LOAD_CELL: lambda note: catalog_cost.core_shares(servers, seconds, chosen.databases, note),
+        catalog_cost.QUERY_CELL: lambda note: catalog_cost.query_costs(servers, chosen.tables, chosen.tables[:2], note),
+    }
+
+    def note(row: dict) -> None:
+        say(f"{cell}: {row}")
+        found[cell].append(row)
+
+    try:
+        for cell in cells:
+            say(f"{cell}: making databases")
+            try:
+                measurements[cell](note)
+            except Exception as error:  # the other cells are still worth a report
+                record["unavailable"][cell] = repr(error).splitlines()[0]
+                say(f"{cell}: {error!r}")
+    finally:
+        servers.stop()
+
+
 def command(chosen: argparse.Namespace) -> str:
     """As it was given, without the directory of a file that is nobody else's."""
     words = [word.replace(str(chosen.json), chosen.json.name) if chosen.json else word for word in sys.argv[1:]]
@@ -222,6 +263,7 @@ def measure(chosen: argparse.Namespace) -> dict:
         "skew": None,
         "routing": None,
         "connections": None,
+        "freshness": None,
     }
     try:
         with stage(chosen.workers, chosen.transport, chosen.scale) as setup:
@@ -232,6 +274,7 @@ def measure(chosen: argparse.Namespace) -> dict:
             run_idle(setup, chosen, record)
             run_skew(setup, chosen, record)
             run_connections(setup, chosen, record)
+            run_freshness(setup, chosen, record)
             run_routing(setup, chosen, record)  # last: the others' server has no standbys
     except KeyboardInterrupt:
         say("interrupted: reporting what there is")
