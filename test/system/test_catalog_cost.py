@@ -329,7 +329,6 @@ TOO_MANY_NAMES = ", ".join(f"1 AS {'c' * 55}{number}" for number in range(1300))
 UNREADABLE_SELECTS = {
     "too deeply nested": f"SELECT {TOO_DEEP} FROM resting",
     "too long for the parser": f"SELECT {TOO_MANY_NAMES} FROM resting",
-    "too long to be kept": f"SELECT n FROM resting WHERE '{'x' * 300_000}' <> ''",
     "in a transaction": f"BEGIN; SELECT {TOO_DEEP} FROM resting; COMMIT",
 } | NEWER_SELECTS
 
@@ -343,6 +342,14 @@ def test_an_unreadable_select_causes_no_catalog_query_and_holds_no_read(shared, 
         assert route_of(client, select) == ("primary", "unreadable")
         assert route_of(shared.reader, READ) == ON_STANDBY
         run(client, batch(*select.split("; ")))
+
+
+def test_a_select_above_256_kib_causes_no_catalog_query(shared):
+    """Such a text is passed on unread, so it does keep reads on the primary until the standby has caught up."""
+    shared.new_queries()
+    with shared.connect() as client:
+        assert route_of(client, f"{READ} WHERE '{'x' * 300_000}' <> ''") == ("primary", "unreadable")
+    assert shared.new_queries() == 0
 
 
 def test_an_unreadable_text_that_makes_a_table_has_the_catalog_read(logged, watch):
@@ -361,7 +368,6 @@ def test_rarer_unreadable_ddl_has_the_catalog_read(logged, watch):
         f"CREATE MATERIALIZED VIEW stored AS SELECT {TOO_DEEP} AS n",
         f"EXPLAIN ANALYZE CREATE TABLE explained AS SELECT {TOO_DEEP} AS n",
         f"SELECT {TOO_DEEP}; CREATE TABLE between_selects (n int); SELECT 1",
-        f"SELECT '{'x' * 300_000}' <> '' AS n INTO too_long_to_be_kept",
     ]
     if postgres_major() >= 16:
         statements += ["CREATE TABLE newer AS SELECT * FROM (SELECT 1 AS n)", "SELECT * INTO newer_into FROM (SELECT 1 AS n)"]
