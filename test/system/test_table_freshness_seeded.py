@@ -1,0 +1,334 @@
+"""Many clients run random statements on a random schema, while the standby's replay is paused and resumed at random.
+
+Every read through pgbalancer must equal the same read at the primary. The clients take turns, so all that is committed has
+been acknowledged. At least a tenth of the reads must run on the standby while it lacks a write.
+
+TABLE_FRESHNESS_SEED in the environment makes every test run that seed.
+"""
+
+import contextlib
+import os
+import random
+
+import pytest
+
+from support import frontend as fe
+from support.balancer import PgBalancer
+from support.freshness import SETTINGS, Sessions, answer_in, await_standby, catch_up, pause_replay, read
+from support.paths import postgres_major
+from support.raw_client import connected
+
+pytestmark = pytest.mark.pooler_only
+
+CLIENTS = 12
+TABLES = 14
+ROUNDS = 20
+LEAST_SHARE = 0.1
+KEYS = 30  # ids are below this
+# A random write may break a constraint, a partition's bounds or a policy, or meet a lock or a failed transaction.
+TOLERATED = {"23503", "23505", "23514", "42501", "55P03", "25P02", "0A000"}
+
+
+class Schema:
+    """Makes random definitions and statements. Every relation has the columns id, ref and v.
+
+    Triggers and cascades lead only to tables with a higher number, and policies only to lower ones, so nothing recurses.
+    """
+
+    def __init__(self, rng):
+        self.random = rng
+        self.families = []  # by number: a table, then its partitions or children
+        self.sources = []  # what FROM can name
+        self.updatable = []  # views
+        self.routines = []  # statements that call a function or procedure that writes
+        self.materialized = []
+        self.replaceable = []  # views and functions that read, each with the sources that are older
+        self.count = 0
+
+    def name(self, prefix):
+        self.count += 1
+        return self.random.choice([f"{prefix}{self.count}"] * 6 + [f'"{prefix.upper()} {self.count}"', f"side.{prefix}{self.count}"])
+
+    def member(self, number=None):
+        return self.random.choice(self.families[self.random.randrange(TABLES) if number is None else number])
+
+    def two_numbers(self):
+        return sorted(self.random.sample(range(TABLES), 2))
+
+    # Definitions
+
+    def table(self):
+        name, kind = self.name("t"), self.random.choice(["plain", "plain", "plain", "partitioned", "inherited"])
+        family, sql = [name], f"CREATE TABLE {name} (id int PRIMARY KEY, ref int, v int)"
+        if kind == "partitioned":
+            family += [low := self.name("p"), high := self.name("p"), leaf := self.name("p")]
+            sql += f""" PARTITION BY RANGE (id);
+                CREATE TABLE {low} PARTITION OF {name} FOR VALUES FROM (0) TO ({KEYS // 2});
+                CREATE TABLE {high} PARTITION OF {name} DEFAULT PARTITION BY RANGE (id);
+                CREATE TABLE {leaf} PARTITION OF {high} DEFAULT"""
+        elif kind == "inherited":
+            family.append(child := self.name("c"))
+            sql += f"; CREATE TABLE {child} () INHERITS ({name}); INSERT INTO {child} SELECT i, NULL, 0 FROM generate_series(0, {KEYS}) i"
+        self.families.append(family)
+        self.sources += family
+        return f"{sql}; INSERT INTO {name} SELECT i, i, 0 FROM generate_series(0, {KEYS - 1}) i"
+
+    def foreign_key(self):
+        parent, child = (self.families[number][0] for number in self.two_numbers())
+        on_delete, on_update = self.random.choices(["CASCADE", "SET NULL"], k=2)
+        return f"ALTER TABLE {child} ADD FOREIGN KEY (ref) REFERENCES {parent} ON DELETE {on_delete} ON UPDATE {on_update}"
+
+    def trigger(self):
+        on, target = map(self.member, self.two_numbers())
+        function = self.name("fires")
+        kind, each = self.random.choice([("", "ROW"), ("", "STATEMENT"), ("CONSTRAINT", "ROW")])
+        return f"""CREATE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql
+                     AS $$ BEGIN UPDATE {target} SET v = v + 1 WHERE id IN (1, {KEYS - 1}); RETURN NULL; END $$;
+                   CREATE {kind} TRIGGER fires{self.count} AFTER INSERT OR UPDATE OR DELETE ON {on} {kind and "INITIALLY DEFERRED"}
+                     FOR EACH {each} EXECUTE FUNCTION {function}()"""
+
+    def policy(self):
+        source, on = map(self.member, self.two_numbers())
+        self.count += 1
+        return f"""ALTER TABLE {on} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+                   CREATE POLICY p{self.count} ON {on} USING (id <> (SELECT coalesce(sum(v + id), 0) % {KEYS} FROM {source}))"""
+
+    def query(self, sources):
+        return " UNION ALL ".join(f"SELECT id, ref, v FROM {source}" for source in self.random.sample(sources, self.random.randint(1, 2)))
+
+    def reading(self, source, older):
+        """Defines a view or, if the source ends with parentheses, a function."""
+        query = self.query(older)
+        if not source.endswith("()"):
+            return f"CREATE OR REPLACE VIEW {source} AS {query}"
+        bodies = [f"LANGUAGE sql AS $$ {query} $$", f"LANGUAGE plpgsql AS $$ BEGIN RETURN QUERY {query}; END $$"]
+        bodies += [f"BEGIN ATOMIC {query}; END"] * (postgres_major() >= 14)
+        return f"CREATE OR REPLACE FUNCTION {source} RETURNS SETOF shape STABLE {self.random.choice(bodies)}"
+
+    def view_or_function(self):
+        source = self.random.choice([self.name("v"), self.name("f") + "()"])
+        self.replaceable.append((source, list(self.sources)))
+        self.sources.append(source)
+        return self.reading(*self.replaceable[-1])
+
+    def replacement(self):
+        return self.reading(*self.random.choice(self.replaceable))
+
+    def updatable_view(self):
+        name, base = self.name("u"), self.random.choice([self.member(), *self.updatable])
+        self.updatable.append(name)
+        self.sources.append(name)
+        return f"CREATE VIEW {name} AS SELECT id, ref, v FROM {base}"
+
+    def materialized_view(self):
+        name, query = self.name("m"), self.query(self.sources)
+        self.materialized.append(name)
+        self.sources.append(name)
+        return f"CREATE MATERIALIZED VIEW {name} AS {query}"
+
+    def routine(self):
+        name, body = self.name("w"), self.change()
+        if self.routines and self.random.random() < 0.4:
+            body += "; " + self.random.choice(self.routines).replace("SELECT", "PERFORM")
+        elif self.random.random() < 0.15:
+            body = f"EXECUTE reverse('{body[::-1]}')"
+        kind = self.random.choice(["FUNCTION", "FUNCTION", "PROCEDURE"])
+        self.routines.append(f"SELECT {name}()" if kind == "FUNCTION" else f"CALL {name}()")
+        return f"CREATE {kind} {name}() {'RETURNS void' * (kind == 'FUNCTION')} LANGUAGE plpgsql AS $$ BEGIN {body}; END $$"
+
+    def definitions(self):
+        makers = [self.foreign_key, self.trigger] * 3 + [self.view_or_function] * 7 + [self.updatable_view] * 2 + [self.routine] * 4
+        makers += [self.materialized_view]
+        self.random.shuffle(makers)
+        first = ["CREATE SCHEMA side; CREATE TYPE shape AS (id int, ref int, v int); CREATE TABLE resting ()"]
+        return first + [make() for make in [self.table] * TABLES + makers + [self.policy]]
+
+    def ddl(self):
+        """A statement that may fail, and adds no name that later statements would use."""
+        return self.random.choice([self.trigger, self.trigger, self.replacement, self.replacement, self.policy, self.foreign_key])()
+
+    # Statements
+
+    def change(self):
+        target, key = self.random.choice([self.member()] * 8 + self.updatable), self.random.randrange(KEYS)
+        return self.random.choice(
+            [
+                f"UPDATE {target} SET v = v + 1",
+                f"UPDATE {target} SET v = v + 1 WHERE id % 3 = {key % 3}",
+                f"UPDATE {target} SET v = (SELECT count(*) FROM {self.random.choice(self.sources)}) + {key}",
+                f"UPDATE {target} SET id = (SELECT max(id) + 1 FROM {target}) WHERE id = {key}",
+                f"DELETE FROM {target} WHERE id = {key}",
+                f"INSERT INTO {target} VALUES ({self.random.randrange(100, 10**6)}, NULL, 1)",
+            ]
+        )
+
+    def write(self):
+        change, other = self.change(), self.change()
+        choices = [change] * 6 + [self.random.choice(self.routines)] * 3
+        choices += [f"WITH w AS ({change} RETURNING id) SELECT count(*) FROM w", f"EXPLAIN ANALYZE {change}"]
+        choices += [f"DO $$ BEGIN {change}; {other}; END $$"]
+        if postgres_major() >= 15:
+            choices.append(f"MERGE INTO {self.member()} t USING (VALUES (1), (20)) s(i) ON id = i WHEN MATCHED THEN UPDATE SET v = v + 1")
+        return self.random.choice(choices)
+
+    def read(self):
+        def digest():
+            return f"(SELECT sum(hashtext(concat(id, ' ', ref, ' ', v))) FROM {self.random.choice(self.sources)})"
+
+        return f"SELECT {digest()}" if self.random.random() < 0.85 else f"SELECT {digest()}, {digest()}"
+
+
+class Scenario:
+    def __init__(self, seed, cluster, dbname, oracle):
+        self.random = random.Random(seed)
+        self.schema = Schema(self.random)
+        self.cluster, self.dbname, self.oracle = cluster, dbname, oracle
+        self.history = self.schema.definitions()
+        for sql in self.history:
+            oracle.rows(sql)
+        self.clients = []
+        self.in_block = []  # clients that have written in an open transaction
+        self.named = {}  # by client and text: the name of a prepared statement
+        self.reads = self.reads_on_late_standby = 0
+        self.standby_is_late = False
+
+    def note(self, client, text):
+        self.history.append(f"{self.clients.index(client)}: {text}")
+
+    def idle_client(self):
+        return self.random.choice([client for client in self.clients if client not in self.in_block])
+
+    def messages(self, client, statements):
+        """One Query, or one batch of unnamed or named statements."""
+        protocol = self.random.choice(["simple", "unnamed", "named"])
+        self.note(client, f"{protocol}: {'; '.join(statements)}")
+        if protocol == "simple":
+            return [fe.query("; ".join(statements))]
+        if protocol == "unnamed":
+            return [*map(fe.extended, statements), fe.sync()]
+        return [*(self.by_name(client, sql) for sql in statements), fe.sync()]
+
+    def by_name(self, client, sql):
+        """Prepares the statement once for the client. If that fails, the statement is sent unnamed."""
+        if (client, sql) not in self.named:
+            name = f"s{len(self.named)}"
+            if answer_in(client.ask(fe.parse(name, sql), fe.sync())):
+                return fe.extended(sql)
+            self.named[client, sql] = name
+        return fe.bind("", self.named[client, sql]) + fe.execute()
+
+    def tolerate(self, messages):
+        errors = [m for m in messages if m.kind == b"E"]
+        self.history += [f"   {m.fields['M']}" for m in errors]
+        assert {m.sqlstate for m in errors} <= TOLERATED, errors
+        return not errors
+
+    def run(self, client, *statements):
+        return self.tolerate(client.ask(*self.messages(client, statements)))
+
+    def compare(self):
+        client, sql = self.idle_client(), self.schema.read()
+        result = read(client, *self.messages(client, [sql]))
+        self.history[-1] += f" -- {result.role}, {result.reason}"
+        assert result.answer == self.oracle.rows(sql), f"a stale read: {self.history[-1]}"
+        self.reads += 1
+        self.reads_on_late_standby += self.standby_is_late and result.role == "standby"
+
+    # Steps
+
+    def write(self):
+        self.standby_is_late |= self.run(self.idle_client(), *(self.schema.write() for _ in range(self.random.choice([1, 1, 1, 2]))))
+
+    def copy(self):
+        client, sql = self.idle_client(), f"COPY {self.schema.member()} FROM STDIN"
+        self.note(client, sql)
+        client.send(fe.query(sql), fe.copy_data(f"{self.random.randrange(100, 10**6)}\t\\N\t1\n".encode()), fe.copy_done())
+        self.standby_is_late |= self.tolerate(client.receive_ready())
+
+    def begin(self):
+        if len(self.in_block) < 2:
+            client = self.idle_client()
+            self.run(client, "BEGIN")
+            self.in_block.append(client)
+        client = self.random.choice(self.in_block)
+        if not self.run(client, self.schema.write()):
+            self.end(client, "ROLLBACK")
+
+    def end(self, client=None, how=None):
+        if self.in_block:
+            client = client or self.random.choice(self.in_block)
+            how = how or self.random.choice(["COMMIT"] * 4 + ["COMMIT AND CHAIN", "ROLLBACK"])
+            if not self.run(client, how):
+                self.run(client, "ROLLBACK")
+            elif how == "COMMIT AND CHAIN":
+                return
+            self.in_block.remove(client)
+
+    def empty(self):
+        self.run(self.idle_client(), f"TRUNCATE {self.schema.member()} {self.random.choice(['', 'CASCADE'])}")
+
+    def define(self):
+        client = self.idle_client()
+        sql = self.schema.ddl() if self.random.random() < 0.8 else f"REFRESH MATERIALIZED VIEW {self.schema.materialized[0]}"
+        self.note(client, sql)
+        self.tolerate(client.query(sql))
+
+    def replay(self, awaits_facts):
+        self.history.append("the standby catches up")
+        catch_up(*self.cluster.servers, self.idle_client())
+        if awaits_facts:
+            for worker in 0, 1:
+                await_standby(next(client for client in self.clients[worker::2] if client not in self.in_block), "TABLE resting")
+        pause_replay(self.cluster.standbys[0])
+        self.standby_is_late = False
+
+    def play(self, sessions):
+        workers = sessions.workers()
+        self.clients = [sessions.open(workers[number % 2], self.dbname, lock_timeout="20ms") for number in range(CLIENTS)]
+        weights = {self.write: 20, self.copy: 2, self.begin: 5, self.end: 6, self.empty: 0.5}
+        with_ddl = self.random.sample(range(ROUNDS), 2)
+        for number in range(ROUNDS):
+            if number in with_ddl:
+                self.define()
+            if number == 0 or self.random.random() < 0.8:
+                self.replay(awaits_facts=number not in with_ddl or self.random.random() < 0.5)
+            for step in self.random.choices(list(weights), list(weights.values()), k=self.random.randint(1, 3)):
+                step()
+                for _ in range(12):
+                    self.compare()
+        assert self.reads_on_late_standby >= LEAST_SHARE * self.reads
+
+
+@pytest.fixture
+def sessions(session_directory, pair):
+    """Each seed has a new pgbalancer, so that no earlier seed has used up the time allowed for catalog queries."""
+    balancer = PgBalancer(session_directory, pair, **SETTINGS)
+    yield Sessions(balancer)
+    balancer.stop()
+
+
+@pytest.fixture
+def play(pair, sessions):
+    def run(seed):
+        with pair.database(f"seed{seed}") as dbname, connected(pair.primary, dbname) as oracle, contextlib.closing(sessions):
+            scenario = Scenario(int(os.environ.get("TABLE_FRESHNESS_SEED", seed)), pair, dbname, oracle)
+            pair.standbys[0].query("SELECT pg_wal_replay_resume()")
+            pair.await_replay()
+            try:
+                scenario.play(sessions)
+            finally:
+                print(*scenario.history, sep="\n")  # shown if the test has failed
+                print(f"{scenario.reads_on_late_standby} of {scenario.reads} reads ran on the late standby")
+
+    return run
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_reads_equal_those_of_the_primary(play, seed):
+    play(seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(2, 300))
+def test_reads_equal_those_of_the_primary_long(play, seed):
+    play(seed)
