@@ -48,7 +48,7 @@ bool HeldReadsShm::read(size_t entry, HeldReads &reads) const {
 // of that by kCatalogCreditMs, so that the workers need not wait for each other after one migration.
 bool SharedState::take_catalog_time(int64_t now_ms, int64_t query_ms) const {
     constexpr int64_t kCatalogTimeShare = 50;
-    constexpr int64_t kCatalogCreditMs = 1000;
+    constexpr int64_t kCatalogCreditMs = 200;
     std::atomic<int64_t> &paid_ms = segment().catalog_paid_ms;
     int64_t before = paid_ms.load(std::memory_order_relaxed);
     do {

@@ -82,12 +82,12 @@ def query_costs(servers: Servers, tables: list[int], functions: list[int], progr
 
 
 def _core_share(servers: Servers, databases: list[str], seconds: int, beside: Beside | None, expire: int = 0) -> dict:
-    """`expire` is relcache_expire. Measuring begins after one such period, when the facts have begun to expire."""
+    """`expire` is relcache_expire. The load runs for a while first: facts begin to expire, and the catalog queries use up their credit."""
     primary, standby = servers.cluster.servers
     others = [beside.dbname] if beside else databases[:1]
     with servers.balancer(relcache_expire=expire) as balancer, readers_of(balancer, others), readers_of(balancer, databases) as readers:
-        if expire:
-            readers.run(expire)
+        if expire or beside:
+            readers.run(expire or 2 * seconds, beside)
         own = OwnQueries(primary), OwnQueries(standby)
         machine, begin = procfs.MachineSample(primary.pid), time.monotonic()
         found = readers.run(seconds, beside)
