@@ -39,7 +39,7 @@ TableKey table_key(uint32_t database_hash, std::string_view table) {
 // No table has an empty name, or one with a zero byte.
 CatalogFacts::CatalogFacts(uint32_t number, std::string_view database)
     : number_(number), database_hash_(attribute_hash(database)), unknown_change_key_(table_key(database_hash_, "")),
-      any_change_key_(table_key(database_hash_, std::string_view("", 1))) {}
+      any_change_key_(table_key(database_hash_, std::string(1, '\0'))) {}
 
 CatalogFacts::~CatalogFacts() = default;
 

@@ -13,12 +13,16 @@ namespace pgbalancer {
 
 namespace {
 
+// Becomes kDdl for every user of the function. DDL in dynamic SQL counts only for a statement that calls the function
+// itself: a trigger that creates a partition now and then must not have the catalog read after each row.
+constexpr uint32_t kStaticDdl = 1U << 31;
+
 // The effects that pass along an edge.
-constexpr uint32_t kToAnyUser = kOpaque | kResetsInside;
+constexpr uint32_t kToAnyUser = kOpaque | kResetsInside | kStaticDdl;
 constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert;
 constexpr uint32_t kToReader = kToWriter | kNodeBound | kNow;
 // A word in a function's text may mean something else, so only what no probe could find passes.
-constexpr uint32_t kToNamingFunction = kResetsInside | kReadsSequenceState;
+constexpr uint32_t kToNamingFunction = kResetsInside | kReadsSequenceState | kStaticDdl;
 constexpr uint32_t kToSharedName = ~uint32_t{0};
 
 uint32_t passed_effects(uint32_t effects, uint32_t passing) {
@@ -82,15 +86,16 @@ void CatalogGraph::add_key(CatalogNames::Index &index, std::string_view key, Ver
     if (is_new) {
         return;
     }
+    Vertex &shared = known->second;
     const auto share = [&](Vertex object) {
-        edges_.push_back({known->second, object, kToSharedName});
+        edges_.push_back({shared, object, kToSharedName});
         if (relation) {
-            edges_.push_back({known->second + 1, object + 1, kToSharedName});
+            edges_.push_back({shared + 1, object + 1, kToSharedName});
         }
     };
-    if ((roles_[known->second] & kShared) == 0) {
-        const Vertex first = std::exchange(known->second, add_vertices(relation));
-        roles_[known->second] |= kShared;
+    if ((roles_[shared] & kShared) == 0) {
+        const Vertex first = std::exchange(shared, add_vertices(relation));
+        roles_[shared] |= kShared;
         share(first);
     }
     share(vertex);
@@ -107,7 +112,7 @@ void CatalogGraph::add_name(CatalogNames::Index &index, const CatalogRow &row, V
 
 void CatalogGraph::add_row(const CatalogRow &row) {
     names_.rows++;
-    if (row.kind == "relation") {
+    if (row.kind == "relation" && row.object.starts_with('r')) {
         add_relation(row);
     } else if (row.kind == "function") {
         add_function(row);
@@ -120,7 +125,7 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         add_name(names_.types, row, vertex_of(row.object));
     } else if (row.kind == "uses") {
         add_use(row.object, row.detail);
-    } else if (row.kind == "inherits") {
+    } else if (row.kind == "inherits" && row.object.starts_with('r') && row.detail.starts_with('r')) {
         add_inheritance(row);
     } else if (row.kind == "calls") {
         add_builtin_call(row);
@@ -292,8 +297,10 @@ void CatalogGraph::link_body(Vertex function, const FunctionVerdict &verdict) {
     if (std::ranges::any_of(body.relations, may_be_catalog)) {
         use.read.add_unknown();
     }
-    if (verdict.creates_objects && (alters || body.uses_unnamed_tables || body.ddl_scope != DdlScope::none)) {
-        use.effects |= kDdl;
+    if (verdict.creates_objects) {
+        use.effects |= alters || body.ddl_scope != DdlScope::none ? kStaticDdl
+                       : body.uses_unnamed_tables                 ? kDdl
+                                                                  : kNoEffect;
     }
 }
 
@@ -348,7 +355,8 @@ void CatalogGraph::finish_effects() {
         if ((use.effects & kOpaque) != 0 || (writes && (roles_[vertex] & kWrites) == 0)) {
             use.effects |= kVolatile;
         }
-        use.effects &= ~uint32_t{kReadsSequenceState};
+        use.effects |= (use.effects & kStaticDdl) != 0 ? kDdl : kNoEffect;
+        use.effects &= ~(kReadsSequenceState | kStaticDdl);
     }
 }
 

@@ -1,6 +1,7 @@
 // The queries whose rows read_function_row() understands (child/state/function_watch.h). Rows are (kind, name, value):
 //
-//   functions      name is a digest that changes with every function, trigger, view, rule and policy
+//   functions      name is a digest that changes with every function, trigger, view, rule, policy, cascading
+//                  foreign key and partition
 //   login trigger  the database has one; value 'keeps' if its function is among those of that kind
 //   sets           a setting with a dot in its name that some function, view or default sets
 //   keeps          a function or relation that leaves state which no probe can find, such as a setting whose name is
@@ -17,13 +18,15 @@ namespace pgbalancer {
 namespace {
 
 // Temporary objects are left out: only their own session can use them, and some applications make them all the time.
-// Numbers in it: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace. Keep it short: the catalog query follows it, and
+// Numbers in it: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace; functions 1646 to 1653 carry out the actions of
+// foreign keys. Keep it short: the catalog query follows it, and
 // pg_stat_activity shows only the first kilobyte of both.
 constexpr std::string_view kDigestQuery = R"sql(
 SET LOCAL statement_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
 SELECT 'functions', concat(count(*), ' ', sum(version::text::bigint)), ''
 FROM (SELECT xmin, 1255::oid, oid FROM pg_proc WHERE oid >= 16384
-  UNION ALL SELECT xmin, 1259::oid, tgrelid FROM pg_trigger WHERE NOT tgisinternal
+  UNION ALL SELECT xmin, 1259::oid, tgrelid FROM pg_trigger WHERE NOT tgisinternal OR tgfoid BETWEEN 1646 AND 1653
+  UNION ALL SELECT xmin, 1259::oid, inhrelid FROM pg_inherits
   UNION ALL SELECT xmin, 1259::oid, ev_class FROM pg_rewrite WHERE oid >= 16384
   UNION ALL SELECT xmin, 1259::oid, polrelid FROM pg_policy
   UNION ALL SELECT xmin, 0::oid, oid FROM pg_event_trigger) v(version, class, object)

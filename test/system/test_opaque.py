@@ -309,7 +309,6 @@ def test_ddl_out_of_sight_is_noticed(module_balancer, cluster, dbname, make):
     cluster.primary.query(
         f"""
         CREATE TABLE items (a int);
-        CREATE TABLE others (a int);
         CREATE FUNCTION sets() RETURNS trigger LANGUAGE plpgsql AS
           $$ BEGIN PERFORM set_config('work_mem', '777kB', false); RETURN NEW; END $$;
         CREATE FUNCTION make() RETURNS void LANGUAGE plpgsql AS $$ BEGIN {trigger}; END $$;
@@ -318,18 +317,10 @@ def test_ddl_out_of_sight_is_noticed(module_balancer, cluster, dbname, make):
         dbname=dbname,
         user="app",
     )
-    last_query = "SELECT query FROM pg_stat_activity WHERE datname = %s AND usename = 'app'"
-
-    def catalog_is_read():
-        if "keeping(oid)" in cluster.primary.scalar(last_query, [dbname]):
-            return True
-        one.query("INSERT INTO others VALUES (1)")
-        return False
-
     with connected(balancer, dbname) as one, connected(balancer, dbname) as two:
         for statement in make.format(trigger=trigger).split("; "):
             if "TRIGGER" not in statement and "PREPARE " not in statement:
-                await_condition(catalog_is_read, interval=0.6)
+                await_facts(one, cluster, dbname)
             one.query(statement)
         one.query("INSERT INTO items VALUES (1)")
         assert two.value("SHOW work_mem") == "4MB"

@@ -203,7 +203,7 @@ def test_a_server_whose_archiver_hangs_is_not_restarted(moving, guard):
     await_condition(lambda: moving.primary.scalar("SHOW archive_command") == "sleep 100")
 
 
-@pytest.mark.parametrize("catalog", ["pg_inherits", pytest.param("pg_policy", marks=pytest.mark.long)])
+@pytest.mark.parametrize("catalog", ["pg_attrdef", pytest.param("pg_policy", marks=pytest.mark.long)])
 def test_a_blocked_query_of_the_pool_is_no_open_transaction(moving, guard, catalog):
     """The catalog query reads both catalogs, the function check the second."""
     primary = moving.primary

@@ -240,6 +240,21 @@ def test_a_slow_write_fires_a_trigger_that_was_created_while_it_waited(serve):
 
 
 @pytest.mark.long
+def test_a_foreign_key_that_is_made_past_pgbalancer_is_noticed(serve):
+    service = serve()
+    service.writer.query("CREATE TABLE parent AS SELECT 0 AS n; ALTER TABLE parent ADD PRIMARY KEY (n)")
+    service.catch_up()
+    service.primary.query("ALTER TABLE orders ADD FOREIGN KEY (n) REFERENCES parent ON DELETE CASCADE", dbname=service.dbname)
+
+    def cascades():
+        service.catch_up_and_pause()
+        service.writer.query("DELETE FROM parent WHERE n = 1")
+        return read(service.reader, fe.query(READ)).reason == f"{HELD}: orders"
+
+    await_condition(cascades, 20, "a write to the parent marks the child", interval=0.5)
+
+
+@pytest.mark.long
 def test_the_catalog_is_not_taken_from_a_late_standby(serve):
     service = serve()
     service.catch_up_and_pause()

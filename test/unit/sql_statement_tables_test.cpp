@@ -47,6 +47,7 @@ function|f10|stable sql attribute|public|total|SELECT sum(x) FROM b
 function|f11|volatile sql|public|ping|BEGIN UPDATE a SET x = 1; PERFORM pong(); END
 function|f12|volatile sql|public|pong|BEGIN UPDATE b SET x = 1; PERFORM ping(); END
 function|f13|stable sql|public|hides_write|SELECT long_one()
+function|f14|volatile sql|public|hides_ddl|SELECT migrate()
 )";
 
 std::string names_of(const TableSet &set, const CatalogFacts &facts) {
@@ -126,6 +127,7 @@ void a_parse_tree_leads_to_the_tables(void **) {
         {"TABLE nobody_knows", "*", ""},
         {"TABLE pg_class", "*", ""},
         {"EXPLAIN DELETE FROM a", "*", ""},
+        {"SELECT json_value(x, '$.a'), json_array(1) FROM a", "a", ""},
         {"SELECT nobody_knows()", "*", "*"},
     };
     const auto classify = [](const char *sql) { return classify_text(sql, {}); };
@@ -194,7 +196,7 @@ void functions_with_ddl_for_others_have_the_catalog_read_again(void **) {
     CatalogFacts facts(1);
     test::load_rows(facts, kCatalog);
     const uint32_t temporary = facts.effects_of(classify_text("SELECT scratch()", {}));
-    const uint32_t permanent = facts.effects_of(classify_text("SELECT migrate()", {}));
+    const uint32_t permanent = facts.effects_of(classify_text("SELECT hides_ddl()", {}));
     const uint32_t hidden = facts.effects_of(classify_text("SELECT hides_write()", {}));
     assert_int_equal(temporary & kDdl, 0);
     assert_int_equal(permanent & kDdl, kDdl);

@@ -3,6 +3,7 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "common/clock.h"
 #include "common/log.h"
 
 #include <algorithm>
@@ -14,6 +15,7 @@ namespace {
 
 // A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
 constexpr int64_t kLoginSettingsHoldMs = 8000;
+constexpr int64_t kCheckLateMs = 1000;
 
 // See FunctionChecksShm.
 uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
@@ -143,7 +145,13 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
     const std::vector<std::string> names = std::move(answer.custom_settings);
     const FunctionWatch::Change change =
         known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));
-    if (facts_differ && !known.facts_loading && (primary || change.any)) {
+    // A standby's digest also differs while it is behind, so it counts only if the primary is not being checked.
+    const bool decides = primary || primary_ < 0 || worker_.now_ms() > known.functions.due_ms(primary_) + kCheckLateMs;
+    if (facts_differ && !known.facts_loading && decides) {
+        if (known.facts_generation == known.version.facts.load(std::memory_order_acquire)) {
+            // The DDL has bypassed pgbalancer. Writes since then may have changed tables that were not marked.
+            mark_whole_database(worker_.table_marks(), known.facts, monotonic_now_us());
+        }
         known.facts_generation = UINT64_MAX;
         known.facts_wanted = true;
     }

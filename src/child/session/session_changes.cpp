@@ -111,7 +111,7 @@ void Session::note_changed_tables(const Classification &what, const StatementTab
         (tables.writes_unlisted && !std::ranges::all_of(what.written, is_listed_or_temporary))) {
         changed.add_unknown();
     }
-    lease_.may_have_made_code |= tables.changed.unknown() && facts.loaded();
+    lease_.may_have_made_code |= tables.changed.unknown() || (!facts.loaded() && !what.functions.empty());
 }
 
 void Session::note_unknown_change() {
@@ -209,8 +209,7 @@ void Session::publish_ddl() {
     if (std::exchange(lease_.changes_catalog, false)) {
         known.version.facts.fetch_add(1, std::memory_order_acq_rel);
         // Covers the writes that other workers have acknowledged by the old facts until now.
-        worker_.table_marks().raise(known.facts.unknown_change_key(), monotonic_now_us());
-        worker_.table_marks().raise(known.facts.any_change_key(), monotonic_now_us());
+        mark_whole_database(worker_.table_marks(), known.facts, monotonic_now_us());
     }
 }
 

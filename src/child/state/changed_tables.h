@@ -12,6 +12,11 @@
 
 namespace pgbalancer {
 
+inline void mark_whole_database(TableMarksShm &marks, const CatalogFacts &facts, int64_t time_us) {
+    marks.raise(facts.unknown_change_key(), time_us);
+    marks.raise(facts.any_change_key(), time_us);
+}
+
 // Belongs to the server connection, so that an idle session needs no memory for it.
 struct ChangedTables {
     TableSet tables;
