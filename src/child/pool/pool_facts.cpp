@@ -50,7 +50,9 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     if (save_numbers(server, nullptr)) {
         return; // it takes long, and its owner may draw elsewhere meanwhile
     }
-    if (known.facts_wait_for_budget() && !worker_.shared().take_catalog_time(worker_.now_ms(), known.cost_ms)) {
+    // Facts that have only expired are still in use, and those of many databases expire together. They pay double.
+    const int64_t cost_ms = known.cost_ms * (known.facts.loaded() && known.facts_generation == generation ? 2 : 1);
+    if (known.facts_wait_for_budget() && !worker_.shared().take_catalog_time(worker_.now_ms(), cost_ms)) {
         known.retry_ms = worker_.now_ms() + kBudgetRetryMs;
         return;
     }
