@@ -61,8 +61,8 @@ def held(session_directory, paused):
     with connected(balancer, "shop") as client:
         client.query("DO $$BEGIN EXECUTE 'DELETE FROM ' || 't' || 0; END$$")
         before = reads_without_table(balancer, "shop")
-        # Reads have another reason while the catalog is read again.
-        await_condition(lambda: client.rows("TABLE t0") == [] and reads_without_table(balancer, "shop") >= before + 5, what="5 reads")
+        # The read names no table: a table's own mark can be newer than that of the whole database.
+        await_condition(lambda: client.rows("SELECT 1") and reads_without_table(balancer, "shop") >= before + 5, what="5 reads")
     yield balancer
     balancer.stop()
 
