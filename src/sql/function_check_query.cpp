@@ -19,8 +19,8 @@ namespace {
 
 // Temporary objects are left out: only their own session can use them, and some applications make them all the time.
 // Numbers in it: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace; functions 1646 to 1653 carry out the actions of
-// foreign keys. Keep it short: the catalog query follows it, and
-// pg_stat_activity shows only the first kilobyte of both.
+// foreign keys. Keep it short: the catalog query follows it, and pg_stat_activity shows only the first kilobyte of
+// both.
 constexpr std::string_view kDigestQuery = R"sql(
 SET LOCAL statement_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
 SELECT 'functions', concat(count(*), ' ', sum(version::text::bigint)), ''
