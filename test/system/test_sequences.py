@@ -407,6 +407,9 @@ def test_functions_ask_for_anything_where_connections_suffice(make_balancer, clu
     balancer = make_balancer(num_init_children=1, max_pool=3)
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(connected(balancer, foreign)) for _ in range(3)]
+        for statement in ("BEGIN; SELECT 1", "COMMIT"):  # a session waits only 200 ms for a connection to be opened
+            for client in clients:
+                client.query(statement)
         for number in range(12):
             for client in clients:
                 client.query(f"INSERT INTO serials (a) VALUES ({number})")
