@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// However much DDL goes by, one worker reads one database's facts for no more than a tenth of the time.
+// However much DDL goes by, the catalog queries of one worker and database take at most a tenth of a server core.
 constexpr int64_t kFactsTimeShare = 10;
 // Who asks for numbers where there are none would have them read again and again.
 constexpr int64_t kFactsBelievedMs = 1000;
@@ -31,7 +31,7 @@ void Database::finish_facts(int64_t now_ms) {
     facts_ms = now_ms;
     cost_ms = std::clamp<int64_t>(now_ms - asked_ms, 1, kQueryMs + static_cast<int64_t>(facts.rows()) / kRowsPerMs);
     unjudged = 0;
-    retry_ms = std::max(retry_ms, asked_ms + kFactsTimeShare * (now_ms - asked_ms));
+    retry_ms = std::max(retry_ms, asked_ms + kFactsTimeShare * cost_ms);
 }
 
 void Database::abandon_facts() {
