@@ -173,6 +173,8 @@ def test_the_last_of_three_reads_and_does_not_write(ordinary_peers):
         with pytest.raises(psycopg.Error) as lost:
             client.execute("COMMIT")
         assert lost.value.sqlstate == "40001"
+        route = "EXPLAIN ROUTE SELECT count(*) FROM written"
+        wait_for(lambda: client.execute(route).fetchone()[3] == "standby", 20, "the standbys show the last writes")
         for _ in range(10):
             assert count(client, -1) == 0 and role(client) == "standby"
         assert last.query("SELECT count(*) FROM written WHERE n = -1", dbname="postgres") == [(0,)], "also who comes now"
