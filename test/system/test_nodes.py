@@ -189,7 +189,8 @@ def test_nodes_come_and_go_with_a_reload(balancer, pair):
         balancer.write_conf(backend_hostname1=None, backend_port1=None)
         ctl(balancer, "reload")
         assert nodes(balancer) == {0: "up", 5: "up"}
-        assert readers(pair, connection) == {2}
+        assert 1 not in readers(pair, connection)
+        await_condition(lambda: readers(pair, connection) == {2}, what="the remaining standby's settings are compared again")
         assert "no such node" in ctl(balancer, "attach", 1, code=1)
         # Its number may be given to another server, and it may have another.
         balancer.write_conf(backend_port5=pair.standbys[0].port)
