@@ -138,7 +138,7 @@ struct Route {
     // too far behind just now. -1: no choice was made that is to be kept. See note_route().
     int16_t chosen = -1;
     bool by_preference = false; // how it was chosen
-    TableKey table = kNoTable;  // whose last change keeps the read on the primary
+    TableKey table = kNoTable;  // the table that keeps the read on the primary
 };
 
 // `global_mark_us`: with read_your_writes = global the newest write acknowledged to any session, else 0. `random` is

@@ -44,7 +44,8 @@ void Session::note_changes(const StatementRef &statement, uint32_t effects, std:
         if (need.changes) {
             note_changed_tables(what, statement->tables(facts));
         }
-        // A stable function whose text tells nothing may write, if a standby has refused it. So may a temporary view.
+        // Two kinds of read may write any table: one with unknown tables that a standby has refused, and one in a
+        // session that has a temporary view or function.
         if ((need.why == RouteReason::refused && statement->tables(facts).read.unknown()) ||
             (has_temporary_code() && !what.relations.empty())) {
             note_unknown_change();

@@ -22,7 +22,7 @@ using TableKey = uint32_t;
 // Marks changes that concern all databases. Every read checks it.
 inline constexpr TableKey kAllDatabases = 0;
 
-// Tables whose keys fall on the same entry share a mark. That sends more reads to the primary, never fewer.
+// Two tables may hash to the same entry and share a mark. A shared mark can only send more reads to the primary.
 class TableMarksShm {
   public:
     // A mark is rounded up to the end of its millisecond. Most commits then find the value that they would write, and
@@ -46,7 +46,7 @@ class TableMarksShm {
 // Reads that ran on the primary because no standby showed the last change of a table.
 struct HeldReads {
     std::string database;
-    std::string table; // empty: a change or a read whose tables are not known
+    std::string table; // empty if a mark of the whole database held the reads, or the name is not ASCII
     uint64_t reads = 0;
 };
 
@@ -76,7 +76,7 @@ class HeldReadsShm {
     std::array<SeqlockShm<Names>, kEntries> names_;
 };
 
-// Workers raise these after DDL in a database. Databases whose names fall on the same entry share them.
+// Counters that workers raise after DDL in one database. Two databases may hash to the same entry and share it.
 struct CatalogVersionShm {
     std::atomic<uint64_t> facts;     // the catalog facts must be read again
     std::atomic<uint64_t> functions; // raised before `facts` if a function or trigger may have been created or replaced
