@@ -12,14 +12,6 @@ namespace {
 // A longer text is none of these statements. It also bounds the depth of the tree.
 constexpr size_t kLongestText = 4096;
 
-std::optional<ParseTree> parse_short(std::string_view sql) {
-    return sql.size() <= kLongestText ? ParseTree::parse(std::string(sql)) : std::nullopt;
-}
-
-const PgQuery__Node *only_statement(const std::optional<ParseTree> &tree) {
-    return tree && tree->root().n_stmts == 1 ? tree->root().stmts[0]->stmt : nullptr;
-}
-
 bool is_kind(const PgQuery__Node *node, PgQuery__Node__NodeCase kind) {
     return node != nullptr && node->node_case == kind;
 }
@@ -84,11 +76,8 @@ const PgQuery__DefElem *option_named(std::span<PgQuery__Node *const> options, st
     return nullptr;
 }
 
-} // namespace
-
-std::optional<BackendSignal> read_backend_signal(std::string_view sql) {
-    const auto tree = parse_short(sql);
-    const PgQuery__ResTarget *column = only_column(only_statement(tree));
+std::optional<BackendSignal> backend_signal_in(const PgQuery__Node *node) {
+    const PgQuery__ResTarget *column = only_column(node);
     if (column == nullptr || !is_kind(column->val, PG_QUERY__NODE__NODE_FUNC_CALL)) {
         return std::nullopt;
     }
@@ -106,10 +95,8 @@ std::optional<BackendSignal> read_backend_signal(std::string_view sql) {
     return signal;
 }
 
-std::optional<DatabaseCommand> read_database_command(std::string_view sql) {
+std::optional<DatabaseCommand> database_command_in(const PgQuery__Node *node) {
     using Does = DatabaseCommand::Does;
-    const auto tree = parse_short(sql);
-    const PgQuery__Node *node = only_statement(tree);
     if (is_kind(node, PG_QUERY__NODE__NODE_DROPDB_STMT)) {
         const PgQuery__DropdbStmt &stmt = *node->dropdb_stmt;
         const bool force = option_named({stmt.options, stmt.n_options}, "force") != nullptr;
@@ -132,6 +119,16 @@ std::optional<DatabaseCommand> read_database_command(std::string_view sql) {
         return DatabaseCommand{Does::copy, std::string(named ? word_of(option->arg) : "template1")};
     }
     return std::nullopt;
+}
+
+} // namespace
+
+std::optional<BackendSignal> read_backend_signal(std::string_view sql) {
+    return sql.size() <= kLongestText ? read_only_statement(std::string(sql), backend_signal_in) : std::nullopt;
+}
+
+std::optional<DatabaseCommand> read_database_command(std::string_view sql) {
+    return sql.size() <= kLongestText ? read_only_statement(std::string(sql), database_command_in) : std::nullopt;
 }
 
 } // namespace pgbalancer

@@ -7,7 +7,6 @@
 #include "sql/statement_classifier.h"
 
 #include <algorithm>
-#include <span>
 #include <string>
 #include <string_view>
 
@@ -96,17 +95,8 @@ Classification unknown() {
     return what;
 }
 
-Classification classify_canonical(const CanonicalText &canonical) {
-    if (canonical.too_long || canonical.text.size() > kLongestParsed || canonical.nesting > kDeepestParsed ||
-        canonical.text.size() * canonical.nesting > kMostCopied) {
-        return unknown();
-    }
-    const auto tree = ParseTree::parse(canonical.text);
-    if (!tree) {
-        return unknown();
-    }
+Classification classify_statements(ParsedStatements statements) {
     Classification what;
-    const std::span<PgQuery__RawStmt *const> statements(tree->root().stmts, tree->root().n_stmts);
     StatementClassifier classifier(what);
     what.only_queries = true;
     for (const PgQuery__RawStmt *raw : statements) {
@@ -138,6 +128,15 @@ Classification classify_canonical(const CanonicalText &canonical) {
     what.pooler_setting =
         what.pooler_setting || (what.only_queries && (what.effects & (kSetsSetting | kSetsLocally)) != 0);
     tidy(what);
+    return what;
+}
+
+Classification classify_canonical(const CanonicalText &canonical) {
+    Classification what = unknown();
+    if (!canonical.too_long && canonical.text.size() <= kLongestParsed && canonical.nesting <= kDeepestParsed &&
+        canonical.text.size() * canonical.nesting <= kMostCopied) {
+        read_parse_tree(canonical.text, [&what](ParsedStatements parsed) { what = classify_statements(parsed); });
+    }
     return what;
 }
 

@@ -1,30 +1,32 @@
-// parse_tree.h: libpg_query behind an owning type. The only file that calls the library.
+// parse_tree.h: parses a text with libpg_query. The only file that calls the library.
 //
-// The library recurses over what it parses, with the stack of whoever calls it and without a limit on most of its way:
-// bound the nesting first (see nesting.h). Costs 10 µs for a trivial statement and 60 µs for a join. Any process.
+// The library recurses over what it parses, on the caller's stack and mostly without a limit: bound the nesting first
+// (nesting_meter.h). Any process, one thread.
 #pragma once
 
-#include <optional>
+#include <functional>
 #include <pg_query/pg_query.pb-c.h>
+#include <span>
 #include <string>
 #include <utility>
 
 namespace pgbalancer {
 
-class ParseTree {
-  public:
-    // No value where PostgreSQL 15's grammar refuses the text.
-    [[nodiscard]] static std::optional<ParseTree> parse(const std::string &sql);
+using ParsedStatements = std::span<PgQuery__RawStmt *const>;
 
-    ParseTree(ParseTree &&other) noexcept : root_(std::exchange(other.root_, nullptr)) {}
-    ParseTree &operator=(ParseTree &&) = delete;
-    ~ParseTree();
+// Calls `reader` with the statements of the text, unless the library's grammar refuses it. The tree is valid only
+// during that call. The reader must not parse another text.
+void read_parse_tree(const std::string &sql, const std::function<void(ParsedStatements)> &reader);
 
-    const PgQuery__ParseResult &root() const { return *root_; }
-
-  private:
-    explicit ParseTree(PgQuery__ParseResult *root) : root_(root) {}
-    PgQuery__ParseResult *root_;
-};
+// What `reader` makes of a text that is one statement. For any other text, a value-initialized result.
+template <class Reader> auto read_only_statement(const std::string &sql, Reader reader) {
+    decltype(reader(std::declval<const PgQuery__Node *>())) result{};
+    read_parse_tree(sql, [&](ParsedStatements statements) {
+        if (statements.size() == 1 && statements[0]->stmt != nullptr) {
+            result = reader(statements[0]->stmt);
+        }
+    });
+    return result;
+}
 
 } // namespace pgbalancer

@@ -40,21 +40,20 @@ SettingCommand command_of(const PgQuery__VariableSetStmt &stmt) {
     return command;
 }
 
+std::optional<SettingCommand> setting_command_in(const PgQuery__Node *node) {
+    if (node->node_case == PG_QUERY__NODE__NODE_VARIABLE_SET_STMT) {
+        return command_of(*node->variable_set_stmt);
+    }
+    if (node->node_case == PG_QUERY__NODE__NODE_VARIABLE_SHOW_STMT) {
+        return SettingCommand{.name = lower_case(text_of(node->variable_show_stmt->name)), .value = {}};
+    }
+    return std::nullopt;
+}
+
 } // namespace
 
 std::optional<SettingCommand> read_setting_command(std::string_view sql) {
-    const auto tree = sql.size() <= kLongestCommand ? ParseTree::parse(std::string(sql)) : std::nullopt;
-    if (!tree || tree->root().n_stmts != 1 || tree->root().stmts[0]->stmt == nullptr) {
-        return std::nullopt;
-    }
-    const PgQuery__Node &node = *tree->root().stmts[0]->stmt;
-    if (node.node_case == PG_QUERY__NODE__NODE_VARIABLE_SET_STMT) {
-        return command_of(*node.variable_set_stmt);
-    }
-    if (node.node_case == PG_QUERY__NODE__NODE_VARIABLE_SHOW_STMT) {
-        return SettingCommand{.name = lower_case(text_of(node.variable_show_stmt->name)), .value = {}};
-    }
-    return std::nullopt;
+    return sql.size() <= kLongestCommand ? read_only_statement(std::string(sql), setting_command_in) : std::nullopt;
 }
 
 } // namespace pgbalancer
