@@ -117,12 +117,18 @@ void KnownTexts::keep(std::string_view sql, LexRules rules, uint32_t digest, con
     if (digest == 0 || std::exchange(place.seen, digest) != digest) {
         return;
     }
+    if (place.pause > 0) {
+        place.pause--;
+        return;
+    }
     auto text = std::make_unique<Text>();
     text->statement = statement;
     text->rules = rules;
     text->sql = sql;
     IntegersOf integers(*text);
-    if (scan_tokens(text->sql, rules, integers) && integers.fit()) {
+    const bool fits = scan_tokens(text->sql, rules, integers) && integers.fit();
+    place.pause = !fits || place.kept == digest ? kPause : 0;
+    if (fits) {
         place.text = std::move(text);
         place.kept = digest;
     }

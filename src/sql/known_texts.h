@@ -29,6 +29,9 @@ class KnownTexts {
     static constexpr size_t kShortest = 16; // a shorter one is read as quickly
     static constexpr size_t kLongest = 4096;
     static constexpr size_t kMostIntegers = 16;
+    // After keep() has scanned a text. Texts that share a digest, or have too many integers, would be scanned each
+    // time.
+    static constexpr uint8_t kPause = 63;
 
     struct Range {
         uint16_t begin;
@@ -46,6 +49,7 @@ class KnownTexts {
     struct Place {
         uint32_t kept = 0; // the digest of `text`
         uint32_t seen = 0; // of the last that was not kept
+        uint8_t pause = 0; // so many more calls of keep() for this place do nothing
         std::unique_ptr<Text> text;
     };
     class IntegersOf;

@@ -5,8 +5,8 @@
 #include "sql/known_texts.h"
 
 #include <algorithm>
-#include <bit>
 #include <string>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -69,28 +69,24 @@ void CachedStatement::keep_verdict(const CatalogFacts &facts, uint32_t rules, ui
 }
 
 StatementCache::StatementCache(size_t max_entries)
-    : known_texts_(std::make_unique<KnownTexts>()), sets_(std::bit_floor(std::max<size_t>(max_entries / kWays, 1))),
-      mask_(sets_.size() - 1) {}
+    : known_texts_(std::make_unique<KnownTexts>()), capacity_(std::max<size_t>(max_entries, 8)) {}
 
 StatementCache::~StatementCache() = default;
 
-// A free place, or the first one the hand meets that was not hit since it last came by.
-size_t StatementCache::place_for(Set &set) {
-    for (size_t way = 0; way < kWays; ++way) {
-        if (!set.statements[way]) {
-            return way;
-        }
+// In a full cache the new entry replaces the first one that was not hit since the hand last passed it.
+void StatementCache::insert(const Fingerprint &key, const StatementRef &statement) {
+    Entries::value_type *entry = &*entries_.emplace(key, Entry{.statement = statement}).first;
+    if (clock_.size() < capacity_) {
+        clock_.push_back(entry);
+        return;
     }
-    for (;;) {
-        const size_t way = set.hand;
-        set.hand = static_cast<uint8_t>((way + 1) % kWays);
-        const auto bit = static_cast<uint8_t>(1U << way);
-        if ((set.used_since & bit) == 0) {
-            ++counters_.evictions;
-            return way;
-        }
-        set.used_since = static_cast<uint8_t>(set.used_since & ~bit);
+    while (std::exchange(clock_[hand_]->second.used, false)) {
+        hand_ = (hand_ + 1) % capacity_;
     }
+    const Fingerprint evicted = std::exchange(clock_[hand_], entry)->first;
+    entries_.erase(evicted);
+    hand_ = (hand_ + 1) % capacity_;
+    ++counters_.evictions;
 }
 
 StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
@@ -104,14 +100,12 @@ StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
         ++counters_.uncached;
         return StatementRef(new CachedStatement(classify_text(sql, rules)));
     }
-    Set &set = sets_[key->low & mask_];
-    for (size_t way = 0; way < kWays; ++way) {
-        if (set.keys[way] == *key && set.statements[way]) {
-            ++counters_.hits;
-            set.used_since = static_cast<uint8_t>(set.used_since | 1U << way);
-            known_texts_->keep(sql, rules, digest, set.statements[way]);
-            return set.statements[way];
-        }
+    if (const auto known = entries_.find(*key); known != entries_.end()) {
+        Entry &entry = known->second;
+        ++counters_.hits;
+        entry.used = true;
+        known_texts_->keep(sql, rules, digest, entry.statement);
+        return entry.statement;
     }
     StatementRef statement(new CachedStatement(classify_text(sql, rules)));
     if (footprint(statement->what()) > kLargestKept) {
@@ -119,10 +113,7 @@ StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
         return statement;
     }
     ++counters_.misses;
-    const size_t way = place_for(set);
-    set.keys[way] = *key;
-    set.statements[way] = statement;
-    set.used_since = static_cast<uint8_t>(set.used_since & ~(1U << way));
+    insert(*key, statement);
     return statement;
 }
 

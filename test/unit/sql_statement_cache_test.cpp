@@ -80,11 +80,19 @@ void the_cache_is_bounded(void **) {
         (void)cache.classify(text_number(i), {});
     }
     const auto filled = cache.counters();
-    assert_int_equal(capacity, 64);
+    assert_int_equal(capacity, 100);
     assert_int_equal(filled.misses, 1000);
-    assert_true(filled.evictions >= 1000 - 64);
+    assert_int_equal(filled.evictions, 900);
     assert_int_equal(StatementCache(0).capacity(), 8);
     assert_int_equal(StatementCache(8192).capacity(), 8192);
+}
+
+void as_many_statements_as_its_size_are_all_kept(void **) {
+    StatementCache cache(1000);
+    for (int i = 0; i < 2000; ++i) {
+        (void)cache.classify(text_number(i % 1000), {});
+    }
+    assert_int_equal(cache.counters().hits, 1000);
 }
 
 void what_is_used_outlives_what_is_not(void **) {
@@ -148,11 +156,16 @@ void effects_follow_the_facts(void **) {
 
 int main() {
     const CMUnitTest tests[] = {
-        cmocka_unit_test(one_statement_is_parsed_once),      cmocka_unit_test(what_the_lexer_doubts_is_not_kept),
-        cmocka_unit_test(what_the_parser_refuses_is_kept),   cmocka_unit_test(the_settings_of_a_text_are_part_of_it),
-        cmocka_unit_test(large_results_are_not_kept),        cmocka_unit_test(the_cache_is_bounded),
-        cmocka_unit_test(what_is_used_outlives_what_is_not), cmocka_unit_test(references_outlive_eviction_and_cache),
+        cmocka_unit_test(one_statement_is_parsed_once),
+        cmocka_unit_test(what_the_lexer_doubts_is_not_kept),
+        cmocka_unit_test(what_the_parser_refuses_is_kept),
+        cmocka_unit_test(the_settings_of_a_text_are_part_of_it),
+        cmocka_unit_test(large_results_are_not_kept),
+        cmocka_unit_test(the_cache_is_bounded),
+        cmocka_unit_test(what_is_used_outlives_what_is_not),
+        cmocka_unit_test(references_outlive_eviction_and_cache),
         cmocka_unit_test(effects_follow_the_facts),
+        cmocka_unit_test(as_many_statements_as_its_size_are_all_kept),
     };
     return cmocka_run_group_tests(tests, nullptr, nullptr);
 }

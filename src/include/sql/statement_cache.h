@@ -15,6 +15,7 @@
 #include <cstdint>
 #include <memory>
 #include <string_view>
+#include <unordered_map>
 #include <utility>
 #include <vector>
 
@@ -99,7 +100,7 @@ class StatementCache {
         uint64_t uncached = 0;  // not kept: lexically doubtful (and not parsed), or too large to keep
     };
 
-    // Keeps at most max_entries (rounded down to a power of two, at least eight).
+    // Keeps at most max_entries (at least eight).
     explicit StatementCache(size_t max_entries);
     ~StatementCache();
     StatementCache(const StatementCache &) = delete;
@@ -109,23 +110,25 @@ class StatementCache {
     [[nodiscard]] StatementRef classify(std::string_view sql, LexRules rules);
 
     const Counters &counters() const { return counters_; }
-    size_t capacity() const { return sets_.size() * kWays; }
+    size_t capacity() const { return capacity_; }
 
   private:
-    // Eight places for a fingerprint, chosen by its low bits; the victim among them by second chance.
-    static constexpr size_t kWays = 8;
-    struct Set {
-        std::array<Fingerprint, kWays> keys;
-        std::array<StatementRef, kWays> statements;
-        uint8_t used_since = 0; // one bit per way: hit since the hand last passed
-        uint8_t hand = 0;
+    struct Entry {
+        StatementRef statement;
+        bool used = false; // since the hand last passed it
     };
-    size_t place_for(Set &set);
+    struct LowBits {
+        size_t operator()(const Fingerprint &key) const noexcept { return key.low; }
+    };
+    using Entries = std::unordered_map<Fingerprint, Entry, LowBits>;
+    void insert(const Fingerprint &key, const StatementRef &statement);
 
     std::unique_ptr<KnownTexts> known_texts_;
     FingerprintKey key_;
-    std::vector<Set> sets_;
-    size_t mask_;
+    size_t capacity_;
+    Entries entries_;
+    std::vector<Entries::value_type *> clock_; // all entries, in the order in which the hand passes them
+    size_t hand_ = 0;
     Counters counters_;
 };
 
