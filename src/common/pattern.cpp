@@ -1,5 +1,6 @@
 #include "common/pattern.h"
 
+#include <algorithm>
 #include <optional>
 #include <regex.h>
 
@@ -47,6 +48,18 @@ bool Pattern::matches(std::string_view text) const {
     regmatch_t range{.rm_so = 0, .rm_eo = static_cast<regoff_t>(text.size())};
     const char *const start = text.data() == nullptr ? "" : text.data();
     return regexec(&compiled_->regex, start, 1, &range, REG_STARTEND) == 0;
+}
+
+PatternList::PatternList(const std::vector<std::string> &expressions, Pattern::Case how) {
+    for (const std::string &expression : expressions) {
+        if (auto pattern = Pattern::compile(expression, how)) {
+            patterns_.push_back(std::move(*pattern));
+        }
+    }
+}
+
+bool PatternList::matches(std::string_view text) const {
+    return std::ranges::any_of(patterns_, [text](const Pattern &pattern) { return pattern.matches(text); });
 }
 
 } // namespace pgbalancer

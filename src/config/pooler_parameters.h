@@ -328,6 +328,11 @@ inline constexpr Parameter kPooler[] = {
      "An application is who starts with the same settings, such as application_name. If others wait, the connection is given "
      "up, and pgbalancer remembers the numbers. Turn it off if none asks for them in a later transaction than the one that "
      "moved the sequence."},
+    {"stateless_function_list", behaviour, PatternsType{&Config::stateless_function_list, PatternKind::names}, "", kReload,
+     "Functions that leave nothing in a session, although their texts do not show it. No probe follows their calls.",
+     "Names with or without schema. This is for functions with dynamic SQL, or in other languages than SQL and PL/pgSQL; SHOW "
+     "POOL_PROBES names them. If a listed function does change a setting, take a session lock or create a temporary table, other "
+     "sessions meet that. Clients must not ask currval() or lastval() for the values that a listed function draws."},
     {"prepared_statement_cache_size", behaviour, IntType{&Config::prepared_statement_cache_size, 1, 65536}, "256", kReload,
      "Prepared statements kept on one server connection; the least recently used goes first.",
      "Clients may prepare any number: what is not on the connection they get is prepared again there. A change applies to "

@@ -4,6 +4,7 @@
 #include "sql/catalog_graph.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -43,7 +44,9 @@ CatalogFacts::CatalogFacts(uint32_t number, std::string_view database)
 
 CatalogFacts::~CatalogFacts() = default;
 
-void CatalogFacts::begin() { loading_ = std::make_unique<CatalogGraph>(database_hash_); }
+void CatalogFacts::begin(FunctionFilter is_stateless) {
+    loading_ = std::make_unique<CatalogGraph>(database_hash_, std::move(is_stateless));
+}
 
 void CatalogFacts::add_row(const CatalogRow &row) {
     if (loading_) {
@@ -75,7 +78,37 @@ uint32_t CatalogFacts::effects_of(const Classification &what) const {
                (user_relation && what.writes_relations ? kSerialInsert : kNoEffect) |
                (known_effects(what) & (kResetsInside | kPinSession | kDdl));
     }
-    return known_effects(what);
+    // In a statement's effects, kPinSequence says that its own text names the sequence.
+    const uint32_t effects = known_effects(what);
+    return (effects & kPinSequence) != 0 ? (effects & ~kPinSequence) | kSerialInsert | kRunsCode : effects;
+}
+
+std::string_view CatalogFacts::opaque_function(const Classification &what) const {
+    uint32_t cause = 0;
+    const auto search = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, uint32_t offset) {
+        for (const std::string &name : names) {
+            const CatalogUse *use = find(index, name, offset);
+            cause = cause == 0 && use != nullptr ? use->cause : cause;
+        }
+    };
+    search(names_.functions, what.functions, 0);
+    search(names_.functions, what.builtins, 0);
+    search(names_.relations, what.relations, 0);
+    if (what.writes_relations) {
+        search(names_.relations, what.relations, kForWriting);
+    }
+    search(names_.operators, what.operators, 0);
+    search(names_.types, what.types, 0);
+    for (const uint32_t hash : what.attributes) {
+        const auto known = names_.attributes.find(hash);
+        cause = cause == 0 && known != names_.attributes.end() ? names_.uses[known->second].cause : cause;
+    }
+    for (const std::string &name : what.functions) {
+        if (cause == 0 && !knows_function(name)) {
+            return name;
+        }
+    }
+    return cause != 0 ? names_.causes[cause] : opaque_function_of_all();
 }
 
 bool CatalogFacts::knows_function(std::string_view name) const {
@@ -132,9 +165,11 @@ uint32_t CatalogFacts::known_effects(const Classification &what) const {
         const CatalogUse *writing = find(names_.relations, name, kForWriting);
         effects |= writing != nullptr ? writing->effects & written : kNoEffect;
     }
+    // A temporary table, or one that was made past pgbalancer, may have any default, domain or check.
+    const uint32_t of_unlisted = kSerialInsert | (ever_loaded() ? names_.uses[names_.defaults].effects & kOpaque : 0);
     for (const std::string &name : what.filled) {
         const CatalogUse *writing = find(names_.relations, name, kForWriting);
-        effects |= writing != nullptr ? writing->effects : has_system_schema(name) ? kNoEffect : kSerialInsert;
+        effects |= writing != nullptr ? writing->effects : has_system_schema(name) ? kNoEffect : of_unlisted;
     }
     return effects;
 }
@@ -150,7 +185,7 @@ uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
         }
     }
     const bool may_use_unnamed = what.computes || !what.relations.empty() || !what.functions.empty();
-    if ((names_.event_triggers && (what.effects & kDdl) != 0) ||
+    if ((names_.event_triggers && ((what.effects & kDdl) != 0 || what.has_relation_ddl())) ||
         (may_use_unnamed && (names_.unnamed.effects & kOpaque) != 0)) {
         effects |= kHarm;
     }

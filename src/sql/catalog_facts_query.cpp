@@ -85,6 +85,8 @@ stored(object, tree) AS MATERIALIZED (
                                           AND classid = 'pg_class'::regclass OFFSET 0) d
              WHERE t.typdefaultbin IS NOT NULL AND t.oid >= 16384
   UNION ALL SELECT 'f' || oid, to_jsonb(p.*) ->> 'prosqlbody' FROM pg_proc p WHERE oid >= 16384 AND prosrc = ''
+  UNION ALL SELECT 'f' || oid, proargdefaults::text FROM pg_proc WHERE oid >= 16384 AND proargdefaults IS NOT NULL
+  UNION ALL SELECT 'w' || tgrelid, tgqual::text FROM pg_trigger WHERE tgqual IS NOT NULL
 ),
 found(kind, object, detail, schema, name, text) AS (
   SELECT 'relation', 'r' || oid, concat(relkind, relpersistence), relnamespace, relname::text, ''
@@ -100,9 +102,8 @@ found(kind, object, detail, schema, name, text) AS (
            CASE WHEN 'internal'::regtype = ANY (p.proargtypes) THEN 'support' END,
            CASE WHEN p.pronargs >= 1 AND p.pronargs - p.pronargdefaults <= 1
                  AND (SELECT typtype IN ('c', 'p', 'd') FROM pg_type WHERE oid = p.proargtypes[0]) THEN 'attribute' END,
-           CASE WHEN p.prolang = 13 THEN (
-             SELECT 'extension=' || e.extname FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid
-              WHERE d.classid = 'pg_proc'::regclass AND d.objid = p.oid AND d.deptype = 'e' AND e.extname ~ '^[a-z0-9_-]+$') END),
+           (SELECT (SELECT 'extension=' || extname FROM pg_extension WHERE oid = d.refobjid AND extname ~ '^[a-z0-9_-]+$')
+              FROM pg_depend d WHERE d.classid = 'pg_proc'::regclass AND d.objid = p.oid AND d.deptype = 'e')),
          p.pronamespace, p.proname,
          substr(CASE WHEN p.prolang > 13 AND p.oid >= 16384 THEN p.prosrc ELSE '' END,
                 generate_series(1, greatest(length(p.prosrc), 1), 50000), 50000)

@@ -15,21 +15,21 @@ namespace {
 
 // Becomes kDdl for every user of the function. DDL in dynamic SQL counts only for a statement that calls the function
 // itself: a trigger that creates a partition now and then must not have the catalog read after each row.
-constexpr uint32_t kStaticDdl = 1U << 31;
+constexpr uint32_t kStaticDdl = kChain; // a bit that no object has
 
-// The effects that pass along an edge.
-constexpr uint32_t kToAnyUser = kOpaque | kResetsInside | kStaticDdl;
+// The effects that pass along an edge. kPinSequence means that code draws from a sequence, kSerialInsert that a default
+// or a view does.
+constexpr uint32_t kToAnyUser = kOpaque | kRunsCode | kPinSequence | kResetsInside | kStaticDdl;
 constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert;
 constexpr uint32_t kToReader = kToWriter | kNodeBound | kNow;
-// A word in a function's text may mean something else, so only what no probe could find passes.
-constexpr uint32_t kToNamingFunction = kResetsInside | kReadsSequenceState | kStaticDdl;
+// A word in a function's text may mean something else. Whether the function needs the primary follows from its own
+// declaration.
+constexpr uint32_t kToBody = kOpaque | kPinSequence;
+constexpr uint32_t kToNamingFunction = kToBody | kResetsInside | kReadsSequenceState | kStaticDdl;
 constexpr uint32_t kToSharedName = ~uint32_t{0};
 
-uint32_t passed_effects(uint32_t effects, uint32_t passing) {
-    const bool hides_pin = (effects & ~passing & kPinSession) != 0 && (passing & kOpaque) != 0;
-    const bool asks_for_sequence = (effects & passing & kReadsSequenceState) != 0;
-    return (effects & passing) | (hides_pin || asks_for_sequence ? kOpaque : kNoEffect);
-}
+constexpr uint32_t kLeavesState = kOpaque | kPinSession;
+constexpr uint32_t kOfSession = kLeavesState | kMovesSequences;
 
 // Undoes encode(…, 'escape'): a backslash is doubled, and other bytes are \ooo.
 std::string unescaped(std::string_view text) {
@@ -75,7 +75,7 @@ void CatalogGraph::add_use(std::string_view user, std::string_view used) {
     if (user.empty() || user == used) {
         return;
     }
-    const uint32_t passing = user[0] == 'r' ? kToReader : user[0] == 'w' ? kToWriter : kToAnyUser;
+    const uint32_t passing = user[0] == 'r' ? kToReader : user[0] == 'w' || user[0] == 'f' ? kToWriter : kToAnyUser;
     const Vertex from = vertex_of(user);
     edges_.push_back({from, vertex_of(used), passing});
 }
@@ -164,10 +164,20 @@ void CatalogGraph::add_function(const CatalogRow &row) {
     const Vertex vertex = vertex_of(row.object);
     if (!function_ || function_->vertex != vertex) {
         judge_last_function();
-        function_ = {.vertex = vertex, .name = unescaped(row.name), .traits = std::string(row.detail), .text = {}};
+        function_ = {.vertex = vertex,
+                     .schema = unescaped(row.schema),
+                     .name = unescaped(row.name),
+                     .traits = std::string(row.detail),
+                     .text = {}};
         add_name(names_.functions, row, vertex);
     }
     function_->text += unescaped(row.text);
+}
+
+void CatalogGraph::make_opaque(Vertex vertex, uint32_t effects, std::string cause) {
+    names_.uses[vertex].effects |= effects;
+    names_.uses[vertex].cause = static_cast<uint32_t>(names_.causes.size());
+    names_.causes.push_back(std::move(cause));
 }
 
 void CatalogGraph::judge_last_function() {
@@ -176,6 +186,15 @@ void CatalogGraph::judge_last_function() {
     }
     const FunctionTraits traits(function_->traits);
     FunctionVerdict verdict = judge_function(traits, function_->name, function_->text);
+    std::string full_name = function_->schema + '.' + function_->name;
+    if (is_stateless_ && (is_stateless_(function_->name) || is_stateless_(full_name))) {
+        roles_[function_->vertex] |= kStateless;
+        verdict.effects |= (verdict.effects & kLeavesState) != 0 ? kRunsCode : kNoEffect;
+    } else if (traits.has_known_extension() && !traits.is_volatile && (verdict.effects & kLeavesState) == 0) {
+        roles_[function_->vertex] |= kStateless; // overloads of the names in its text may be opaque
+    } else if ((verdict.effects & kLeavesState) != 0) {
+        make_opaque(function_->vertex, verdict.effects, std::move(full_name));
+    }
     CatalogUse &use = names_.uses[function_->vertex];
     use.effects |= verdict.effects;
     names_.asks_sequences |= (verdict.effects & kReadsSequenceState) != 0;
@@ -190,7 +209,7 @@ void CatalogGraph::judge_last_function() {
         if (is_new) {
             known->second = add_vertices(false);
         }
-        edges_.push_back({known->second, function_->vertex, kOpaque});
+        edges_.push_back({known->second, function_->vertex, kOpaque | kRunsCode | kPinSequence});
     }
     if (!function_->text.empty()) {
         bodies_.emplace_back(function_->vertex, std::move(verdict));
@@ -217,12 +236,10 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
     const uint32_t effects = builtin_function_effects(row.name).value_or(kNoEffect);
     CatalogUse &use = names_.uses[vertex];
     if ((effects & (kOpaque | kPinAdvisoryLock | kPinSession)) != 0) {
-        use.effects |= kOpaque;
-    } else if ((effects & kReadsSequenceState) != 0) {
-        use.effects |= of_relation ? kSerialInsert : kOpaque;
-        names_.asks_sequences = true;
-    } else if ((effects & kPinSequence) != 0) {
-        use.effects |= of_relation ? kSerialInsert : kNoEffect;
+        make_opaque(vertex, kOpaque, std::string(row.name));
+    } else if ((effects & (kReadsSequenceState | kPinSequence)) != 0) {
+        use.effects |= of_relation ? kSerialInsert : kPinSequence;
+        names_.asks_sequences |= (effects & kReadsSequenceState) != 0;
     } else if (is_shown) {
         use.effects |= row.detail == "v" || (effects & kVolatile) != 0 ? kNodeBound : effects & (kNodeBound | kNow);
     }
@@ -235,9 +252,10 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
 void CatalogGraph::add_system_relation(const CatalogRow &row) {
     const Vertex vertex = vertex_of(row.object);
     CatalogUse &use = names_.uses[vertex];
-    if ((roles_[vertex] & kWrites) != 0) {
-        use.effects |= row.name == "pg_settings" ? kOpaque : kNoEffect; // a rule that updates it runs SET
-    } else {
+    if ((roles_[vertex] & kReads) == 0 && row.name == "pg_settings") { // a rule or function that updates it runs SET
+        make_opaque(vertex, kOpaque, "set_config");
+    }
+    if ((roles_[vertex] & kWrites) == 0) {
         use.effects |= builtin_relation_effects(row.name) & kNodeBound;
         use.read.add_unknown();
     }
@@ -269,14 +287,17 @@ void CatalogGraph::link_body(Vertex function, const FunctionVerdict &verdict) {
             }
         }
     };
-    link(names_.relations, body.relations, 0, kNoEffect);
-    link(names_.relations, body.written, 1, kNoEffect);
+    // An UPDATE fills in a default only if it says so, or if a rule makes something else of it.
+    const bool may_fill = names_.rules || std::ranges::binary_search(body.relations, "default");
+    link(names_.relations, body.relations, 0, kToBody | kSerialInsert);
+    link(names_.relations, body.written, 1, may_fill ? kToBody | kSerialInsert : kToBody);
+    link(names_.relations, body.filled, 1, kSerialInsert);
     link(names_.functions, body.functions, 0, kToNamingFunction);
-    link(names_.operators, body.operators, 0, kNoEffect);
-    link(names_.types, body.types, 0, kNoEffect);
+    link(names_.operators, body.operators, 0, kToBody);
+    link(names_.types, body.types, 0, kToBody);
     for (const uint32_t hash : body.attributes) {
         if (const auto known = names_.attributes.find(hash); known != names_.attributes.end()) {
-            edges_.push_back({function, known->second, kNoEffect});
+            edges_.push_back({function, known->second, kToBody});
         }
     }
     if (names_.event_triggers && body.has_relation_ddl()) {
@@ -284,7 +305,8 @@ void CatalogGraph::link_body(Vertex function, const FunctionVerdict &verdict) {
     }
     const auto is_permanent = [this](const std::string &name) { return names_.has_relation(name); };
     if (!std::ranges::all_of(body.written, is_permanent)) {
-        edges_.push_back({function, names_.defaults, kNoEffect});
+        edges_.push_back({function, names_.defaults, kToBody});
+        names_.uses[function].effects |= body.filled.empty() ? kNoEffect : kPinSequence;
     }
     const bool alters = std::ranges::any_of(body.altered, is_permanent);
     CatalogUse &use = names_.uses[function];
@@ -318,7 +340,21 @@ void CatalogGraph::mark_tables() {
     }
 }
 
+uint32_t CatalogGraph::effects_along(const Edge &edge) const {
+    uint32_t effects = names_.uses[edge.used].effects;
+    if ((roles_[edge.used] & (kReads | kWrites)) == 0 && (effects & kSerialInsert) != 0) {
+        effects |= kPinSequence;
+    }
+    if ((effects & ~edge.effects & kPinSession) != 0) {
+        effects |= kOpaque; // the function check tells the session to pin
+    }
+    return effects & edge.effects & ((roles_[edge.user] & kStateless) != 0 ? ~kOfSession : ~kNoEffect);
+}
+
 void CatalogGraph::propagate() {
+    for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
+        names_.uses[vertex].effects &= (roles_[vertex] & kStateless) != 0 ? ~kOfSession : ~kNoEffect;
+    }
     std::ranges::sort(edges_, {}, &Edge::used);
     // A queue, not a stack: a vertex that many others change is then visited once for all of them.
     std::deque<Vertex> changed;
@@ -334,8 +370,9 @@ void CatalogGraph::propagate() {
         for (auto edge = std::ranges::lower_bound(edges_, vertex, {}, &Edge::used);
              edge != edges_.end() && edge->used == vertex; ++edge) {
             CatalogUse &user = names_.uses[edge->user];
-            const uint32_t effects = passed_effects(used.effects, edge->effects);
+            const uint32_t effects = effects_along(*edge);
             bool grows = (effects & ~user.effects) != 0;
+            user.cause = user.cause == 0 && (effects & kLeavesState) != 0 ? used.cause : user.cause;
             user.effects |= effects;
             grows |= user.changed.add(used.changed);
             grows |= (roles_[edge->user] & kWrites) == 0 && user.read.add(used.read);
@@ -351,8 +388,8 @@ void CatalogGraph::propagate() {
 void CatalogGraph::finish_effects() {
     for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
         CatalogUse &use = names_.uses[vertex];
-        const bool writes = (use.effects & kSerialInsert) != 0 || !use.changed.empty();
-        if ((use.effects & kOpaque) != 0 || (writes && (roles_[vertex] & kWrites) == 0)) {
+        const bool writes = (use.effects & kMovesSequences) != 0 || !use.changed.empty();
+        if ((use.effects & (kOpaque | kRunsCode)) != 0 || (writes && (roles_[vertex] & kWrites) == 0)) {
             use.effects |= kVolatile;
         }
         use.effects |= (use.effects & kStaticDdl) != 0 ? kDdl : kNoEffect;
@@ -373,7 +410,9 @@ CatalogNames CatalogGraph::finish() {
     mark_tables();
     propagate();
     finish_effects();
-    names_.unnamed = names_.uses[unnamed];
+    CatalogUse &of_all = names_.unnamed = names_.uses[unnamed];
+    const bool writes = (of_all.effects & kRunsCode) != 0 && !of_all.changed.empty();
+    of_all.effects |= writes || (of_all.effects & kPinSequence) != 0 ? kOpaque : kNoEffect;
     std::vector<std::string> &settings = names_.reset_settings;
     std::ranges::sort(settings);
     settings.erase(std::unique(settings.begin(), settings.end()), settings.end());

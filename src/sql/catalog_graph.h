@@ -14,6 +14,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 namespace pgbalancer {
@@ -21,7 +22,8 @@ namespace pgbalancer {
 class CatalogGraph {
   public:
     // `database_hash`: see table_key().
-    explicit CatalogGraph(uint32_t database_hash) : database_hash_(database_hash) {}
+    CatalogGraph(uint32_t database_hash, FunctionFilter is_stateless)
+        : database_hash_(database_hash), is_stateless_(std::move(is_stateless)) {}
 
     void add_row(const CatalogRow &row);
     // Once, after the last row.
@@ -36,6 +38,7 @@ class CatalogGraph {
     };
     struct Function {
         Vertex vertex;
+        std::string schema;
         std::string name;
         std::string traits;
         std::string text;
@@ -59,21 +62,25 @@ class CatalogGraph {
     void add_system_relation(const CatalogRow &row);
     void add_reset(const CatalogRow &row);
 
+    void make_opaque(Vertex vertex, uint32_t effects, std::string cause);
     void judge_last_function();
     void link_body(Vertex function, const FunctionVerdict &verdict);
     void mark_tables();
+    uint32_t effects_along(const Edge &edge) const;
     void propagate();
     void finish_effects();
 
     // What a vertex is, as far as the later steps need to know.
     enum Role : uint8_t {
-        kWrites = 1, // writing a relation
-        kReads = 2,  // reading a relation
-        kShared = 4, // stands for all objects of one name
-        kChild = 8,  // a partition or child table
+        kWrites = 1,     // writing a relation
+        kReads = 2,      // reading a relation
+        kShared = 4,     // stands for all objects of one name
+        kChild = 8,      // a partition or child table
+        kStateless = 16, // a function that is trusted to leave nothing in the session, whatever it calls
     };
 
     uint32_t database_hash_;
+    FunctionFilter is_stateless_;
     CatalogNames names_;
     CatalogNames::Index objects_;
     std::vector<uint8_t> roles_; // of each vertex

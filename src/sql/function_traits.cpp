@@ -13,8 +13,8 @@ namespace pgbalancer {
 
 namespace {
 
-// Their functions in C leave nothing in the session. Except for dblink's, they use no table that a statement does not
-// name.
+// Their functions in C leave nothing in the session. Except for dblink's and postgis_topology's, they use no
+// table that a statement does not name.
 constexpr std::string_view kKnownExtensions[] = {"adminpack",
                                                  "amcheck",
                                                  "bloom",
@@ -42,14 +42,20 @@ constexpr std::string_view kKnownExtensions[] = {"adminpack",
                                                  "pgcrypto",
                                                  "pgrowlocks",
                                                  "pgstattuple",
+                                                 "postgis",
+                                                 "postgis_raster",
+                                                 "postgis_sfcgal",
+                                                 "postgis_topology",
                                                  "postgres_fdw",
                                                  "seg",
                                                  "sslinfo",
                                                  "tcn",
                                                  "unaccent",
-                                                 "uuid-ossp"};
+                                                 "uuid-ossp",
+                                                 "vector"};
 
-// A function with one of these in its text is opaque, even if it is declared stable or immutable.
+// A function with one of these in its text, also in a literal, is opaque if its statements cannot be read. It needs the
+// primary in any case, even if it is declared stable or immutable.
 constexpr std::string_view kSessionWords[] = {"set_config", "advisory_lock", "setseed", "dblink"};
 constexpr std::string_view kSequenceWords[] = {"currval", "lastval"};
 // A function with one of these in its text may show what differs between nodes.
@@ -117,39 +123,53 @@ bool reads_sequence(const std::vector<std::string_view> &words) {
 }
 
 FunctionVerdict judge_compiled(const FunctionTraits &traits, std::string_view name) {
-    const bool known = is_listed(kKnownExtensions, traits.extension);
+    const bool known = traits.has_known_extension();
     FunctionVerdict verdict;
     if (traits.is_volatile) {
         verdict.effects = known && name != "set_limit" ? kVolatile : kOpaque;
     } else if (traits.stable) {
         verdict.effects = kNow;
     }
-    const bool may_use_tables = !known || traits.extension == "dblink";
+    const bool may_use_tables = !known || traits.extension == "dblink" || traits.extension == "postgis_topology";
     verdict.reads_unknown_tables = may_use_tables && (traits.is_volatile || traits.stable);
     verdict.changes_unknown_tables = may_use_tables && traits.is_volatile;
     return verdict;
+}
+
+// Whether a function may leave something in the session by its own statements. PostgreSQL lets a function that is not
+// volatile run only queries, so its dynamic SQL counts only for the words in its text.
+bool leaves_state(const FunctionTraits &traits, const Classification &body, bool has_session_word) {
+    const bool sets_by_update = std::ranges::find(body.written, "pg_settings") != body.written.end();
+    return (body.effects & kOpaque) != 0 || sets_by_update || body.ddl_scope != DdlScope::none ||
+           (body.uses_unnamed_tables && (traits.is_volatile || has_session_word));
 }
 
 FunctionVerdict judge_source(const FunctionTraits &traits, std::string_view text) {
     const std::string lowered = lower_case(text);
     const std::vector<std::string_view> words = every_word(lowered);
     FunctionVerdict verdict;
-    if (traits.is_volatile || contains_any(lowered, kSessionWords)) {
+    Classification &body = verdict.body;
+    if (traits.sql) {
+        body = classify_body(text);
+    }
+    // Where a literal with \' ends depends on the caller's standard_conforming_strings.
+    body.effects |= traits.is_volatile && text.find("\\'") != std::string_view::npos ? kOpaque : kNoEffect;
+    body.uses_unnamed_tables |= !traits.sql;
+    const bool has_session_word = contains_any(lowered, kSessionWords);
+    if (leaves_state(traits, body, has_session_word)) {
         verdict.effects = kOpaque;
+    } else if (traits.is_volatile || has_session_word) {
+        verdict.effects = kRunsCode;
     } else if (contains_any(lowered, kNodeWords) || reads_sequence(words)) {
         verdict.effects = kNodeBound;
     } else if (traits.stable) {
         verdict.effects = kNow;
     }
+    verdict.effects |= body.effects & kPinSequence;
     if (contains_any(lowered, kSequenceWords)) {
-        verdict.effects |= kOpaque | kReadsSequenceState;
+        verdict.effects |= kRunsCode | kPinSequence | kReadsSequenceState;
     }
     verdict.creates_objects = creates_objects(words);
-    Classification &body = verdict.body;
-    if (traits.sql) {
-        body = classify_body(text);
-    }
-    body.uses_unnamed_tables |= !traits.sql;
     if (body.uses_unnamed_tables) {
         body.functions.insert(body.functions.end(), words.begin(), words.end());
         for (const std::string_view word : every_word(text)) {
@@ -184,6 +204,8 @@ FunctionTraits::FunctionTraits(std::string_view words) {
         }
     }
 }
+
+bool FunctionTraits::has_known_extension() const { return is_listed(kKnownExtensions, extension); }
 
 FunctionVerdict judge_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
     // Support functions of indexes and of the planner are often declared without a volatility.

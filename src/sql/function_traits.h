@@ -15,17 +15,20 @@ struct FunctionTraits {
 
     bool is_volatile = false; // or a procedure
     bool stable = false;
-    bool compiled = false;      // in C, or internal
-    bool sql = false;           // in SQL or PL/pgSQL
-    bool system = false;        // information_schema's
-    bool keeping = false;       // see state_keeping_functions()
-    bool support = false;       // takes the type internal, so only the server can call it
-    bool attribute = false;     // can be called as row.name
-    std::string_view extension; // of a function in C
+    bool compiled = false;  // in C, or internal
+    bool sql = false;       // in SQL or PL/pgSQL
+    bool system = false;    // information_schema's
+    bool keeping = false;   // see state_keeping_functions()
+    bool support = false;   // takes the type internal, so only the server can call it
+    bool attribute = false; // can be called as row.name
+    std::string_view extension;
+
+    // Its extension is known to leave nothing in the session, and to declare the volatility of its functions truly.
+    bool has_known_extension() const;
 };
 
 struct FunctionVerdict {
-    // With kReadsSequenceState if its text asks for currval() or lastval().
+    // With kReadsSequenceState if its text asks for currval() or lastval(), and kPinSequence if it draws.
     uint32_t effects = kNoEffect;
     bool reads_unknown_tables = false;
     bool changes_unknown_tables = false;

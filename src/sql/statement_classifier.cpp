@@ -296,7 +296,7 @@ constexpr Plain kPlain[] = {
     {PG_QUERY__NODE__NODE_UNLISTEN_STMT, StatementKind::unlisten, kMayUnpin, Inside::unread},
     {PG_QUERY__NODE__NODE_NOTIFY_STMT, StatementKind::notify, kNoEffect, Inside::unread},
     {PG_QUERY__NODE__NODE_LOCK_STMT, StatementKind::lock, kLocks, Inside::runs},
-    {PG_QUERY__NODE__NODE_CALL_STMT, StatementKind::call, kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_CALL_STMT, StatementKind::call, kRunsCode, Inside::runs},
     // Migrations are what DO is mostly for.
     {PG_QUERY__NODE__NODE_DO_STMT, StatementKind::do_block, kOpaque | kDdl | kResetsInside, Inside::unread},
     {PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT, StatementKind::set_local, kNoEffect, Inside::unread},

@@ -50,11 +50,17 @@ struct WordTokens {
 class WordReader {
   public:
     WordReader(const std::vector<WordToken> &tokens, bool in_body, Classification &what)
-        : tokens_(tokens), in_body_(in_body), what_(what) {}
+        : tokens_(tokens), in_body_(in_body),
+          has_begin_(in_body &&
+                     std::ranges::any_of(tokens, [](const WordToken &token) { return token.is({"begin"}); })),
+          what_(what) {}
 
     void read() {
         for (size_t i = 0; i < tokens_.size(); i++) {
             note_name(i);
+            if (in_body_ && tokens_[i].is_name()) {
+                what_.effects |= effects_of_name(i) | (begins_lasting_command(i) ? kOpaque : kNoEffect);
+            }
             if (tokens_[i].kind != WordToken::Kind::word || at(i - 1).is({"."})) {
                 continue;
             }
@@ -88,6 +94,13 @@ class WordReader {
             names.push_back(at(next_++).text);
         }
     }
+    void take_filled_relation() {
+        const size_t before = what_.written.size();
+        take_relation(what_.written);
+        if (in_body_ && what_.written.size() > before) {
+            what_.filled.push_back(what_.written.back());
+        }
+    }
     void take_relations(std::vector<std::string> &names) {
         do {
             take_relation(names);
@@ -119,11 +132,60 @@ class WordReader {
         }
     }
 
+    // -- What a body leaves in the session.
+
+    // A builtin counts also without a parenthesis, because value.name calls a function.
+    uint32_t effects_of_name(size_t i) const {
+        constexpr uint32_t kLeavesState = kOpaque | kPinAdvisoryLock | kPinSession | kAltersDefaults | kDdl;
+        const std::string &name = tokens_[i].text;
+        const uint32_t effects = builtin_function_effects(name).value_or(kNoEffect);
+        const bool leaves_state = ((effects & kLeavesState) != 0 && !sets_for_transaction(i)) ||
+                                  name.starts_with("pg_temp") || selects_into_table(i);
+        return (leaves_state ? kOpaque : kNoEffect) | (effects & kPinSequence);
+    }
+    // set_config(…, true)
+    bool sets_for_transaction(size_t i) const {
+        if (tokens_[i].text != "set_config" || !at(i + 1).is({"("})) {
+            return false;
+        }
+        size_t end = i + 2;
+        for (int depth = 1; !at(end).is({";"}); end++) {
+            depth += at(end).is({"("}) ? 1 : at(end).is({")"}) ? -1 : 0;
+            if (depth == 0) {
+                return at(end - 1).is({"true"}) && at(end - 2).is({","});
+            }
+        }
+        return false;
+    }
+    // In PL/pgSQL, whose bodies have a BEGIN, variables follow INTO.
+    bool selects_into_table(size_t i) const {
+        return tokens_[i].is({"into"}) && !at(i - 1).is({"insert", "merge"}) && !has_begin_;
+    }
+    // A command that may change the session, or that runs code which its text does not name.
+    bool begins_lasting_command(size_t i) const {
+        const WordToken &word = tokens_[i];
+        if (word.is({"hold"})) {
+            return at(i - 1).is({"with"});
+        }
+        if (!begins_statement(i) || at(i + 1).is({":=", "=", "."})) {
+            return false;
+        }
+        if (word.is({"set"})) {
+            return !at(i + 1).is({"local", "constraints", "transaction"}) || at(i + 2).is({".", "=", "to"});
+        }
+        return word.is({"alter", "analyse", "analyze", "cluster", "create", "deallocate", "discard", "do", "drop",
+                        "explain", "listen", "load", "prepare", "refresh", "reindex", "reset", "vacuum"});
+    }
+
+    // -- What a text changes.
+
     // These may stand anywhere, because of WITH and of PL/pgSQL's loops.
     void note_write(const WordToken &word, const WordToken &before) {
         if (word.is({"update"})) {
             note_update();
-        } else if ((word.is({"insert", "merge"}) && skip({"into"})) || (word.is({"delete"}) && skip({"from"}))) {
+        } else if (word.is({"insert", "merge"}) && skip({"into"})) {
+            take_filled_relation();
+        } else if (word.is({"delete"}) && skip({"from"})) {
             take_relation(what_.written);
         } else if (word.is({"execute"})) {
             what_.uses_unnamed_tables = true;
@@ -169,7 +231,7 @@ class WordReader {
             what_.uses_unnamed_tables |= skip({"cascade"});
         } else if (command.is({"copy", "refresh"})) {
             skip_all({"binary", "materialized", "view", "concurrently"});
-            take_relation(what_.written);
+            take_filled_relation();
         } else if (command.is({"alter", "drop", "do", "import"}) ||
                    (command.is({"comment", "security"}) && skip({"on", "label"}))) {
             note_other_ddl();
@@ -194,6 +256,7 @@ class WordReader {
     const std::vector<WordToken> &tokens_;
     const WordToken semicolon_{WordToken::Kind::symbol, ";"};
     bool in_body_;
+    bool has_begin_;
     Classification &what_;
     size_t next_ = 0;
 };

@@ -178,6 +178,9 @@ class Pools final : public Lender {
     // Takes the answer to the function check that was sent on this connection (pool_inspection.cpp).
     void take_function_answer(ServerConnection &server, FunctionAnswer answer);
 
+    // The catalog facts of all databases are read again (pool_facts.cpp).
+    void outdate_facts();
+
     // Between two turns of the loop.
     void reap();
     void tick(int64_t now_ms);

@@ -70,6 +70,13 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     worker_.to_servers().flush();
 }
 
+void Pools::outdate_facts() {
+    for (const auto &[name, known] : databases_) {
+        known->facts_generation = UINT64_MAX;
+        known->facts_wanted = true;
+    }
+}
+
 // After relcache_expire, also where nothing but reads goes by; and after DDL, if the query had to wait.
 void Pools::want_outdated_facts() {
     const auto expire = worker_.config().relcache_expire.count();

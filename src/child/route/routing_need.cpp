@@ -16,7 +16,7 @@ namespace {
 // A query with these effects is still a read; only where it may run depends on them.
 constexpr uint32_t kReadEffects = kNow | kNodeBound | kShowsSetting;
 // A hint overrides these: whoever wrote it knows the function or wants to see that node.
-constexpr uint32_t kHintableEffects = kReadEffects | kVolatile | kOpaque | kSignalsBackend;
+constexpr uint32_t kHintableEffects = kReadEffects | kVolatile | kOpaque | kRunsCode | kSignalsBackend;
 
 // Why a query with these effects is the primary's.
 RouteReason why_not(uint32_t effects, bool facts_loaded, uint32_t effects_of_text) {
@@ -111,22 +111,6 @@ RoutingNeed unpacked(uint32_t bits) {
             .ticket = (bits >> 22 & 1) != 0};
 }
 
-using Patterns = std::vector<Pattern>;
-
-Patterns compiled(const std::vector<std::string> &expressions, Pattern::Case how) {
-    Patterns patterns;
-    for (const std::string &expression : expressions) {
-        if (auto pattern = Pattern::compile(expression, how)) { // src/config has refused what is none
-            patterns.push_back(std::move(*pattern));
-        }
-    }
-    return patterns;
-}
-
-bool any_matches(const Patterns &patterns, std::string_view text) {
-    return std::ranges::any_of(patterns, [text](const Pattern &pattern) { return pattern.matches(text); });
-}
-
 std::string_view without_schema(std::string_view name) { return name.substr(name.rfind('.') + 1); }
 
 // The text without space around it and semicolons behind: pgpool's patterns are written with the one that psql sends.
@@ -193,9 +177,9 @@ Announced announced_by(const Classification &begin, DefaultIsolation isolation) 
 }
 
 struct RoutingRules::Lists {
-    Patterns read_only_functions;
-    Patterns write_functions;
-    Patterns queries;
+    PatternList read_only_functions;
+    PatternList write_functions;
+    PatternList queries;
 
     bool any_functions() const { return !read_only_functions.empty() || !write_functions.empty(); }
 
@@ -205,7 +189,7 @@ struct RoutingRules::Lists {
 
 RoutingNeed RoutingRules::Lists::judge(const Classification &what, uint32_t effects, const CatalogFacts &facts) const {
     const auto writes = [this](const std::string &name) {
-        return any_matches(write_functions, name) || any_matches(write_functions, without_schema(name));
+        return write_functions.matches(name) || write_functions.matches(without_schema(name));
     };
     RoutingNeed listed = routing_need(what, effects, facts.loaded());
     listed.standby = false;
@@ -221,7 +205,7 @@ RoutingNeed RoutingRules::Lists::judge(const Classification &what, uint32_t effe
     }
     // What the list vouches for needs no facts; a user's function that it does not name counts as one that writes.
     if (!std::ranges::all_of(what.functions,
-                             [this](const std::string &name) { return any_matches(read_only_functions, name); })) {
+                             [this](const std::string &name) { return read_only_functions.matches(name); })) {
         return listed;
     }
     Classification others = what;
@@ -230,11 +214,11 @@ RoutingNeed RoutingRules::Lists::judge(const Classification &what, uint32_t effe
 }
 
 RoutingRules::RoutingRules(const Config &config, uint32_t number)
-    : how_(LoadBalancing::of(config)), lists_(std::make_unique<Lists>()), number_(number) {
-    lists_->read_only_functions = compiled(config.read_only_function_list, Pattern::Case::matters);
-    lists_->write_functions = compiled(config.write_function_list, Pattern::Case::matters);
-    lists_->queries = compiled(config.primary_routing_query_pattern_list, Pattern::Case::ignored);
-}
+    : how_(LoadBalancing::of(config)),
+      lists_(new Lists{.read_only_functions = {config.read_only_function_list, Pattern::Case::matters},
+                       .write_functions = {config.write_function_list, Pattern::Case::matters},
+                       .queries = {config.primary_routing_query_pattern_list, Pattern::Case::ignored}}),
+      number_(number) {}
 
 RoutingRules::~RoutingRules() = default;
 RoutingRules::RoutingRules(RoutingRules &&) noexcept = default;
@@ -259,7 +243,7 @@ RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts
     }
     if (need.standby && !lists_->queries.empty()) {
         const std::string_view query = bare(text);
-        if (any_matches(lists_->queries, query) || any_matches(lists_->queries, std::string(query) + ";")) {
+        if (lists_->queries.matches(query) || lists_->queries.matches(std::string(query) + ";")) {
             need.standby = false;
             need.why = RouteReason::pattern;
             need.hintable = false;

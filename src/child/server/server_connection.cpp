@@ -6,6 +6,7 @@
 #include "child/server/lessee.h"
 #include "common/clock.h"
 #include "common/log.h"
+#include "common/pattern.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -23,6 +24,12 @@ namespace {
 
 // A connection that was idle for less is not expected to meet idle_session_timeout, unless one of its account has.
 constexpr int64_t kShortIdleMs = 10;
+
+FunctionFilter name_filter(const std::vector<std::string> &expressions) {
+    // Shared, because std::function must be able to copy it.
+    const auto patterns = std::make_shared<const PatternList>(expressions, Pattern::Case::matters);
+    return [patterns](std::string_view name) { return patterns->matches(name); };
+}
 
 } // namespace
 
@@ -476,7 +483,7 @@ void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose
     set_unnamed({}); // a Query destroys it
     own_answer_.begin(purpose);
     if (purpose == Purpose::facts) {
-        account_.known().facts.begin();
+        account_.known().facts.begin(name_filter(worker_.config().stateless_function_list));
     }
     if (state_ == State::idle) { // nobody's: it is for the pool
         state_ = State::internal;

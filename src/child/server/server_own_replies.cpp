@@ -6,6 +6,7 @@
 #include "child/server/lessee.h"
 #include "child/server/server_connection.h"
 #include "common/log.h"
+#include "common/words.h"
 
 #include <utility>
 
@@ -77,7 +78,14 @@ void ServerConnection::on_facts(bool failed) {
         log_at(LogLevel::warning, "database %s: catalog facts could not be read: %s", account_.database().c_str(),
                own_answer_.error().message.c_str());
     } else {
+        const std::string before(known.facts.opaque_function_of_all());
         known.finish_facts(worker_.now_ms());
+        if (const std::string_view now = known.facts.opaque_function_of_all(); !now.empty() && now != before) {
+            log_at(LogLevel::warning,
+                   "database %s: a cast or operator calls %s, which may change the session: all statements run on the "
+                   "primary and are probed; see stateless_function_list",
+                   account_.database().c_str(), visible(now).c_str());
+        }
     }
     return_to_lender();
 }

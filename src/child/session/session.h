@@ -531,6 +531,8 @@ class Session final : public Waiter {
     void note_setting(const Classification &what, uint32_t effects, std::string_view text);
     void note_unread_calls(const Classification &what);
     void note_code(const Classification &what, uint32_t effects, std::string_view text);
+    void announce_new_code();
+    bool may_have_run_new_code();
     void note_unknown_statement(SentKinds kinds);
     void note_meaning(const Classification &what, uint32_t effects, std::string_view text);
     void note_settings_in_large(std::string_view text, bool more);

@@ -90,7 +90,7 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
     note_kind(what);
     note_meaning(what, effects, text);
     note_two_phases(what.kind);
-    if (what.writes_relations) {
+    if (what.writes_relations || (effects & kRunsCode) != 0) {
         server_->drawn_here().note_writer(identity_);
     }
     if (effects == 0) {
@@ -103,7 +103,7 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
         known.unjudged++;
     }
     note_unread_calls(what);
-    if ((effects & (kOpaque | kDdl)) != 0) {
+    if ((effects & (kOpaque | kRunsCode | kDdl)) != 0) {
         note_code(what, effects, text);
     }
     note_sequence_moves(statement, effects, text);
@@ -120,6 +120,7 @@ inline void Session::note_two_phases(StatementKind kind) {
         note_catalog_change();
         server_->changed_tables().all_databases = true; // it may have been about a role
         lease_.to_settle().defines_function = true;
+        announce_new_code();
     }
 }
 
@@ -235,14 +236,39 @@ void Session::note_code(const Classification &what, uint32_t effects, std::strin
         unsettled.defines_function = true;
         // No function check sees a temporary function, or one that is dropped in the same transaction.
         known.add_settings_of_functions(custom_settings_in_ddl(text));
+        announce_new_code();
     }
-    if ((effects & kOpaque) == 0 || (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty())) {
+    if ((effects & (kOpaque | kRunsCode)) == 0 ||
+        (what.kind == StatementKind::ddl && !what.runs_query && what.functions.empty())) {
         return;
     }
+    if ((effects & kRunsCode) != 0 && !unsettled.judged_by) {
+        unsettled.judged_by = known.facts_generation;
+    }
     unsettled.opaque_names.add_statement(what, text);
-    if (known.too_many_settings || known.functions.details().keep_state.is_run_by(unsettled.opaque_names)) {
+    if ((effects & kOpaque) != 0 &&
+        (known.too_many_settings || known.functions.details().keep_state.is_run_by(unsettled.opaque_names))) {
         lease_.footprint.add(kPinSession);
     }
+}
+
+// Other sessions can run a new function as soon as it is committed, which is before publish_ddl() tells them.
+void Session::announce_new_code() {
+    if (lease_.changes_catalog && lease_.unsettled && lease_.unsettled->defines_function) {
+        pool_->known().version.defining_ms.store(worker_.now_ms(), std::memory_order_release);
+    }
+}
+
+// Whether a function that was judged by its text may have been replaced before it ran. Asked once per transaction.
+bool Session::may_have_run_new_code() {
+    constexpr int64_t kAnnouncedMs = 1000; // ten ticks
+    const auto judged_by = lease_.unsettled ? std::exchange(lease_.unsettled->judged_by, {}) : std::nullopt;
+    if (!judged_by) {
+        return false;
+    }
+    const CatalogVersionShm &version = pool_->known().version;
+    return worker_.now_ms() - version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs ||
+           *judged_by != version.facts.load(std::memory_order_acquire);
 }
 
 // What the catalog facts cannot tell yet, or no more: the server is asked with the probe.

@@ -77,6 +77,7 @@ void Session::check_limits(int64_t now_ms) {
     case Phase::ready:
         if (lease_.changes) {
             mark_running_commit();
+            announce_new_code();
         }
         if (is_kept_waiting()) {
             limit_waiting(now_ms);

@@ -21,7 +21,7 @@ namespace {
 
 // What a read may have been noted for that leaves nothing behind on its server connection.
 constexpr uint32_t kTraceless =
-    kNow | kNodeBound | kShowsSetting | kVolatile | kLocks | kReadsSequenceState | kSignalsBackend;
+    kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks | kReadsSequenceState | kSignalsBackend;
 
 } // namespace
 
@@ -39,7 +39,7 @@ bool Session::end_read() {
     destination_.end();
     note_read(*server_);
     intake_.statement_ended(); // gone on with when the lease has ended
-    if ((lease_.footprint.forget_effects() & ~kTraceless) != 0) {
+    if ((lease_.footprint.forget_effects() & ~kTraceless) != 0 || may_have_run_new_code()) {
         server_->mark_stale(); // sent to a standby by a hint: whatever it left there goes with the connection
     }
     lease_.ends = true;

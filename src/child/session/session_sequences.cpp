@@ -280,13 +280,15 @@ void Session::lose_numbers() {
     take_numbers({});
 }
 
-// Of kMayMoveSequences. As long as the catalog is not known, any cast might be opaque: what is named counts then.
+// Of kMayMoveSequences, and with them kRunsCode. As long as the catalog is not known, any cast might be opaque: what is
+// named counts then.
 uint32_t Session::moves_in(const StatementRef &statement) const {
     const Classification &what = statement->what();
     const CatalogFacts &facts = pool_->known().facts;
     const uint32_t shown = what.only_place_hidden ? what.effects & ~kOpaque : what.effects;
     if (facts.loaded()) {
-        return (shown == what.effects ? statement->effects(facts) : shown | facts.effects_of(what)) & kMayMoveSequences;
+        const uint32_t effects = shown == what.effects ? statement->effects(facts) : shown | facts.effects_of(what);
+        return (effects & kMayMoveSequences) != 0 ? effects & (kMayMoveSequences | kRunsCode) : kNoEffect;
     }
     return (shown & kMayMoveSequences) | (what.filled.empty() ? kNoEffect : kSerialInsert) |
            (what.functions.empty() ? kNoEffect : kOpaque);
@@ -294,8 +296,7 @@ uint32_t Session::moves_in(const StatementRef &statement) const {
 
 // Whether something in it may draw that it does not name.
 bool Session::hides_draws(const Classification &what) const {
-    return ((what.effects & kOpaque) != 0 && what.kind != StatementKind::call && !what.only_place_hidden) ||
-           pool_->known().facts.hides_calls(what);
+    return ((what.effects & kOpaque) != 0 && !what.only_place_hidden) || pool_->known().facts.hides_draws(what);
 }
 
 // From where the statement will draw, to be asked for should another session need the server connection.

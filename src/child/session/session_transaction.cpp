@@ -110,6 +110,9 @@ bool Session::settle() {
     if (std::exchange(lease_.statements.deallocating, nullptr)) {
         lease_.footprint.add(kPinSession); // it was skipped: the client's name is on the server now
     }
+    if (may_have_run_new_code()) {
+        lease_.footprint.add(kOpaque);
+    }
     const Footprint::Passed passed = lease_.footprint.pass_boundary();
     // Behind its own DDL, a statement may have run a function or trigger that the catalog facts do not know.
     const bool new_code = lease_.unsettled && lease_.unsettled->defines_function && (passed.effects & kDdl) != 0;
@@ -453,7 +456,7 @@ bool Session::on_parameter_status(std::string_view name, std::string_view value)
     if (settings_.was_told(name, value)) {
         return false;
     }
-    if (lease_.footprint.may(kOpaque)) {
+    if (lease_.footprint.may(kOpaque | kRunsCode)) {
         lease_.statements.mean_something_else(); // a function has set it
     }
     if ((lease_.footprint.may(kResets) && !resets_by_itself()) || lease_.exchange.aims_at(Exchange::Aim::restore)) {

@@ -19,7 +19,7 @@ void Footprint::note(const Classification &what, uint32_t effects, bool catalog_
     const uint32_t seen = catalog_known ? effects : what.effects;
     const bool unseen_calls = !catalog_known && !what.functions.empty();
     sent_ |= (seen & kProbedEffects) != 0 || unseen_calls ? kSentTraces : 0;
-    sent_ |= (seen & kOpaque) != 0 || unseen_calls ? kSentWrites : 0;
+    sent_ |= (seen & (kOpaque | kRunsCode)) != 0 || unseen_calls ? kSentWrites : 0;
     effects_ |= effects;
     unknown_ = unknown_ || what.kind == StatementKind::unknown;
 }

@@ -8,7 +8,7 @@ namespace {
 constexpr uint32_t kOutlivesRollback = kPinAdvisoryLock | kPinPrepare | kPinLoad;
 
 constexpr uint32_t kMayWrite =
-    kOpaque | kVolatile | kPinSequence | kSerialInsert | kDdl | kAltersDefaults | kPinSetting | kPinSession;
+    kOpaque | kRunsCode | kVolatile | kPinSequence | kSerialInsert | kDdl | kAltersDefaults | kPinSetting | kPinSession;
 
 constexpr SentKinds kWritesNothing =
     sent_kind(StatementKind::empty) | sent_kind(StatementKind::read) | sent_kind(StatementKind::begin) |

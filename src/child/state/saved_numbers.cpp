@@ -82,7 +82,8 @@ constexpr std::string_view kReached = R"sql(]::name[])
       SELECT 1 WHERE NOT EXISTS (
         SELECT FROM reached r JOIN pg_proc p ON p.oid = r.object JOIN pg_language l ON l.oid = p.prolang
          WHERE r.class = 1255 AND l.lanname NOT IN ('c', 'internal')
-           AND (l.lanname NOT IN ('sql', 'plpgsql') OR p.prosrc = '' OR p.prosrc ~* E'"|\\mexecute\\M|\\m(?:next|set)val\\s*\\(\\s*[^''[:space:]]'))
+           AND (l.lanname NOT IN ('sql', 'plpgsql') OR p.prosrc = ''
+                OR regexp_replace(p.prosrc, E'"\\w+"', 'x', 'g') ~* E'"|\\mexecute\\M|\\m(?:next|set)val\\s*\\(\\s*[^''[:space:]]'))
       UNION ALL
       SELECT 2 FROM given, unnest(filled) name WHERE NOT EXISTS (SELECT FROM pg_class WHERE relname = name)
       UNION ALL

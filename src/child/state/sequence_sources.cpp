@@ -30,7 +30,7 @@ std::string sources_of(const Classification &what, uint32_t effects, std::string
             append(sources, SourceKind::filled, sequence);
         }
     }
-    if ((effects & kOpaque) != 0 || sources.empty()) {
+    if ((effects & (kOpaque | kRunsCode)) != 0 || sources.empty()) {
         for (const std::string &name : what.relations) {
             if (std::ranges::find(what.filled, name) == what.filled.end()) {
                 append(sources, SourceKind::touched, name);

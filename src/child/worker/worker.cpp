@@ -227,6 +227,9 @@ void WorkerProcess::reload(const UniqueFd &text) {
     if (!load) {
         return;
     }
+    if (load->config->stateless_function_list != config().stateless_function_list) {
+        pools().outdate_facts();
+    }
     take_configuration(*load->config);
     const LogOptions log = log_options(config());
     if (!log_configure(log)) {

@@ -8,6 +8,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -29,6 +30,19 @@ class Pattern {
     explicit Pattern(std::unique_ptr<Compiled, Free> compiled) : compiled_(std::move(compiled)) {}
 
     std::unique_ptr<Compiled, Free> compiled_;
+};
+
+// The patterns of a configuration parameter. Expressions that do not compile are left out: src/config refuses them.
+class PatternList {
+  public:
+    PatternList(const std::vector<std::string> &expressions, Pattern::Case how);
+
+    bool empty() const { return patterns_.empty(); }
+    // Whether any of them matches.
+    [[nodiscard]] bool matches(std::string_view text) const;
+
+  private:
+    std::vector<Pattern> patterns_;
 };
 
 } // namespace pgbalancer

@@ -215,6 +215,7 @@ struct Config {
     // Behaviour
     bool lazy_begin = true;
     bool sequence_pin = true;
+    std::vector<std::string> stateless_function_list; // as read_only_function_list
     int prepared_statement_cache_size = 256;          // server-side prepared statements kept per server connection
     int statement_cache_size = 10000;                 // classified statements kept per worker
     std::chrono::milliseconds relcache_expire{60000}; // catalog facts are read again after; 0 = on DDL only

@@ -80,6 +80,8 @@ class HeldReadsShm {
 struct CatalogVersionShm {
     std::atomic<uint64_t> facts;     // the catalog facts must be read again
     std::atomic<uint64_t> functions; // raised before `facts` if a function or trigger may have been created or replaced
+    // Monotonic time at which a session last had such DDL in an open transaction. It is renewed at each tick.
+    std::atomic<int64_t> defining_ms;
 };
 inline constexpr size_t kCatalogVersions = 16384;
 

@@ -20,6 +20,7 @@
 #include "sql/classification.h"
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -39,6 +40,9 @@ struct CatalogRow {
 // that keep state which no probe finds.
 std::string_view state_keeping_functions();
 
+// Chooses functions by name. It is asked with and without the schema.
+using FunctionFilter = std::function<bool(std::string_view name)>;
+
 class CatalogFacts {
   public:
     // `number` distinguishes the CatalogFacts objects of one worker; it goes into the stamp.
@@ -46,8 +50,8 @@ class CatalogFacts {
     ~CatalogFacts();
 
     // A load: begin, a row at a time, finish. What was known stays in force until finish(). A failed load is
-    // ended by abandon().
-    void begin();
+    // ended by abandon(). `is_stateless`: the administrator says that the function leaves nothing in a session.
+    void begin(FunctionFilter is_stateless = {});
     void add_row(const CatalogRow &row);
     void finish();
     void abandon();
@@ -60,12 +64,19 @@ class CatalogFacts {
     // Different after every change of what effects_of() may answer, and between databases.
     uint64_t stamp() const { return uint64_t{number_} << 32 | generation_ << 1 | (loaded_ ? 1 : 0); }
 
-    // Effect bits to add to those of the Classification: kOpaque, kSerialInsert, kPinSession, kNodeBound, kVolatile,
-    // kNow, kResetsInside, kDdl. Of kResetsInside, kPinSession and kDdl, what was known before forget() holds on: no
-    // probe finds what they leave, and a function that was changed usually goes on doing it.
+    // Effect bits to add to those of the Classification: kOpaque, kRunsCode, kSerialInsert, kPinSession, kNodeBound,
+    // kVolatile, kNow, kResetsInside, kDdl. Of kResetsInside, kPinSession and kDdl, what was known before forget()
+    // holds on: no probe finds what they leave, and a function that was changed usually goes on doing it.
     [[nodiscard]] uint32_t effects_of(const Classification &what) const;
-    // Whether something may be called that the statement does not name: by an operator, a cast, a domain.
-    bool hides_calls(const Classification &what) const { return loaded_ && (unnamed_effects(what) & kOpaque) != 0; }
+    // The function that makes the statement opaque, called directly or not. Empty: there is none.
+    std::string_view opaque_function(const Classification &what) const;
+    // The function that makes nearly all statements opaque, because a cast, an operator class or an operator with a
+    // builtin's name calls it. Empty: there is none.
+    std::string_view opaque_function_of_all() const { return names_.causes[names_.unnamed.cause]; }
+    // Whether an operator, a cast or a domain in the statement may draw from a sequence.
+    bool hides_draws(const Classification &what) const {
+        return loaded_ && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;
+    }
     // Whether effects_of() can say what a function of that name does.
     bool knows_function(std::string_view name) const;
     // Whether a default, a view or a function asks for currval() or lastval(). kSerialInsert stands for those, too.

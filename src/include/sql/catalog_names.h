@@ -17,6 +17,7 @@ namespace pgbalancer {
 // Of calling a function or operator, casting to a type, reading a relation or writing it.
 struct CatalogUse {
     uint32_t effects = 0; // Effect bits
+    uint32_t cause = 0;   // of kOpaque or kPinSession: a place in CatalogNames::causes
     TableSet read;
     TableSet changed;
 };
@@ -47,6 +48,7 @@ struct CatalogNames {
 
     std::unordered_map<TableKey, std::string> table_names; // those in ASCII
     std::vector<std::string> reset_settings;               // lower case
+    std::vector<std::string> causes = {""};                // names of functions
     std::string function_digest;
     size_t rows = 0; // of the catalog query
     bool asks_sequences = false;

@@ -80,7 +80,7 @@ enum Effect : uint32_t {
     kAltersDefaults =
         1U << 14, // ALTER ROLE|DATABASE … SET, ALTER SYSTEM, pg_reload_conf(), DROP ROLE: pooled connections are stale
     // Not visible in the text what it does to the session: probe after the transaction.
-    kOpaque = 1U << 15, // CALL, DO, EXECUTE, a function not known to be harmless (see `functions`)
+    kOpaque = 1U << 15, // DO, EXECUTE, a function not known to be harmless (see `functions`)
     // Reads currval or lastval:
     kReadsSequenceState = 1U << 16,
     kChain = 1U << 17,              // COMMIT/ROLLBACK AND CHAIN
@@ -103,6 +103,8 @@ enum Effect : uint32_t {
     // current_setting(): which setting it is decides whether a node's own shows (child/state/shown_settings.h).
     kShowsSetting = 1U << 29,
     kSignalsBackend = 1U << 30, // pg_cancel_backend(), pg_terminate_backend(): a client of pgbalancer may be meant
+    // Runs a volatile function or a procedure whose text shows that it leaves nothing in the session. It may write.
+    kRunsCode = 1U << 31,
 };
 
 // A statement with any of these moves a sequence, as far as the text and the catalog show.

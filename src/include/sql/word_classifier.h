@@ -14,7 +14,8 @@ namespace pgbalancer {
 
 // Statements as a client sends them.
 [[nodiscard]] Classification classify_words(std::string_view sql, LexRules rules);
-// The body of a function in SQL or PL/pgSQL.
+// The body of a function in SQL or PL/pgSQL. `filled` is set too, and `effects` tells what the body does by itself:
+// kOpaque if it may leave something in the session, kPinSequence if it draws from a sequence.
 [[nodiscard]] Classification classify_body(std::string_view body);
 // A DO statement. Any block that is not dollar-quoted PL/pgSQL counts as DDL with dynamic SQL.
 [[nodiscard]] Classification classify_block(std::string_view statement);
