@@ -20,7 +20,7 @@ size_t footprint(const Classification &what) {
     size_t bytes = what.name.size() + what.attributes.size() * sizeof(uint32_t);
     for (const auto *names :
          {&what.functions, &what.relations, &what.filled, &what.operators, &what.types, &what.builtins, &what.queries,
-          &what.written, &what.temporary, &what.altered, &what.dropped}) {
+          &what.written, &what.temporary, &what.transient, &what.altered, &what.dropped}) {
         for (const std::string &name : *names) {
             bytes += sizeof(std::string) + name.size();
         }

@@ -37,7 +37,24 @@ bool creates_temporary_table(const PgQuery__Node &statement, Classification &wha
     if (!creates_temporary(statement.create_stmt->relation, what)) {
         return false;
     }
-    what.temporary_code |= !names_in(statement).functions.empty();
+    const Classification used = names_in(statement);
+    what.temporary_code |= !used.functions.empty();
+    const bool self_contained = used.functions.empty() && used.operators.empty() && used.types.empty() &&
+                                used.relations.size() == 1 &&
+                                (used.effects & ~(kPinTempObject | kNow | kVolatile)) == 0;
+    if (self_contained && statement.create_stmt->oncommit == PG_QUERY__ON_COMMIT_ACTION__ONCOMMIT_DROP) {
+        what.transient.push_back(what.temporary.back());
+    }
+    return true;
+}
+
+bool fills_temporary_table(const PgQuery__IntoClause &into, Classification &what) {
+    if (!creates_temporary(into.rel, what)) {
+        return false;
+    }
+    if (into.on_commit == PG_QUERY__ON_COMMIT_ACTION__ONCOMMIT_DROP) {
+        what.transient.push_back(what.temporary.back());
+    }
     return true;
 }
 
@@ -72,7 +89,7 @@ bool collect_relations(const PgQuery__Node &statement, Classification &what) {
     switch (statement.node_case) {
     case PG_QUERY__NODE__NODE_CREATE_STMT: return creates_temporary_table(statement, what);
     case PG_QUERY__NODE__NODE_CREATE_TABLE_AS_STMT:
-        return creates_temporary(statement.create_table_as_stmt->into->rel, what);
+        return fills_temporary_table(*statement.create_table_as_stmt->into, what);
     case PG_QUERY__NODE__NODE_SELECT_STMT: return selects_into_temporary(statement.select_stmt, what);
     case PG_QUERY__NODE__NODE_CREATE_SEQ_STMT: return creates_temporary(statement.create_seq_stmt->sequence, what);
     case PG_QUERY__NODE__NODE_VIEW_STMT:

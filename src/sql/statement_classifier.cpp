@@ -393,12 +393,14 @@ bool StatementClassifier::creates_in_schema(const PgQuery__Node &node) {
 }
 
 void StatementClassifier::statement(const PgQuery__Node &node) {
-    const uint32_t earlier_ddl = what_.effects & kDdl;
-    what_.effects &= ~uint32_t{kDdl};
+    const uint32_t earlier = what_.effects & (kDdl | kPinTempObject);
+    const size_t transient = what_.transient.size();
+    what_.effects &= ~earlier;
     query_ = false;
     by_kind(node);
     collect_changes(node, (what_.effects & kDdl) != 0, what_);
-    add(earlier_ddl);
+    what_.lasting_temporary |= (what_.effects & kPinTempObject) != 0 && what_.transient.size() == transient;
+    add(earlier);
 }
 
 void StatementClassifier::by_kind(const PgQuery__Node &node) {

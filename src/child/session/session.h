@@ -510,6 +510,7 @@ class Session final : public Waiter {
     bool asks_out_of_sight() const;
     void note_sequence_moves(const StatementRef &statement, uint32_t effects, std::string_view text);
     void note_draw(const Classification &what, uint32_t effects, std::string_view text);
+    uint32_t forget_transient_draws(uint32_t effects);
     void note_hidden_draw();
     bool hides_draws(const Classification &what) const;
     uint32_t moves_in(const StatementRef &statement) const;

@@ -10,6 +10,7 @@
 #include "sql/word_classifier.h"
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 namespace pgbalancer {
@@ -75,6 +76,9 @@ void Session::note_changes(const StatementRef &statement, uint32_t effects, std:
 [[gnu::cold]] void Session::note_ddl(const Classification &what, bool calls_ddl) {
     const CatalogFacts &facts = pool_->known().facts;
     lease_.may_have_made_code |= what.temporary_code;
+    if (!what.transient.empty()) {
+        std::ranges::copy(what.transient, std::back_inserter(lease_.to_settle().transient_tables));
+    }
     if (what.ddl_scope == DdlScope::shared_objects || what.ddl_scope == DdlScope::both) {
         begin_changes();
         server_->changed_tables().all_databases = true;

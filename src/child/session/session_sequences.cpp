@@ -329,6 +329,26 @@ void Session::note_draw(const Classification &what, uint32_t effects, std::strin
     lease_.drew = true;
 }
 
+// A table that is dropped at commit takes its sequences with it. `effects`: of the transaction that has ended. Returns
+// them without kSerialInsert if nothing else has drawn.
+uint32_t Session::forget_transient_draws(uint32_t effects) {
+    if (!lease_.unsettled || lease_.unsettled->transient_tables.empty()) {
+        return effects;
+    }
+    const std::vector<std::string> tables = std::exchange(lease_.unsettled->transient_tables, {});
+    // Otherwise a table of that name may have been altered, or may be another one.
+    if (!lease_.drew || !drawn_ || pins_ != kNotPinned || (effects & (kDdl | kOpaque | kPinTempObject)) != 0) {
+        return effects;
+    }
+    for (const std::string &table : tables) {
+        if (!pool_->known().facts.has_relation(table)) {
+            remove_source(drawn_->from, SourceKind::filled, table);
+        }
+    }
+    lease_.drew = drawn_->untold();
+    return lease_.drew ? effects : effects & ~kSerialInsert;
+}
+
 void Session::note_hidden_draw() {
     if (!drawn_) {
         drawn_ = std::make_unique<DrawnNumbers>();

@@ -116,7 +116,7 @@ bool Session::settle() {
     const Footprint::Passed passed = lease_.footprint.pass_boundary();
     // Behind its own DDL, a statement may have run a function or trigger that the catalog facts do not know.
     const bool new_code = lease_.unsettled && lease_.unsettled->defines_function && (passed.effects & kDdl) != 0;
-    const uint32_t effects = release_doubted(passed.effects) | (new_code ? kOpaque : kNoEffect);
+    const uint32_t effects = forget_transient_draws(release_doubted(passed.effects)) | (new_code ? kOpaque : kNoEffect);
     const std::unique_ptr<PendingSetting> pending = lease_.unsettled ? std::move(lease_.unsettled->setting) : nullptr;
     const Boundary boundary = decide_boundary({.pins = pins_,
                                                .effects = effects,
@@ -129,6 +129,9 @@ bool Session::settle() {
                                                .setting = pending.get()});
     set_pins(boundary.pins);
     note_left_behind(effects);
+    if (passed.used_temporary) {
+        server_->note_temp_schema();
+    }
     switch (boundary.next) {
     case Boundary::Next::take_setting:
         settings_.set(pending->name, pending->statement);
@@ -186,9 +189,6 @@ void Session::note_left_behind(uint32_t effects) {
         server_->drawn_here().note_draw(sequence_user());
         owns_sequences_ = true;
         pool_->not_plain();
-    }
-    if ((effects & kPinTempObject) != 0) {
-        server_->note_temp_schema();
     }
 }
 

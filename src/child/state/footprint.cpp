@@ -21,6 +21,7 @@ void Footprint::note(const Classification &what, uint32_t effects, bool catalog_
     sent_ |= (seen & kProbedEffects) != 0 || unseen_calls ? kSentTraces : 0;
     sent_ |= (seen & (kOpaque | kRunsCode)) != 0 || unseen_calls ? kSentWrites : 0;
     effects_ |= effects;
+    lasting_temporary_ |= (effects & kPinTempObject) != 0 && (what.lasting_temporary || what.transient.empty());
     unknown_ = unknown_ || what.kind == StatementKind::unknown;
 }
 
@@ -59,10 +60,15 @@ bool Footprint::complete(std::string_view tag) {
 }
 
 Footprint::Passed Footprint::pass_boundary() {
-    const uint32_t effects = std::exchange(effects_, 0);
+    const bool used_temporary = may(kPinTempObject);
+    const uint32_t gone = std::exchange(lasting_temporary_, false) ? kNoEffect : kPinTempObject;
+    const uint32_t effects = std::exchange(effects_, 0) & ~gone;
     traces_ |= effects;
     unknown_ = false;
-    return {.effects = effects, .failed = std::exchange(failed_, false), .loaded = std::exchange(loaded_, false)};
+    return {.effects = effects,
+            .failed = std::exchange(failed_, false),
+            .loaded = std::exchange(loaded_, false),
+            .used_temporary = used_temporary};
 }
 
 } // namespace pgbalancer

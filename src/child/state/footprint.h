@@ -57,9 +57,10 @@ class Footprint {
     void note_ready(bool idle) { sent_ &= idle ? kSentTraces : ~(kSentEnds | kSentSeveral); }
     // A boundary: what has been noted since the last one, which is only a trace from now on.
     struct Passed {
-        uint32_t effects;
-        bool failed; // the last statement or batch
-        bool loaded; // LOAD succeeded
+        uint32_t effects; // without kPinTempObject if all temporary tables were dropped at commit
+        bool failed;      // the last statement or batch
+        bool loaded;      // LOAD succeeded
+        bool used_temporary;
     };
     Passed pass_boundary();
     // A read on a standby is over: nothing comes of it but what the caller does now.
@@ -78,6 +79,7 @@ class Footprint {
     bool unknown_ = false; // a statement was sent that could not be read
     bool failed_ = false;
     bool loaded_ = false;
+    bool lasting_temporary_ = false;
 };
 
 } // namespace pgbalancer

@@ -35,7 +35,8 @@ struct Unsettled {
     bool defines_function = false;             // the DDL of this transaction may create or replace one
     std::string dropped_by_force;              // the database of a DROP DATABASE … WITH (FORCE) under way
     TemporaryTables temporary_tables;
-    std::unique_ptr<std::string> large; // of a Query passing through, what has not been searched for settings
+    std::vector<std::string> transient_tables; // Classification::transient, of this transaction
+    std::unique_ptr<std::string> large;        // of a Query passing through, what has not been searched for settings
 };
 
 struct Lease {

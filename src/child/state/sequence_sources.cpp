@@ -60,6 +60,14 @@ bool add_sources(std::string &to, std::string_view more) {
     return fits;
 }
 
+void remove_source(std::string &sources, SourceKind kind, std::string_view name) {
+    std::string one;
+    append(one, kind, name);
+    if (const size_t at = sources.find(one); at != std::string::npos) {
+        sources.erase(at, one.size());
+    }
+}
+
 const SequenceSources::Known *SequenceSources::find(const std::string &sources) const {
     const auto at = known_.find(sources);
     return at == known_.end() ? nullptr : &at->second;

@@ -37,6 +37,7 @@ template <class Visit> void for_each_source(std::string_view sources, Visit visi
 std::string sources_of(const Classification &what, uint32_t effects, std::string_view text, LexRules rules);
 // Adds what is not there yet. False: they are too many.
 bool add_sources(std::string &to, std::string_view more);
+void remove_source(std::string &sources, SourceKind kind, std::string_view name);
 
 // What a session knows of the numbers it has drawn.
 struct DrawnNumbers {

@@ -186,6 +186,9 @@ struct Classification {
     std::vector<std::string> temporary; // created, without schema; an index is so only if `altered` are
     std::vector<std::string> altered;   // by ALTER TABLE, CREATE INDEX or DROP; they may be temporary
     std::vector<std::string> dropped;   // by DROP … IF EXISTS; they may also not exist
+    // Of `temporary`: tables that are dropped at commit, and use no function, type or relation of the users.
+    std::vector<std::string> transient;
+    bool lasting_temporary = false; // another statement than those has kPinTempObject
     DdlScope ddl_scope = DdlScope::none;
     bool temporary_code = false; // it creates a temporary view, or a temporary table that calls a user's function
     // It may read or change tables that no name leads to: EXECUTE, TRUNCATE … CASCADE, query_to_xml().
