@@ -24,6 +24,11 @@ void Destination::choose(const Route &route, int primary, size_t bytes, bool rep
     }
 }
 
+void Destination::choose_as_read(size_t bytes) {
+    left_ = static_cast<uint32_t>(bytes);
+    state_ = State::chosen;
+}
+
 void Destination::reconsider() {
     left_ = kept_ = 0;
     if (state_ == State::chosen) {

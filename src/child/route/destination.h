@@ -30,6 +30,8 @@ class Destination {
     void go(const Route &route);
     // `bytes`: its size. `repeatable`: should the primary be lost, it is run again there.
     void choose(const Route &route, int primary, size_t bytes, bool repeatable);
+    // The primary was chosen, and is to run it as a standby would: outside the transaction that is deferred.
+    void choose_as_read(size_t bytes);
     // Whatever was chosen, more has to be seen of it.
     void reconsider();
 

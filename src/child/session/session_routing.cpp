@@ -6,6 +6,7 @@
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
 #include "child/state/parsed_ahead.h"
+#include "child/state/shown_settings.h"
 #include "child/state/statement_counts.h"
 #include "common/clock.h"
 #include "common/log.h"
@@ -42,6 +43,11 @@ bool Session::ensure_server_for_query(const StatementRef &statement, std::string
                 need.merge(unfit_batch());
             }
             choose_node(need, message.size());
+            // Such a SHOW must not keep the reads that follow it from the standbys.
+            if (destination_.route().reason == RouteReason::not_shown && virtual_.deferred() &&
+                shows_no_transaction_state(statement->what()) && worker_.pools().primary() >= 0) {
+                destination_.choose_as_read(message.size());
+            }
         } else {
             choose_single();
         }

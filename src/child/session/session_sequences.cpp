@@ -24,7 +24,7 @@ constexpr int64_t kSequenceKeptMs = 1000;
 // values.
 Session::Sequences Session::claim_sequences(uint32_t effects, const StatementRef &statement, std::string_view text) {
     const bool asks = (effects & kReadsSequenceState) != 0;
-    if (asks) {
+    if (asks && !lease_.drew) { // a question in the transaction that has drawn needs no pin
         pool_->known().sequence_askers.note_question(settings_.at_start());
     }
     const bool here = lease_.drew || server_->has_numbers_of(*this);

@@ -12,26 +12,28 @@ namespace {
 
 bool is_sql_space(char c) { return c == ' ' || c == '\t' || c == '\n' || c == '\r' || c == '\f' || c == '\v'; }
 
+// The length of the comment with which the text begins; 0 if there is none.
+size_t comment_length(std::string_view text) {
+    if (text.starts_with("--")) {
+        return std::min(text.find_first_of("\r\n"), text.size());
+    }
+    size_t length = 0;
+    for (int depth = 0; length < text.size() && (depth > 0 || (length == 0 && text.starts_with("/*")));) {
+        const std::string_view two = text.substr(length, 2);
+        const int step = two == "/*" ? 1 : two == "*/" ? -1 : 0;
+        depth += step;
+        length += step == 0 ? 1 : 2;
+    }
+    return length;
+}
+
 // The words of a text that is known to be BEGIN or START TRANSACTION, without comments.
 std::vector<std::string> words_of(std::string_view text) {
     std::vector<std::string> words;
     size_t i = 0;
     while (i < text.size()) {
-        if (text.substr(i, 2) == "--") {
-            i = std::min(text.find('\n', i), text.size());
-        } else if (text.substr(i, 2) == "/*") {
-            int depth = 0;
-            do {
-                if (text.substr(i, 2) == "/*") {
-                    depth++;
-                    i += 2;
-                } else if (text.substr(i, 2) == "*/") {
-                    depth--;
-                    i += 2;
-                } else {
-                    i++;
-                }
-            } while (depth > 0 && i < text.size());
+        if (const size_t comment = comment_length(text.substr(i)); comment > 0) {
+            i += comment;
         } else if (std::isalpha(static_cast<unsigned char>(text[i])) != 0) {
             std::string word;
             while (i < text.size() && std::isalpha(static_cast<unsigned char>(text[i])) != 0) {
@@ -210,6 +212,22 @@ bool means_the_same_anywhere(const Classification &what, std::string_view text) 
     return what.name != "datestyle" && std::all_of(text.begin(), text.end(), [](char c) {
                return c != '\\' && (static_cast<unsigned char>(c) & 0x80) == 0;
            });
+}
+
+std::string without_comments(std::string_view text) {
+    std::string bare;
+    while (!text.empty() && text[0] != '$') {
+        size_t length = comment_length(text);
+        if (length > 0) {
+            bare.push_back(' ');
+        } else {
+            const bool quoted = text[0] == '\'' || text[0] == '"';
+            length = quoted ? std::min(text.find(text[0], 1), text.size() - 1) + 1 : 1;
+            bare.append(text.substr(0, length));
+        }
+        text.remove_prefix(length);
+    }
+    return bare.append(text);
 }
 
 bool calls_set_config_for_others(std::string_view text) {

@@ -61,6 +61,9 @@ std::vector<std::string> custom_settings_before(size_t end, std::string_view tex
 // A SET of one setting whose text can be sent again whenever and on whichever connection: it does not build on the
 // former value (DateStyle) and reads the same under any encoding and quoting rules.
 bool means_the_same_anywhere(const Classification &what, std::string_view text);
+// A SET with a space in place of each comment. Applications name their caller or user there, in any characters. What
+// follows a dollar sign is left as it is.
+std::string without_comments(std::string_view text);
 // A call of set_config for another setting than one that the text shows to be custom.
 bool calls_set_config_for_others(std::string_view text);
 // A call of set_config whose setting the text does not name.

@@ -92,4 +92,8 @@ bool shows_the_same_everywhere(const Classification &what, std::string_view text
     }
 }
 
+bool shows_no_transaction_state(const Classification &what) {
+    return what.kind == StatementKind::show && what.name != "all" && !what.name.starts_with(kOfTransaction);
+}
+
 } // namespace pgbalancer
