@@ -175,7 +175,10 @@ template <class MayGo> ServerConnection *Pools::oldest_idle(MayGo may_go) const 
 ServerConnection *Pools::idle_elsewhere(const Lane &needy) const {
     return oldest_idle([&](const ServerConnection &server) {
         const Lane &lane = lane_of(server);
-        return &lane != &needy && gives_way(lane.open, needy.open, worker_.now_ms() - server.idle_since_ms());
+        const int64_t idle_ms = worker_.now_ms() - server.idle_since_ms();
+        const bool same_pool = lane.pool == needy.pool;
+        return &lane != &needy && gives_way(lane.open, needy.open,
+                                            same_pool ? idle_within_pool(idle_ms, claim_of(needy).waited_ms) : idle_ms);
     });
 }
 

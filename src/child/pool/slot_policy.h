@@ -21,6 +21,13 @@ constexpr bool gives_way(int has, int needer_has, int64_t idle_ms) {
 // How long a lane's first waiter may be overtaken by the waiters of a lane that keeps its connections busy.
 inline constexpr int64_t kMaxOvertakenMs = 50;
 
+// Between the lanes of one pool, demand moves back and forth with the freshness of the standbys. A connection there
+// counts as idle only after this time, or when a session of the other lane has waited for kMaxOvertakenMs.
+inline constexpr int64_t kIdleInPoolMs = 2000;
+constexpr int64_t idle_within_pool(int64_t idle_ms, int64_t needer_waited_ms) {
+    return idle_ms >= kIdleInPoolMs || needer_waited_ms >= kMaxOvertakenMs ? idle_ms : 0;
+}
+
 // How long a busy lane leaves room at a full server to others. A lane that was refused tries again within two ticks.
 inline constexpr int64_t kYieldMs = 300;
 
