@@ -8,39 +8,39 @@
 
 namespace pgbalancer {
 
-bool HeldReadsShm::count(TableKey key) {
+bool NamedCountsShm::count(TableKey key) {
     for (size_t entry = first_entry(key); entry < first_entry(key) + kWays; entry++) {
-        if (keys_[entry] == key && reads_[entry].load(std::memory_order_relaxed) > 0) {
-            bump(reads_[entry]);
+        if (keys_[entry] == key && counts_[entry].load(std::memory_order_relaxed) > 0) {
+            bump(counts_[entry]);
             return true;
         }
     }
     return false;
 }
 
-void HeldReadsShm::add(TableKey key, std::string_view database, std::string_view table) {
+void NamedCountsShm::add(TableKey key, std::string_view database, std::string_view name) {
     size_t fewest = first_entry(key);
     for (size_t entry = fewest + 1; entry < first_entry(key) + kWays; entry++) {
-        if (reads_[entry].load(std::memory_order_relaxed) < reads_[fewest].load(std::memory_order_relaxed)) {
+        if (counts_[entry].load(std::memory_order_relaxed) < counts_[fewest].load(std::memory_order_relaxed)) {
             fewest = entry;
         }
     }
     Names names;
     names.database.set(database);
-    names.table.set(table);
+    names.name.set(name);
     keys_[fewest] = key;
-    reads_[fewest].store(1, std::memory_order_relaxed);
+    counts_[fewest].store(1, std::memory_order_relaxed);
     names_[fewest].write(names);
 }
 
-bool HeldReadsShm::read(size_t entry, HeldReads &reads) const {
+bool NamedCountsShm::read(size_t entry, NamedCount &count) const {
     Names names;
     if (!names_[entry].read(names)) {
         return false;
     }
-    reads = {.database = std::string(names.database.view()),
-             .table = std::string(names.table.view()),
-             .reads = reads_[entry].load(std::memory_order_relaxed)};
+    count = {.database = std::string(names.database.view()),
+             .name = std::string(names.name.view()),
+             .count = counts_[entry].load(std::memory_order_relaxed)};
     return true;
 }
 
@@ -60,21 +60,21 @@ bool SharedState::take_catalog_time(int64_t now_ms, int64_t query_ms) const {
     return true;
 }
 
-std::vector<HeldReads> SharedState::held_reads() const {
+std::vector<NamedCount> SharedState::counts(Counted what) const {
     std::map<std::pair<std::string, std::string>, uint64_t> sums;
     for (int worker = 0; worker < worker_count(); worker++) {
-        for (size_t entry = 0; entry < HeldReadsShm::kEntries; entry++) {
-            if (HeldReads found; held_reads_of(worker).read(entry, found)) {
-                sums[{found.database, found.table}] += found.reads;
+        for (size_t entry = 0; entry < NamedCountsShm::kEntries; entry++) {
+            if (NamedCount found; counts_of(worker, what).read(entry, found)) {
+                sums[{found.database, found.name}] += found.count;
             }
         }
     }
-    std::vector<HeldReads> all;
+    std::vector<NamedCount> all;
     all.reserve(sums.size());
-    for (const auto &[names, reads] : sums) {
-        all.push_back({.database = names.first, .table = names.second, .reads = reads});
+    for (const auto &[names, count] : sums) {
+        all.push_back({.database = names.first, .name = names.second, .count = count});
     }
-    std::ranges::stable_sort(all, std::greater(), &HeldReads::reads);
+    std::ranges::stable_sort(all, std::greater(), &NamedCount::count);
     return all;
 }
 

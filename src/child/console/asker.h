@@ -14,6 +14,7 @@ class Worker;
 
 struct Asker {
     Worker &worker;
+    std::string_view database;
     const CatalogFacts &facts; // of its database
     const ParameterSet &settings;
     const LexRules &lex_rules;

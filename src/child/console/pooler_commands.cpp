@@ -25,6 +25,7 @@ constexpr PoolerCommand kCommands[] = {
     {"show pool_status", kStatusReport},
     {"show pool_version", kVersionReport},
     {"show pool_routes", kRoutesReport},
+    {"show pool_probes", kProbesReport},
     {"show pool_backend_stats", kBackendStatsReport},
     {"show pool_maintenance", kMaintenanceReport},
     {"show pool_watchdog", kWatchdogReport},

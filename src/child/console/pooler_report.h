@@ -34,6 +34,7 @@ extern const PoolerReport kVersionReport;
 extern const PoolerReport kMaintenanceReport;
 extern const PoolerReport kWatchdogReport;
 extern const PoolerReport kRoutesReport;
+extern const PoolerReport kProbesReport;
 extern const PoolerReport kBackendStatsReport;
 extern const PoolerReport kExplainRouteReport;
 

@@ -1,7 +1,10 @@
-// SHOW POOL_ROUTES and POOL_BACKEND_STATS, EXPLAIN ROUTE: where statements went, and would go.
+// SHOW POOL_ROUTES, POOL_PROBES and POOL_BACKEND_STATS, EXPLAIN ROUTE: where statements went, and would go.
 #include "child/base/worker_state.h"
 #include "child/console/asker.h"
 #include "child/console/pooler_report.h"
+#include "child/state/pending_setting.h"
+#include "child/state/probe.h"
+#include "child/state/setting_names.h"
 #include "shm/names.h"
 
 namespace pgbalancer {
@@ -47,6 +50,19 @@ PoolerRows route_rows(const Asker &asker, std::string_view) {
     return rows;
 }
 
+constexpr std::string_view kProbeColumns[] = {"cause", "count"};
+
+// Only the session's own database is shown: the names of functions in others are not its user's to see.
+PoolerRows probe_rows(const Asker &asker, std::string_view) {
+    PoolerRows rows;
+    for (NamedCount &probes : asker.worker.shared().counts(Counted::probes)) {
+        if (probes.database == asker.database) {
+            rows.push_back({std::move(probes.name), std::to_string(probes.count)});
+        }
+    }
+    return rows;
+}
+
 constexpr std::string_view kBackendStatsColumns[] = {"node_id",    "hostname",   "port",       "status",     "role",
                                                      "select_cnt", "insert_cnt", "update_cnt", "delete_cnt", "ddl_cnt",
                                                      "other_cnt",  "panic_cnt",  "fatal_cnt",  "error_cnt"};
@@ -74,7 +90,17 @@ PoolerRows backend_stats_rows(const Asker &asker, std::string_view) {
     return rows;
 }
 
-constexpr std::string_view kExplainColumns[] = {"node_id", "hostname", "port", "role", "reason"};
+constexpr std::string_view kExplainColumns[] = {"node_id", "hostname", "port", "role", "reason", "probe"};
+
+std::optional<std::string> explained_probe(const Asker &asker, CachedStatement &statement, std::string_view text) {
+    const uint32_t effects = statement.effects(asker.facts);
+    const bool has_role = asker.settings.find("role") != nullptr;
+    std::string cause = probe_cause(statement.what(), effects, asker.facts);
+    if (cause.empty() || tells_what_it_sets(statement.what(), effects, without_comments(text), has_role)) {
+        return std::nullopt;
+    }
+    return cause;
+}
 
 // Where the statement would go if the session sent it now. Nothing is kept: where chance decides, it may go elsewhere.
 PoolerRows explain_rows(const Asker &asker, std::string_view text) {
@@ -89,17 +115,19 @@ PoolerRows explain_rows(const Asker &asker, std::string_view text) {
         route.node = asker.node;
     }
     const std::string reason = describe_reason(route, asker.facts);
+    const std::optional<std::string> probe = explained_probe(asker, *statement, text);
     if (route.node < 0) {
-        return {{std::nullopt, std::nullopt, std::nullopt, std::nullopt, reason}};
+        return {{std::nullopt, std::nullopt, std::nullopt, std::nullopt, reason, probe}};
     }
     const NodeSnapshot node = snapshot_of(worker.shared(), route.node);
     return {{std::to_string(node.id), std::string(node.hostname.view()), std::to_string(node.port),
-             std::string(name_of(node.role)), reason}};
+             std::string(name_of(node.role)), reason, probe}};
 }
 
 } // namespace
 
 constinit const PoolerReport kRoutesReport{.columns = kRouteColumns, .rows = route_rows};
+constinit const PoolerReport kProbesReport{.columns = kProbeColumns, .rows = probe_rows};
 constinit const PoolerReport kBackendStatsReport{.columns = kBackendStatsColumns, .rows = backend_stats_rows};
 constinit const PoolerReport kExplainRouteReport{.columns = kExplainColumns, .rows = explain_rows};
 

@@ -546,6 +546,7 @@ class Session final : public Waiter {
     void publish_altered_defaults();
     bool sequences_tie() const;
     void note_left_behind(uint32_t effects);
+    void count_probe();
     void begin_probe(ProbedSettings settings);
     void send_probe();
     void apply_probe();

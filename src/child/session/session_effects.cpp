@@ -106,6 +106,9 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
     if ((effects & (kOpaque | kRunsCode | kDdl)) != 0) {
         note_code(what, effects, text);
     }
+    if ((effects & kProbedEffects) != 0 && lease_.to_settle().probe_cause.empty()) {
+        lease_.unsettled->probe_cause = probe_cause(what, effects, known.facts);
+    }
     note_sequence_moves(statement, effects, text);
     lease_.footprint.note(what, effects, known.facts.loaded());
     constexpr uint32_t kOfSession = kSetsSetting | kResets | kDeallocatesAll | kNamesPrepared;

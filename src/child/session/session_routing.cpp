@@ -130,7 +130,7 @@ NodeCountersShm &Session::count_route() {
         bump(counters.routed[static_cast<size_t>(destination_.route().reason)]);
         server_->note_batch_begin(worker_.turn_ms());
         if (const TableKey table = destination_.route().table; table != kNoTable) {
-            HeldReadsShm &held = worker_.shared().held_reads_of(worker_.index());
+            NamedCountsShm &held = worker_.shared().counts_of(worker_.index(), Counted::held_reads);
             if (!held.count(table)) {
                 held.add(table, pool_->database(), pool_->known().facts.table_name(table));
             }
@@ -196,6 +196,7 @@ Asker Session::asker() {
     RouteSession state = remember_state();
     state.tie = tie();
     return {.worker = worker_,
+            .database = pool_->database(),
             .facts = catalog(),
             .settings = *settings_.now(),
             .lex_rules = settings_.lex_rules(),

@@ -155,6 +155,7 @@ bool Session::settle() {
     switch (boundary.next) {
     case Boundary::Next::compare:
     case Boundary::Next::probe:
+        count_probe();
         lease_.exchange.hold('I');
         begin_probe(boundary.next == Boundary::Next::compare && server_->digest() != nullptr ? ProbedSettings::digest
                                                                                              : ProbedSettings::all);
@@ -189,6 +190,18 @@ void Session::note_left_behind(uint32_t effects) {
         server_->drawn_here().note_draw(sequence_user());
         owns_sequences_ = true;
         pool_->not_plain();
+    }
+}
+
+void Session::count_probe() {
+    std::string cause = lease_.unsettled ? std::exchange(lease_.unsettled->probe_cause, {}) : std::string();
+    if (cause.empty()) {
+        cause = "other";
+    }
+    const auto key = static_cast<TableKey>(SharedState::name_key(pool_->database() + '\0' + cause));
+    NamedCountsShm &probes = worker_.shared().counts_of(worker_.index(), Counted::probes);
+    if (!probes.count(key)) {
+        probes.add(key, pool_->database(), cause);
     }
 }
 

@@ -31,6 +31,7 @@ struct Unsettled {
     std::unique_ptr<UnreadCalls> unread_calls; // which the next probe asks about
     CodeNames opaque_names;                    // of the statements since the last probe that are opaque or run code
     std::optional<uint64_t> judged_by;         // Database::facts_generation when the first kRunsCode was sent
+    std::string probe_cause;                   // of the first statement since the last probe that asks for one
     bool unread_code = false;                  // since the last probe, a statement was too long to be read
     bool defines_function = false;             // the DDL of this transaction may create or replace one
     std::string dropped_by_force;              // the database of a DROP DATABASE … WITH (FORCE) under way

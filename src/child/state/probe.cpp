@@ -3,6 +3,7 @@
 #include "child/protocol/client_encoding.h"
 #include "child/protocol/wire.h"
 #include "common/typed_text.h"
+#include "common/words.h"
 #include "sql/catalog_facts.h"
 
 #include <algorithm>
@@ -33,6 +34,28 @@ std::string_view pin_reason_text(uint16_t reasons) {
         }
     }
     return {};
+}
+
+std::string probe_cause(const Classification &what, uint32_t effects, const CatalogFacts &facts) {
+    const bool only_transient = !what.transient.empty() && !what.lasting_temporary;
+    effects &= only_transient ? kProbedEffects & ~kPinTempObject : kProbedEffects;
+    if (effects == 0) {
+        return {};
+    }
+    if (what.kind == StatementKind::unknown || what.kind == StatementKind::do_block) {
+        return what.kind == StatementKind::unknown ? "unreadable" : "DO";
+    }
+    if ((effects & ~what.effects & kOpaque) != 0) {
+        const std::string_view function = facts.opaque_function(what);
+        return !facts.loaded() ? "catalog unknown" : function.empty() ? "other" : "function " + visible(function);
+    }
+    if ((effects & (kSetsSetting | kResets | kPinSetting)) != 0) {
+        return "setting";
+    }
+    return (effects & kPinTempObject) != 0 ? "temporary object"
+           : (effects & kOpaque) == 0      ? "session state"
+           : (what.effects & kDdl) != 0    ? "DDL"
+                                           : "other";
 }
 
 void UnreadCalls::add(std::string_view name) {

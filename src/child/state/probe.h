@@ -16,6 +16,8 @@
 
 namespace pgbalancer {
 
+class CatalogFacts;
+
 // Why a session keeps its server connection. Several may hold; the lowest bit is the one shown.
 enum PinReason : uint16_t {
     kNotPinned = 0,
@@ -41,6 +43,10 @@ std::string_view pin_reason_text(uint16_t reasons);
 // What it can find traces of.
 inline constexpr uint32_t kProbedEffects = kOpaque | kPinListen | kPinTempObject | kPinHoldCursor | kPinAdvisoryLock |
                                            kPinPrepare | kPinSetting | kSetsSetting | kResets;
+
+// Why a probe follows a statement with these effects, for people: "function public.f", "DO", "setting". Empty: none
+// does.
+std::string probe_cause(const Classification &what, uint32_t effects, const CatalogFacts &facts);
 
 struct ProbeResult {
     uint16_t reasons = kNotPinned;

@@ -452,7 +452,7 @@ struct SharedStateSizes {
 
 // Where each table starts, in bytes from the beginning of the segment.
 struct SegmentLayout {
-    uint64_t clients, terminations, heartbeats, table_marks, held_reads, catalog_versions, function_checks;
+    uint64_t clients, terminations, heartbeats, table_marks, named_counts, catalog_versions, function_checks;
     uint64_t nodes, workers, node_counters, connections, cancel_keys, limit_keys, client_places, clients_at_door,
         failed_logins, operations, events, schedules, role_members, total;
 
@@ -480,7 +480,7 @@ struct SegmentLayout {
         layout.terminations = place(sizeof(TerminationsShm));
         layout.heartbeats = place(uint64_t{sizes.children()} * sizeof(HeartbeatShm));
         layout.table_marks = place(sizeof(TableMarksShm));
-        layout.held_reads = place(uint64_t{sizes.workers} * sizeof(HeldReadsShm));
+        layout.named_counts = place(uint64_t{sizes.workers} * kCountedKinds * sizeof(NamedCountsShm));
         layout.catalog_versions = place(kCatalogVersions * sizeof(CatalogVersionShm));
         layout.function_checks = place(sizeof(FunctionChecksShm));
         layout.clients = place(uint64_t{sizes.workers} * sizes.sessions_per_worker * sizeof(ClientShm));

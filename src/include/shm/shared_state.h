@@ -249,9 +249,12 @@ class SharedState {
 
     // -- Changes by table, see table_marks.h.
     TableMarksShm &table_marks() const { return *table<TableMarksShm>(layout_.table_marks); }
-    HeldReadsShm &held_reads_of(int worker) const { return table<HeldReadsShm>(layout_.held_reads)[worker]; }
+    NamedCountsShm &counts_of(int worker, Counted what) const {
+        return table<NamedCountsShm>(
+            layout_.named_counts)[static_cast<size_t>(worker) * kCountedKinds + static_cast<size_t>(what)];
+    }
     // Of all workers since the service started, the table with the most reads first. This allocates.
-    std::vector<HeldReads> held_reads() const;
+    std::vector<NamedCount> counts(Counted what) const;
     CatalogVersionShm &catalog_version(std::string_view database) const {
         return table<CatalogVersionShm>(layout_.catalog_versions)[name_key(database) % kCatalogVersions];
     }

@@ -43,36 +43,44 @@ class TableMarksShm {
     std::array<std::atomic<int64_t>, kEntries> marks_;
 };
 
-// Reads that ran on the primary because no standby showed the last change of a table.
-struct HeldReads {
+enum class Counted : uint8_t {
+    // Reads that ran on the primary because no standby showed the last change of a table. The name is empty if a mark
+    // of the whole database held the reads, or if it is not ASCII.
+    held_reads,
+    probes, // by their cause (child/state/probe.h)
+};
+inline constexpr size_t kCountedKinds = 2;
+
+// How often something has happened because of a named object of a database.
+struct NamedCount {
     std::string database;
-    std::string table; // empty if a mark of the whole database held the reads, or the name is not ASCII
-    uint64_t reads = 0;
+    std::string name;
+    uint64_t count = 0;
 };
 
-// One worker's counts of those reads; only that worker writes. When the entries for a key are all taken, a new table
-// replaces the one with the fewest reads.
-class HeldReadsShm {
+// One worker's counts of one kind; only that worker writes. When the entries for a key are all taken, a new name
+// replaces the one with the lowest count.
+class NamedCountsShm {
   public:
-    // False: the table has no entry yet; call add().
+    // `key`: a hash of both names. False: it has no entry yet; call add().
     bool count(TableKey key);
-    void add(TableKey key, std::string_view database, std::string_view table);
+    void add(TableKey key, std::string_view database, std::string_view name);
 
     static constexpr size_t kEntries = 256;
     // False: the entry is unused, or is being written.
-    [[nodiscard]] bool read(size_t entry, HeldReads &reads) const;
+    [[nodiscard]] bool read(size_t entry, NamedCount &count) const;
 
   private:
     static constexpr size_t kWays = 8; // entries that one key may use
 
     struct Names {
         FixedText<64> database;
-        FixedText<64> table;
+        FixedText<144> name;
     };
     static size_t first_entry(TableKey key) { return key % (kEntries / kWays) * kWays; }
 
     std::array<TableKey, kEntries> keys_{}; // only the worker reads them
-    std::array<CounterShm, kEntries> reads_{};
+    std::array<CounterShm, kEntries> counts_{};
     std::array<SeqlockShm<Names>, kEntries> names_;
 };
 

@@ -12,12 +12,12 @@ Reply get_routing_tables(Api &api, ApiCall &call) {
     if (!limit || *limit == 0) {
         return error_response(400, "invalid_parameter", "limit must be a whole number above 0");
     }
-    const std::vector<HeldReads> all = api.shared().held_reads();
+    const std::vector<NamedCount> all = api.shared().counts(Counted::held_reads);
     Json tables = Json::array();
     for (size_t i = 0; i < all.size() && i < *limit; i++) {
         tables.add(Json::object({{"database", all[i].database},
-                                 {"table", all[i].table.empty() ? Json() : Json(all[i].table)},
-                                 {"reads", all[i].reads}}));
+                                 {"table", all[i].name.empty() ? Json() : Json(all[i].name)},
+                                 {"reads", all[i].count}}));
     }
     return json_response(Json::object({{"tables", std::move(tables)}, {"total", all.size()}}));
 }
