@@ -68,6 +68,12 @@ class Worker {
 
     StatementCache &statements() { return statements_; }
     PreparedStatementTable &prepared() { return prepared_; }
+    // One of pgbalancer's own, whose text means the same under all settings.
+    PreparedStatementRef own_statement(std::string_view text) {
+        const PreparedStatementTable::Context context{
+            .settings = {}, .rules = {}, .catalog_generation = 0, .now_ms = 0};
+        return prepared_.intern(text, std::string_view("\0\0", 2), context, statements_);
+    }
     ParameterSetTable &parameters() { return parameters_; }
     const ParameterSetRef &no_settings() const { return no_settings_; }
 

@@ -50,6 +50,9 @@ class Account {
     void forget_defaults();
     void forget(const ServerConnection &closed) { asked_ = asked_ == &closed ? nullptr : asked_; }
 
+    // ProbeResult::watched. Which settings a role may read depends on its rights.
+    std::string &watched_settings() { return watched_settings_; }
+
     // A server has ended one of its connections by idle_session_timeout.
     bool has_idle_timeout() const { return has_idle_timeout_; }
     void note_idle_timeout() { has_idle_timeout_ = true; }
@@ -70,6 +73,7 @@ class Account {
     std::string user_;
     Database &known_;
     std::vector<Told> told_;
+    std::string watched_settings_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
     const ServerConnection *asked_ = nullptr; // for it
     int64_t defaults_us_ = 0;

@@ -23,7 +23,67 @@ bool takes_parameters(StatementKind kind) {
     }
 }
 
+void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
+                uint32_t note) {
+    std::string message;
+    message.reserve(kHeaderBytes + name.size() + statement->text().size() + statement->types().size() + 2);
+    MessageWriter w(message);
+    w.begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
+    server.send_copy(message);
+    server.expect(Reply::parse, purpose, note);
+}
+
+void send_close(ServerConnection &server, std::string_view name, Purpose purpose, uint32_t note) {
+    std::string message;
+    MessageWriter w(message);
+    w.begin('C').u8('S').string(name).end();
+    server.send_copy(message);
+    server.expect(Reply::close, purpose, note);
+}
+
+// One that is not among the server connection's statements any more.
+void evict(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
+    Note note;
+    note.statement = statement;
+    note.version = version;
+    send_close(server, statement->server_name(), Purpose::evict, server.add_note(std::move(note)));
+}
+
+void make_room(ServerConnection &server) {
+    for (auto oldest = server.statements().evict(); oldest.statement; oldest = server.statements().evict()) {
+        evict(server, oldest.statement, oldest.version);
+    }
+}
+
+// A statement of the client's or of pgbalancer's, which the server connection lacks. Returns the note for its Parse.
+uint32_t add_statement(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
+    Note note;
+    note.statement = statement;
+    const uint32_t number = server.add_note(std::move(note));
+    server.statements().add(statement, version, number, server.batch());
+    return number;
+}
+
 } // namespace
+
+void send_execute(ServerConnection &server, std::string_view name) {
+    std::string messages;
+    MessageWriter w(messages);
+    w.begin('B').string("").string(name).u16(0).u16(0).u16(0).end();
+    w.begin('E').string("").u32(0).end();
+    server.send_copy(messages);
+}
+
+void run_prepared(ServerConnection &server, const PreparedStatementRef &statement, Purpose purpose) {
+    if (server.statements().touch(*statement) == nullptr) {
+        make_room(server);
+        send_parse(server, statement->server_name(), statement, purpose,
+                   add_statement(server, statement, statement->version()));
+    }
+    send_execute(server, statement->server_name());
+    server.expect(Reply::bind, purpose);
+    server.expect(Reply::execute, purpose);
+}
 
 void force_error(ServerConnection &server, std::string_view sqlstate, std::string_view message, std::string_view detail,
                  std::string_view hint) {
@@ -53,38 +113,6 @@ ClientStatement *Preparing::find(std::string_view name, bool &wait) {
 bool Preparing::is_undecided(const PreparedStatement &statement) const {
     const auto *there = server_.statements().touch(statement);
     return there != nullptr && there->undecided != 0 && there->batch != server_.batch();
-}
-
-void Preparing::send_parse(std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
-                           uint32_t note) {
-    std::string message;
-    message.reserve(kHeaderBytes + name.size() + statement->text().size() + statement->types().size() + 2);
-    MessageWriter w(message);
-    w.begin('P').string(name).string(statement->text()).bytes(statement->types()).end();
-    server_.send_copy(message);
-    server_.expect(Reply::parse, purpose, note);
-}
-
-void Preparing::send_close(std::string_view name, Purpose purpose, uint32_t note) {
-    std::string message;
-    MessageWriter w(message);
-    w.begin('C').u8('S').string(name).end();
-    server_.send_copy(message);
-    server_.expect(Reply::close, purpose, note);
-}
-
-// One that is not among the server connection's statements any more.
-void Preparing::evict(const PreparedStatementRef &statement, uint32_t version) {
-    Note note;
-    note.statement = statement;
-    note.version = version;
-    send_close(statement->server_name(), Purpose::evict, server_.add_note(std::move(note)));
-}
-
-void Preparing::make_room() {
-    for (auto oldest = server_.statements().evict(); oldest.statement; oldest = server_.statements().evict()) {
-        evict(oldest.statement, oldest.version);
-    }
 }
 
 // -- The client's messages.
@@ -124,8 +152,8 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
     }
     if (old != nullptr) {
         // Only what is fit to be prepared is told that its name is taken.
-        send_parse(kNoStatement, statement, Purpose::prepare, 0);
-        send_close(kNoStatement, Purpose::evict, 0);
+        send_parse(server_, kNoStatement, statement, Purpose::prepare, 0);
+        send_close(server_, kNoStatement, Purpose::evict, 0);
         force_error(server_, "42P05", "prepared statement \"" + std::string(name) + "\" already exists");
         return Parsed::sent;
     }
@@ -133,13 +161,13 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
         // Parsed anew, as the client asked: what it refers to may have changed.
         const uint32_t version = there->version;
         server_.statements().remove(*statement);
-        evict(statement, version);
+        evict(server_, statement, version);
     } else {
-        make_room();
+        make_room(server_);
     }
     named.undecided = server_.add_note(std::move(note));
     server_.statements().add(statement, named.version, named.undecided, named.batch);
-    send_parse(statement->server_name(), statement, Purpose::client, named.undecided);
+    send_parse(server_, statement->server_name(), statement, Purpose::client, named.undecided);
     client_.define(std::move(named));
     return Parsed::sent;
 }
@@ -206,16 +234,14 @@ Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatem
         } else {
             if (there.exists) {
                 server_.statements().remove(*statement);
-                evict(statement, there.version);
+                evict(server_, statement, there.version);
             } else {
-                make_room();
+                make_room(server_);
             }
-            Note note;
-            note.statement = statement;
-            note_number = server_.add_note(std::move(note));
-            server_.statements().add(statement, version, note_number, server_.batch());
+            note_number = add_statement(server_, statement, version);
         }
-        send_parse(its_name, statement, need == Need::parse ? Purpose::prepare : Purpose::compare, note_number);
+        send_parse(server_, its_name, statement, need == Need::parse ? Purpose::prepare : Purpose::compare,
+                   note_number);
     }
     if (need == Need::parse) {
         return Ready::yes;
@@ -240,7 +266,7 @@ bool Preparing::hide(std::string_view name) {
         return true;
     }
     if (name.empty() && server_.unnamed().exists && !client_.unnamed().materialised) {
-        send_close({}, Purpose::evict, server_.change_unnamed(client_.unnamed(), {}));
+        send_close(server_, {}, Purpose::evict, server_.change_unnamed(client_.unnamed(), {}));
     }
     return false;
 }
@@ -292,7 +318,7 @@ Preparing::Made Preparing::materialise(const Classification &what) {
             Note note;
             note.name = named.name;
             note.materialise = true;
-            send_parse(named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
+            send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
             named.materialised = true;
             made.any = true;
             made.to_stay |= what.kind != StatementKind::deallocate; // else it is gone in a moment: see settle()
@@ -318,7 +344,7 @@ Preparing::Made Preparing::materialise(const Classification &what) {
     }
     // A statement that looks at all of them must see the client's and no others.
     for (auto shared = server_.statements().take_any(); shared.statement; shared = server_.statements().take_any()) {
-        evict(shared.statement, shared.version);
+        evict(server_, shared.statement, shared.version);
     }
     for (NamedStatement &named : client_.named()) {
         make(named);

@@ -6,6 +6,7 @@
 // Made for one message: it sends, and notes what to expect, but waits for nothing.
 #pragma once
 
+#include "child/protocol/expectation.h"
 #include "child/state/client_statements.h"
 #include "child/state/statements_here.h"
 #include "sql/classification.h"
@@ -20,6 +21,12 @@ class ServerConnection;
 // The server fails here, so that it skips what it would skip.
 void force_error(ServerConnection &server, std::string_view sqlstate, std::string_view message,
                  std::string_view detail = {}, std::string_view hint = {});
+
+// Bind and Execute of a statement without parameters, through the unnamed portal.
+void send_execute(ServerConnection &server, std::string_view name);
+// Runs a statement of pgbalancer's own, without a Sync. It is prepared first if the connection lacks it, and is kept
+// among the clients' statements there.
+void run_prepared(ServerConnection &server, const PreparedStatementRef &statement, Purpose purpose);
 
 class Preparing {
   public:
@@ -74,10 +81,6 @@ class Preparing {
     Ready make_ready(std::string_view name, const ClientStatement &known, StatementsHere::Need need,
                      StatementsHere::There there);
     bool is_undecided(const PreparedStatement &statement) const;
-    void send_parse(std::string_view name, const PreparedStatementRef &statement, Purpose purpose, uint32_t note);
-    void send_close(std::string_view name, Purpose purpose, uint32_t note);
-    void evict(const PreparedStatementRef &statement, uint32_t version);
-    void make_room();
 
     ServerConnection &server_;
     ClientStatements &client_;

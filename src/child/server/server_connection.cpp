@@ -4,6 +4,7 @@
 #include "child/server/account.h"
 #include "child/server/lender.h"
 #include "child/server/lessee.h"
+#include "child/server/preparing.h"
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/pattern.h"
@@ -481,6 +482,19 @@ void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose
     send_copy(message);
     expect(Reply::query, purpose);
     set_unnamed({}); // a Query destroys it
+    begin_own_question(purpose);
+}
+
+void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose) {
+    for (const PreparedStatementRef &statement : statements) {
+        run_prepared(*this, statement, purpose);
+    }
+    send_sync();
+    expect(Reply::sync, purpose);
+    begin_own_question(purpose);
+}
+
+void ServerConnection::begin_own_question(Purpose purpose) {
     own_answer_.begin(purpose);
     if (purpose == Purpose::facts) {
         account_.known().facts.begin(name_filter(worker_.config().stateless_function_list));

@@ -28,6 +28,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -175,6 +176,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // Sends a Query of pgbalancer's own.
     void send_internal_query(std::string_view sql, Purpose purpose);
+    // The same for prepared statements, as one batch. They cost the server a fraction of a Query.
+    void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
     // Rows (kind, name, value) collected by the last probe.
     ProbeResult take_probe() { return own_answer_.take_probe(); }
 
@@ -315,6 +318,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     std::string_view told_value(std::string_view name, std::string_view value) const;
 
     // Answers to pgbalancer itself (server_own_replies.cpp)
+    void begin_own_question(Purpose purpose);
     void on_own_answer(Purpose purpose);
     void on_cleaned_up(bool failed, bool discarded);
     void on_facts(bool failed);

@@ -313,6 +313,14 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
         return for_client;
     }
     const Expectation failed = fail_first();
+    if (!ends_with_ready(failed.reply) && (failed.purpose == Purpose::probe || failed.purpose == Purpose::numbers)) {
+        own_answer_.note_error(report, body);
+        if (report.sqlstate == "26000") {
+            mark_stale(); // a function has deallocated statements
+        }
+        (void)skip_to_sync(clients()); // send_internal_batch() has sent one
+        return false;
+    }
     return ends_with_ready(failed.reply) ? on_query_failed(failed.purpose, report, body) && for_client
                                          : on_batch_failed(report, body);
 }

@@ -197,12 +197,12 @@ void Session::note_setting(const Classification &what, uint32_t effects, std::st
         const bool first =
             server_->quiet() && server_->transaction_status() == 'I' && lease_.footprint.effects() == effects;
         setting = std::make_unique<PendingSetting>();
-        const std::string bare = first && what.kind == StatementKind::set ? without_comments(text) : std::string();
+        const std::string bare = first && !what.name.empty() ? without_comments(text) : std::string();
         setting->alone = first && tells_what_it_sets(what, effects, bare, settings_.has_role()) &&
                          ((effects & kResets) == 0 || !server_->established().has_login_settings());
         if (setting->alone) {
             setting->name = what.name;
-            setting->statement = bare;
+            setting->statement = (effects & kResets) == 0 ? bare : std::string();
         }
     }
     if ((effects & kResets) != 0) {

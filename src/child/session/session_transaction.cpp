@@ -224,13 +224,18 @@ void Session::send_probe() {
         const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
         check = known.functions.question_with_probe(server_->node(), worker_.now_ms(), generation);
     }
-    const std::string probe = probe_query({.custom_settings = known.custom_settings,
-                                           .role = settings_.chose_role(),
-                                           .calls = unsettled != nullptr ? unsettled->unread_calls.get() : nullptr,
-                                           .patience = lease_.exchange.patience(),
-                                           .settings = lease_.exchange.settings(),
-                                           .watched = known.watched_settings});
-    server_->send_internal_query(probe + check.sql(), Purpose::probe);
+    const ProbeQuestion question{.custom_settings = known.custom_settings,
+                                 .role = settings_.chose_role(),
+                                 .calls = unsettled != nullptr ? unsettled->unread_calls.get() : nullptr,
+                                 .patience = lease_.exchange.patience(),
+                                 .settings = lease_.exchange.settings(),
+                                 .watched = pool_->watched_settings()};
+    if (question.is_one_statement() && !check) {
+        const PreparedStatementRef probe = worker_.own_statement(probe_query(question));
+        server_->send_internal_batch({&probe, 1}, Purpose::probe);
+    } else {
+        server_->send_internal_query(probe_query(question) + check.sql(), Purpose::probe);
+    }
     worker_.to_servers().flush();
     intake_.await(Wait::exchange);
 }
@@ -292,7 +297,7 @@ void Session::apply_probe() {
         server_->note_digest(std::move(found.digest));
     }
     if (!found.watched.empty()) {
-        pool_->known().watched_settings = std::move(found.watched);
+        pool_->watched_settings() = std::move(found.watched);
     }
     bring_in_line(); // where something was reset behind our back to less than the client started with
 }
@@ -324,7 +329,7 @@ void Session::on_exchange_done(Purpose purpose, const Error *error, std::string_
     }
     if (error != nullptr && purpose == Purpose::probe) {
         if (lease_.exchange.settings() == ProbedSettings::digest) {
-            pool_->known().watched_settings.clear();
+            pool_->watched_settings().clear();
         }
         if (lease_.exchange.ask_again(error->sqlstate)) {
             send_probe();

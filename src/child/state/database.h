@@ -28,7 +28,6 @@ struct Database {
     bool facts_loading = false;
     bool used = false;                        // since the facts were asked for
     std::vector<std::string> custom_settings; // names with a dot that were set in it, or that a function sets
-    std::string watched_settings;             // ProbeResult::watched
 
     // Whether the next catalog query has to wait for the budget that all workers share. The first one does not, nor one
     // that saves the server more than it costs: without facts, a probe follows most transactions.

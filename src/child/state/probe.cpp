@@ -118,13 +118,11 @@ SELECT 'foreign setting', '', '' FROM s
  WHERE own AND context OPERATOR(pg_catalog.<>) 'user'
    AND NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) session_user))sql";
     if (question.watched.empty()) {
-        // Who may see more than others does not say: what is hidden would be an error in their digests.
         sql += R"sql(
 UNION ALL
 SELECT 'watched', '', pg_catalog.string_agg(name, ',') FROM s
  WHERE context OPERATOR(pg_catalog.=) ANY (ARRAY['user', 'superuser']) AND name OPERATOR(pg_catalog.~) '^[A-Za-z0-9_.]+$'
-   AND name OPERATOR(pg_catalog.!~) '^transaction_(isolation|read_only|deferrable)$'
-HAVING NOT pg_catalog.pg_has_role(current_user, 'pg_read_all_settings', 'USAGE'))sql";
+   AND name OPERATOR(pg_catalog.!~) '^transaction_(isolation|read_only|deferrable)$')sql";
     }
     sql += ";";
     if (question.custom_settings.empty()) {
@@ -149,8 +147,8 @@ HAVING NOT pg_catalog.pg_has_role(current_user, 'pg_read_all_settings', 'USAGE')
             THEN pg_catalog.set_config(n, '', true) IS NOT NULL END;)sql";
 }
 
-void append_digest(std::string &sql, const ProbeQuestion &question) {
-    sql +=
+std::string digest_query(const ProbeQuestion &question) {
+    std::string sql =
         "\nSELECT 'digest', '', pg_catalog.concat(pg_catalog.hashtextextended(v, 0), pg_catalog.hashtextextended(v, 1))"
         "\n  FROM (SELECT pg_catalog.string_agg(pg_catalog.concat(pg_catalog.current_setting(n, true)), E'\\n')"
         " FROM pg_catalog.unnest(ARRAY[";
@@ -158,37 +156,44 @@ void append_digest(std::string &sql, const ProbeQuestion &question) {
         sql += setting_name_literal(name) + ", ";
     }
     sql += "'role', 'session_authorization'] OPERATOR(pg_catalog.||) '{" + std::string(question.watched) +
-           "}'::pg_catalog.text[]) n) d(v);";
+           "}'::pg_catalog.text[]) n) d(v)";
+    return sql;
 }
+
+constexpr std::string_view kStateQueries[] = {
+    "SELECT 'listen', ''::pg_catalog.text, ''::pg_catalog.text WHERE EXISTS (SELECT 1 FROM "
+    "pg_catalog.pg_listening_channels())",
+    R"sql(SELECT 'temp', '', '' WHERE pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0::pg_catalog.oid
+   AND EXISTS (SELECT 1 FROM pg_catalog.pg_depend
+                WHERE refclassid OPERATOR(pg_catalog.=) 'pg_catalog.pg_namespace'::pg_catalog.regclass
+                  AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()
+                  AND objid OPERATOR(pg_catalog.<>) COALESCE(pg_catalog.to_regclass('pg_temp.pgb_lastval')::pg_catalog.oid, 0::pg_catalog.oid)))sql",
+    "SELECT 'temp schema', '', '' WHERE pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0::pg_catalog.oid",
+    "SELECT 'cursor', '', '' WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_cursors WHERE is_holdable)",
+    "SELECT 'prepared', '', '' WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_prepared_statements WHERE from_sql)",
+    R"sql(SELECT 'advisory', '', ''
+ WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_locks
+                WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()))sql",
+};
 
 } // namespace
 
-// Statement by statement: as one query they took PostgreSQL up to three times as long.
+// Unless it is prepared, one query takes PostgreSQL up to three times as long as its parts do one by one.
 std::string probe_query(const ProbeQuestion &question) {
     std::string sql;
     if (question.patience == Patience::ours) {
         sql = "SELECT 'setting', 'statement_timeout', pg_catalog.current_setting('statement_timeout');"
               "SET LOCAL statement_timeout TO 0;";
     }
-    sql += R"sql(
-SELECT 'listen', ''::pg_catalog.text, ''::pg_catalog.text WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_listening_channels());
-SELECT 'temp', '', '' WHERE pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0::pg_catalog.oid
-   AND EXISTS (SELECT 1 FROM pg_catalog.pg_depend
-                WHERE refclassid OPERATOR(pg_catalog.=) 'pg_catalog.pg_namespace'::pg_catalog.regclass
-                  AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()
-                  AND objid OPERATOR(pg_catalog.<>) COALESCE(pg_catalog.to_regclass('pg_temp.pgb_lastval')::pg_catalog.oid, 0::pg_catalog.oid));
-SELECT 'temp schema', '', '' WHERE pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0::pg_catalog.oid;
-SELECT 'cursor', '', '' WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_cursors WHERE is_holdable);
-SELECT 'prepared', '', '' WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_prepared_statements WHERE from_sql);
-SELECT 'advisory', '', ''
- WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_locks
-                WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid());)sql";
+    for (const std::string_view query : kStateQueries) {
+        sql.append("\n").append(query).append(question.is_one_statement() ? " UNION ALL" : ";");
+    }
     if (question.settings == ProbedSettings::all) {
         append_role(sql, question);
         append_settings(sql, question);
     }
     if (!question.watched.empty()) {
-        append_digest(sql, question);
+        sql.append(digest_query(question)).append(";");
     }
     if (const UnreadCalls *calls = question.calls; calls != nullptr) {
         sql += "\nSELECT 'state', '', '' WHERE EXISTS (SELECT 1 FROM " + std::string(state_keeping_functions());

@@ -83,6 +83,12 @@ struct ProbeQuestion {
     Patience patience = Patience::clients;
     ProbedSettings settings = ProbedSettings::all;
     std::string_view watched = {}; // ProbeResult::watched of another time: there will be a digest
+
+    // Then the query can be prepared.
+    bool is_one_statement() const {
+        return settings == ProbedSettings::digest && !watched.empty() && calls == nullptr &&
+               patience == Patience::clients;
+    }
 };
 std::string probe_query(const ProbeQuestion &question);
 // Takes one DataRow body. False: not a row of that query.
