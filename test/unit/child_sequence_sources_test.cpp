@@ -54,7 +54,7 @@ void numbers_are_read(void **) {
     assert_true(read_saved_numbers("")->drawn.empty() && read_saved_numbers("")->asked == Asked::nothing);
     assert_true(read_saved_numbers("3 ;")->asked == Asked::last && read_saved_numbers("4 ;3 ;")->asked == Asked::any);
     assert_true(read_saved_numbers("0 5;\n")->drawn.last == 5);
-    const auto sure = read_sure_numbers("100ms\n5\n4\n", {16390});
+    const auto sure = read_sure_numbers("100ms\n4\n5\n", {16390});
     assert_true(sure && sure->drawn.last == 5 && sure->drawn.current[0].value == 4);
     assert_false(read_sure_numbers("100ms\n5\n", {16390}).has_value());
     for (const char *nonsense : {"x", "0", "0 5", "0 5 ;", "16390 99999999999999999999;", "-1 5;"}) {

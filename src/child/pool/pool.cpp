@@ -290,6 +290,9 @@ void Pools::on_closed(ServerConnection &server) {
     if (Waiter *owner = server.drawn_here().any() ? owner_of(server) : nullptr) {
         owner->lose_numbers();
     }
+    if (Waiter *owner = server.numbers_ahead() != nullptr ? owner_of(*server.numbers_ahead()) : nullptr) {
+        owner->lose_numbers();
+    }
 }
 
 void Pools::depart(ServerConnection &server, UniqueFd fd, bool finishes) {

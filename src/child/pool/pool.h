@@ -173,6 +173,7 @@ class Pools final : public Lender {
     void doubt() override;
     bool on_numbers(ServerConnection &server, const std::string *numbers) override;
     void on_numbers_lost() override { saving_--; }
+    void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) override;
     void on_inspected(ServerConnection &server, const Error *error) override;
 
     // Takes the answer to the function check that was sent on this connection (pool_inspection.cpp).
@@ -312,6 +313,8 @@ class Pools final : public Lender {
     void count_waiting();
     void part_from_sequences(const Lane &needy);
     Waiter *owner_of(const ServerConnection &server) const;
+    Waiter *owner_of(const NumbersAhead &question) const;
+    bool ask_ahead_of(const Waiter &next, ServerConnection &server, const Waiter &owner);
     bool save_numbers(ServerConnection &server, const Waiter *next) {
         return server.drawn_here().any() && ask_owner_for_numbers(server, next);
     }

@@ -33,12 +33,18 @@ bool Pools::could_open(const Lane &lane) const {
     return free_slot() >= 0 && (lane.failing_since_ms == 0 || worker_.now_ms() - lane.retry_ms >= kFailureLastsMs);
 }
 
-// The most recently used, because it is the likeliest to be warm; but a session that moved a sequence goes back to
-// where it did, and the others leave such connections alone as long as there is another choice. idle.size(): none.
+// The most recently used of those that have the session's settings, else of all: it is the likeliest to be warm. But a
+// session that moved a sequence goes back to where it did, and the others leave such connections alone as long as there
+// is another choice. idle.size(): none.
 size_t Pools::choose_idle(const Lane &lane, const Waiter &waiter) const {
     const auto &idle = lane.idle;
+    const auto has_settings = [&](size_t i) { return idle[i]->settings() == waiter.settings(); };
     if (lane.pool->plain()) {
-        return idle.size() - 1;
+        size_t end = idle.size();
+        while (end > 0 && !has_settings(end - 1)) {
+            end--;
+        }
+        return (end > 0 ? end : idle.size()) - 1;
     }
     if (awaits_own(lane, waiter)) {
         return idle.size();
@@ -54,10 +60,10 @@ size_t Pools::choose_idle(const Lane &lane, const Waiter &waiter) const {
             return i;
         }
         size_t &best = server.drawn_here().owner() != 0 ? owned : free;
-        if (best == idle.size()) {
+        if (best == idle.size() || (has_settings(i) && !has_settings(best))) {
             best = i;
         }
-        if (free == i && !waiter.owns_sequences()) {
+        if (free == i && has_settings(i) && !waiter.owns_sequences()) {
             break;
         }
     }

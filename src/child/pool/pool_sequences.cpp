@@ -10,9 +10,18 @@
 #include "common/log.h"
 
 #include <algorithm>
+#include <array>
 #include <utility>
 
 namespace pgbalancer {
+
+namespace {
+
+std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
+    return {worker.own_statement(sure_numbers_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
+}
+
+} // namespace
 
 // Null: nobody can ask for what it knows.
 Waiter *Pools::owner_of(const ServerConnection &server) const {
@@ -23,11 +32,52 @@ Waiter *Pools::owner_of(const ServerConnection &server) const {
 // Whether it is being asked, and free again in a moment. `next`: who is about to get it.
 bool Pools::ask_owner_for_numbers(ServerConnection &server, const Waiter *next) {
     Waiter *owner = owner_of(server);
-    if (owner == nullptr || owner == next || !owner->needs_numbers()) {
+    if (owner == nullptr || owner == next || !owner->needs_numbers() ||
+        (next != nullptr && ask_ahead_of(*next, server, *owner))) {
         return false;
     }
     ask_for_numbers(server, *owner, owner->drawn()->from);
     return true;
+}
+
+// Sends the question in front of the next session's statement (sent_ahead.h). It cannot be asked again then, so this is
+// for one sequence only: if that has no value, there is no other to lose. A session that asks for values itself waits.
+bool Pools::ask_ahead_of(const Waiter &next, ServerConnection &server, const Waiter &owner) {
+    const DrawnNumbers &drawn = *owner.drawn();
+    const auto *known = drawn.hidden ? nullptr : server.account().known().sequence_sources.find(drawn.from);
+    if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 || next.asks_numbers() ||
+        next.blocked() ||
+        !server.ask_numbers_ahead(
+            sure_statements(worker_, known->sequences),
+            {.owner = owner.sequence_user(), .sources = drawn.from, .sequences = known->sequences})) {
+        return false;
+    }
+    server.drawn_here().forget();
+    return true;
+}
+
+// Null: the session has gone, or has discarded its values.
+Waiter *Pools::owner_of(const NumbersAhead &question) const {
+    Waiter *owner = Waiter::at(worker_, question.owner.index);
+    const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
+                      owner->sequence_user().draws == question.owner.draws;
+    return same && owner->needs_numbers() ? owner : nullptr;
+}
+
+void Pools::on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) {
+    const auto saved = answered.failed ? std::nullopt : read_sure_numbers(answered.answer, answered.sequences);
+    if (!saved) {
+        server.account().known().sequence_sources.doubt(answered.sources);
+    }
+    if (!saved && !answered.nothing_drawn) {
+        server.drawn_here().disown(); // DISCARD SEQUENCES was skipped
+    }
+    Waiter *owner = owner_of(answered);
+    if (owner != nullptr && (saved || answered.nothing_drawn)) {
+        owner->take_numbers(saved ? saved->drawn : SequenceNumbers());
+    } else if (owner != nullptr) {
+        owner->lose_numbers();
+    }
 }
 
 void Pools::ask_for_numbers(ServerConnection &server, const Waiter &owner, std::string sources) {
@@ -40,15 +90,18 @@ void Pools::ask_for_numbers(ServerConnection &server, const Waiter &owner, std::
         asked.partly = server.transaction_status() != 'I';
         question = search_numbers_query(search ? asked.sources : std::string_view(), asked.partly);
     } else if (known->sure && server.transaction_status() == 'I') {
-        question = sure_numbers_query(known->sequences);
         asked.sequences = known->sequences;
         asked.sure = true;
     } else {
         question = careful_numbers_query(known->sequences);
     }
     saving_++;
+    if (asked.sure) {
+        server.send_internal_batch(sure_statements(worker_, asked.sequences), Purpose::numbers);
+    } else {
+        server.send_internal_query(question, Purpose::numbers);
+    }
     server.drawn_here().note_asked(std::move(asked));
-    server.send_internal_query(question, Purpose::numbers);
     worker_.to_servers().flush();
 }
 
@@ -97,6 +150,10 @@ void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, con
 // Whether another server connection still has them: it is being asked then.
 bool Pools::fetch_numbers(const Waiter &waiter) {
     for (const auto &server : slots_) {
+        if (server != nullptr && server->numbers_ahead() != nullptr && owner_of(*server->numbers_ahead()) == &waiter) {
+            worker_.to_servers().flush(); // the session that it was sent ahead of may be this one
+            return true;
+        }
         if (server == nullptr || !server->has_numbers_of(waiter) || server->lessee() != nullptr) {
             continue;
         }

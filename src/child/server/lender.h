@@ -18,6 +18,7 @@ namespace pgbalancer {
 
 class ServerConnection;
 class Worker;
+struct NumbersAhead;
 
 class Lender {
   public:
@@ -52,6 +53,7 @@ class Lender {
     // is asked again.
     virtual bool on_numbers(ServerConnection &server, const std::string *numbers) = 0;
     virtual void on_numbers_lost() = 0;
+    virtual void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) = 0;
     // The answer to the question with Purpose::rights.
     virtual void on_login_rights(ServerConnection &server, bool may_log_in) = 0;
     // The answer to Purpose::inspection is complete, or `error` says why there is none.

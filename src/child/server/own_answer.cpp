@@ -5,6 +5,13 @@
 
 namespace pgbalancer {
 
+void append_columns(std::string_view body, std::string &text) {
+    FieldReader fields(body);
+    for (uint16_t columns = fields.u16(); columns > 0 && fields.ok(); columns--) {
+        text.append(fields.bytes(fields.u32())).push_back(kNextColumn);
+    }
+}
+
 void OwnAnswer::begin(Purpose purpose) {
     failed_ = false;
     if (purpose == Purpose::probe || purpose == Purpose::inspection) {
@@ -20,9 +27,7 @@ void OwnAnswer::add_row(Purpose purpose, std::string_view body, Database &known)
     FieldReader fields(body);
     uint16_t columns = fields.u16();
     if (purpose == Purpose::numbers || purpose == Purpose::ticket || purpose == Purpose::check) {
-        for (; columns > 0 && fields.ok(); columns--) {
-            value_.append(fields.bytes(fields.u32())).push_back(kNextColumn);
-        }
+        append_columns(body, value_);
     } else if (purpose == Purpose::defaults || purpose == Purpose::rights) {
         value_ = fields.bytes(fields.u32());
     } else if (purpose == Purpose::facts) {

@@ -14,6 +14,9 @@ namespace pgbalancer {
 
 struct Database;
 
+// Appends the columns of a DataRow, with kNextColumn behind each.
+void append_columns(std::string_view body, std::string &text);
+
 class OwnAnswer {
   public:
     // A question is sent; what was answered to the one before has been taken.

@@ -433,7 +433,7 @@ void ServerConnection::abandon() {
     if (state_ == State::closed) {
         return;
     }
-    const bool settled = quiet() && rest_bytes_ == 0 && in_.empty() && pending_.empty();
+    const bool settled = quiet() && ahead_.settings == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
     if (pass_through_ || !settled || broken() || lessee == nullptr || lessee->mid_message()) {
         // Something is under way: closing is what the server would see if the client had been connected to it.
         close_after(lessee, {});
@@ -492,6 +492,33 @@ void ServerConnection::send_internal_batch(std::span<const PreparedStatementRef>
     send_sync();
     expect(Reply::sync, purpose);
     begin_own_question(purpose);
+}
+
+bool ServerConnection::ask_numbers_ahead(std::span<const PreparedStatementRef> statements, NumbersAhead question) {
+    const auto is_prepared = [this](const auto &statement) { return this->statements().touch(*statement) != nullptr; };
+    if (ahead_.any() || !std::ranges::all_of(statements, is_prepared)) {
+        return false;
+    }
+    for (const PreparedStatementRef &statement : statements) {
+        send_execute(*this, statement->server_name());
+    }
+    send_sync();
+    ahead_.numbers = std::make_unique<NumbersAhead>(std::move(question));
+    return true;
+}
+
+void ServerConnection::send_settings_ahead(const std::vector<std::string> &statements) {
+    const auto run = [this](std::string_view text) {
+        std::string parse;
+        MessageWriter(parse).begin('P').string("").string(text).u16(0).end();
+        send_copy(parse);
+        send_execute(*this, {});
+        ahead_.settings++;
+    };
+    run("BEGIN");
+    std::ranges::for_each(statements, run);
+    run("COMMIT");
+    set_unnamed({.exists = true, .statement = {}});
 }
 
 void ServerConnection::begin_own_question(Purpose purpose) {

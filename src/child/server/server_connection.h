@@ -19,6 +19,7 @@
 #include "child/server/owed_replies.h"
 #include "child/server/own_answer.h"
 #include "child/server/resolver.h"
+#include "child/server/sent_ahead.h"
 #include "child/server/shown_connection.h"
 #include "child/state/changed_tables.h"
 #include "child/state/loss_policy.h"
@@ -178,6 +179,10 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void send_internal_query(std::string_view sql, Purpose purpose);
     // The same for prepared statements, as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
+    // See sent_ahead.h. The connection is quiet. False: a statement is not prepared here, and nothing was sent.
+    bool ask_numbers_ahead(std::span<const PreparedStatementRef> statements, NumbersAhead question);
+    const NumbersAhead *numbers_ahead() const { return ahead_.numbers.get(); }
+    void send_settings_ahead(const std::vector<std::string> &statements);
     // Rows (kind, name, value) collected by the last probe.
     ProbeResult take_probe() { return own_answer_.take_probe(); }
 
@@ -319,6 +324,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // Answers to pgbalancer itself (server_own_replies.cpp)
     void begin_own_question(Purpose purpose);
+    bool take_reply_ahead(char type, std::string_view body);
+    void take_numbers_ahead(char type, std::string_view body);
+    void on_settings_refused(const ServerReport &report, std::string_view body);
     void on_own_answer(Purpose purpose);
     void on_cleaned_up(bool failed, bool discarded);
     void on_facts(bool failed);
@@ -358,6 +366,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool timed_out_ = false;     // by the server's idle_session_timeout
     uint64_t rest_bytes_ = 0;    // of the message passing through
     int64_t batch_began_ms_ = 0; // 0: nothing of a client is under way
+    SentAhead ahead_;
     Buffer in_;
     std::string kept_read_;
     InputCopy input_;

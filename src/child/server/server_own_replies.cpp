@@ -12,6 +12,54 @@
 
 namespace pgbalancer {
 
+// -- To what was sent ahead (sent_ahead.h).
+
+// False: the message is no reply to those statements, and is handled like any other.
+bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
+    const std::string_view replies = ahead_.numbers != nullptr ? "2DCNEZ" : "12DCNE";
+    if (replies.find(type) == std::string_view::npos || (type == 'E' && read_report(body).fatal())) {
+        return false;
+    }
+    if (ahead_.numbers != nullptr) {
+        take_numbers_ahead(type, body);
+    } else if (type == 'C') {
+        ahead_.settings--;
+    } else if (type == 'E') {
+        on_settings_refused(read_report(body), body);
+    }
+    return true;
+}
+
+void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
+    NumbersAhead &question = *ahead_.numbers;
+    if (type == 'D') {
+        append_columns(body, question.answer);
+    } else if (type == 'E') {
+        const ServerReport report = read_report(body);
+        question.failed = true;
+        question.nothing_drawn = report.sqlstate == "55000" && report.routine == "currval_oid";
+        if (report.sqlstate == "26000") {
+            mark_stale(); // a function has deallocated statements
+        }
+    } else if (type == 'Z') {
+        const std::unique_ptr<NumbersAhead> answered = std::move(ahead_.numbers);
+        lender_.on_numbers_ahead(*this, *answered);
+    }
+}
+
+// The server skips what the session has sent, and is in a failed transaction.
+void ServerConnection::on_settings_refused(const ServerReport &report, std::string_view body) {
+    if (lessee_ == nullptr || report.sqlstate == "57014") { // a cancel request must not end the session
+        give_up();
+        return;
+    }
+    const Error error{std::string(report.message), std::string(report.sqlstate)};
+    lessee_->on_exchange_done(Purpose::settings, &error, body);
+    close();
+}
+
+// -- To questions that a session or the pool waits for.
+
 void ServerConnection::on_own_answer(Purpose purpose) {
     const bool failed = own_answer_.take_failed();
     switch (purpose) {

@@ -86,6 +86,11 @@ size_t ServerConnection::take_message(std::string_view data) {
         return 0;
     }
     const bool whole = data.size() >= header.total();
+    if (ahead_.any() && header.total() <= kMaxWholeBytes) [[unlikely]] {
+        if (!whole || take_reply_ahead(header.type, data.substr(kHeaderBytes, header.body()))) {
+            return whole ? header.total() : 0;
+        }
+    }
     if (local_due()) {
         settle_local_replies();
     }

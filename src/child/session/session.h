@@ -459,6 +459,7 @@ class Session final : public Waiter {
     void attach(ServerConnection &server);
     [[gnu::cold]] void take_login_state();
     [[gnu::cold]] bool inherits_statements();
+    bool send_settings_ahead();
     void bring_in_line(bool deallocate = false);
 
     // session_resets.cpp: one that was started with them, where a statement resets some

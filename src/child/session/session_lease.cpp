@@ -63,7 +63,26 @@ void Session::attach(ServerConnection &server) {
     if (server.inspection().login_probed) {
         take_login_state();
     }
-    bring_in_line((client_user_ || !server.mapped_user().empty()) && inherits_statements());
+    const bool deallocate = (client_user_ || !server.mapped_user().empty()) && inherits_statements();
+    if (deallocate || server.settings() == settings_.now() || !send_settings_ahead()) {
+        bring_in_line(deallocate);
+    }
+}
+
+// Gives the server connection the session's settings without a round trip (sent_ahead.h). False: the answer must be
+// awaited. A login reports it, a read leaves a standby that refuses a setting, and some settings decide how a text is
+// read.
+bool Session::send_settings_ahead() {
+    const ParameterSet &from = *server_->settings();
+    if (phase_ != Phase::ready || destination_.is_chosen() ||
+        !settings_statements(from, *settings_.now(), SettingsPart::reading).empty()) {
+        return false;
+    }
+    server_->send_settings_ahead(settings_statements(from, *settings_.now(), SettingsPart::others));
+    server_->set_settings(settings_.now());
+    // After a failure the server skips messages only up to the first Sync.
+    lease_.barrier = lease_.settings_ahead = true;
+    return true;
 }
 
 // Takes over what a login trigger has done on the server connection.

@@ -40,6 +40,11 @@ bool Session::conclude(char status) {
     if (destination_.is_read()) {
         return end_read();
     }
+    if (lease_.settings_ahead && !lease_.footprint.may(kResets))
+        [[unlikely]] { // a reset is reported when it is settled
+        lease_.settings_ahead = false;
+        report_changes();
+    }
     note_completion(status, server_->quiet());
     if (!server_->quiet()) {
         if (status == 'I') {

@@ -70,7 +70,8 @@ struct Lease {
     bool may_have_made_code = false; // a view, trigger or function, which may be a temporary one
 
     // -- What comes next.
-    bool barrier = false; // nothing is sent behind the current statement or batch
+    bool barrier = false;        // nothing is sent behind the current statement or batch
+    bool settings_ahead = false; // the server reports their effect only with the next ReadyForQuery
     bool go_on_after_ready = false;
     bool sync_is_ours = false; // which ends a read on a standby
     bool ends = false;         // all replies owed have been passed on, and nothing ties the session

@@ -269,12 +269,15 @@ std::string without_query(std::string_view statement) {
 
 std::string settings_difference(const ParameterSet &from, const ParameterSet &to, SettingsPart part) {
     std::string sql;
-    const auto add = [&sql](std::string_view statement) {
-        if (!sql.empty()) {
-            sql += ";\n"; // the line end also ends a trailing comment
-        }
-        sql += statement;
-    };
+    for (const std::string &statement : settings_statements(from, to, part)) {
+        sql.append(sql.empty() ? "" : ";\n").append(statement); // the line end also ends a trailing comment
+    }
+    return sql;
+}
+
+std::vector<std::string> settings_statements(const ParameterSet &from, const ParameterSet &to, SettingsPart part) {
+    std::vector<std::string> statements;
+    const auto add = [&statements](std::string statement) { statements.push_back(std::move(statement)); };
     const auto in_part = [part](std::string_view name) {
         const bool reading = name == "client_encoding" || name == "standard_conforming_strings";
         return name != "role" && reading == (part == SettingsPart::reading);
@@ -307,7 +310,7 @@ std::string settings_difference(const ParameterSet &from, const ParameterSet &to
     if (const std::string *role = to.find("role"); with_role && role != nullptr) {
         add(*role);
     }
-    return sql;
+    return statements;
 }
 
 } // namespace pgbalancer

@@ -141,5 +141,7 @@ std::string without_query(std::string_view statement);
 // because client_encoding and standard_conforming_strings decide how the text of the others is read.
 enum class SettingsPart : uint8_t { reading, others };
 std::string settings_difference(const ParameterSet &from, const ParameterSet &to, SettingsPart part);
+// The same, one by one.
+std::vector<std::string> settings_statements(const ParameterSet &from, const ParameterSet &to, SettingsPart part);
 
 } // namespace pgbalancer

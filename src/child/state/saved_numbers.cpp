@@ -178,27 +178,27 @@ std::string careful_numbers_query(const std::vector<uint32_t> &sequences) {
 }
 
 std::string sure_numbers_query(const std::vector<uint32_t> &sequences) {
-    std::string sql = "SELECT pg_catalog.set_config('lock_timeout', '100', true), pg_catalog.lastval()";
+    std::string sql = "SELECT pg_catalog.set_config('lock_timeout', '100', true)";
     for (const uint32_t sequence : sequences) {
         append_currval(sql.append(", "), sequence);
     }
-    return sql.append("; DISCARD SEQUENCES");
+    return sql.append(", pg_catalog.lastval()");
 }
 
 std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences) {
     SavedNumbers saved;
     int64_t value = 0;
     text.remove_prefix(std::min(text.size(), text.find(kNextColumn) + 1)); // the time-out
-    if (!take(text, value, kNextColumn)) {
-        return std::nullopt;
-    }
-    saved.drawn.last = value;
     for (const uint32_t sequence : sequences) {
         if (!take(text, value, kNextColumn)) {
             return std::nullopt;
         }
         saved.drawn.current.push_back({.sequence = sequence, .value = value});
     }
+    if (!take(text, value, kNextColumn)) {
+        return std::nullopt;
+    }
+    saved.drawn.last = value;
     return saved;
 }
 

@@ -14,8 +14,8 @@
 
 namespace pgbalancer {
 
-// Each is one Query that gives a row, then DISCARD SEQUENCES. It waits for no lock for long, and leaves an open
-// transaction as it was.
+// The first two are one Query each that gives a row, then DISCARD SEQUENCES. It waits for no lock for long, and leaves
+// an open transaction as it was.
 
 // Searches the catalog for the sequences that may have been drawn from by way of `sources` (sequence_sources.h): by
 // defaults, triggers, rules and the texts of functions; and whether those ask for numbers. Some milliseconds. Where
@@ -24,7 +24,8 @@ namespace pgbalancer {
 std::string search_numbers_query(std::string_view sources, bool in_transaction);
 // Errors are caught one by one, so that neither the server's log fills with them nor a transaction fails.
 std::string careful_numbers_query(const std::vector<uint32_t> &sequences);
-// A third of the price: fails if one of them has not been drawn from. Not for an open transaction.
+// One statement to be prepared, at a fraction of the price. It fails if one of the sequences has not been drawn from.
+// Not for an open transaction.
 std::string sure_numbers_query(const std::vector<uint32_t> &sequences);
 
 struct SavedNumbers {
