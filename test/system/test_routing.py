@@ -369,6 +369,17 @@ def test_the_catalog_is_read_again(trio, routes, session_directory):
         trio.primary.query("DROP FUNCTION changing()", dbname="routing")
 
 
+def test_show_at_the_primary_does_not_open_the_transaction(client, routes):
+    shown, read = tag(), tag()
+    client.query("BEGIN READ ONLY")
+    reply = client.query(f"SHOW default_transaction_read_only /* {shown} */")
+    client.query(f"SELECT 1 FROM items /* {read} */")
+    assert client.value("SHOW transaction_read_only") == "on"
+    client.query("COMMIT")
+    assert [m.values for m in reply if m.kind == b"D"] == [[b"off"]] and reply[-1].body == b"T"
+    assert routes.nodes(shown) == PRIMARY and routes.nodes(read) in STANDBYS
+
+
 def test_set_transaction(client, routes):
     word = tag()
     client.query("BEGIN")
