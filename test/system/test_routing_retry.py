@@ -378,7 +378,8 @@ def of_the_primary(others: str = "") -> str:
 def actor(pair, before):
     """A standby that follows a script, and a pgbalancer that sends it reads."""
     with ScriptedServer(pair.standbys[0], script(lambda *_: False)) as server:
-        yield server, before(server)
+        # A read that the standby refuses counts as a write. It must not keep the next session's read on the primary.
+        yield server, before(server, read_your_writes="session")
 
 
 @pytest.fixture
