@@ -376,7 +376,7 @@ def test_show_at_the_primary_does_not_open_the_transaction(client, routes):
     client.query(f"SELECT 1 FROM items /* {read} */")
     assert client.value("SHOW transaction_read_only") == "on"
     client.query("COMMIT")
-    assert [m.values for m in reply if m.kind == b"D"] == [[b"off"]] and reply[-1].body == b"T"
+    assert [m.values for m in reply if m.kind == b"D"] == [[b"off"]] and reply[-1].payload == b"T"
     assert routes.nodes(shown) == PRIMARY and routes.nodes(read) in STANDBYS
 
 

@@ -40,7 +40,7 @@ def test_a_client_hears_of_a_change_back_to_the_previous_sessions_value(single, 
         quiet = b.query("SELECT 1") + a.query("SELECT 1") + b.query("SELECT 1")
         told = a.query("SELECT set_config('application_name', 'b', false)")
         assert [message.kind for message in quiet if message.kind == b"S"] == []
-        assert [message.body for message in told if message.kind == b"S"] == [b"application_name\0b\0"]
+        assert [message.payload for message in told if message.kind == b"S"] == [b"application_name\0b\0"]
 
 
 def test_a_comment_in_a_set_causes_no_probe(single, dbname):
