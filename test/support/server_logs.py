@@ -1,0 +1,43 @@
+"""What the servers of a cluster have logged for one database since some moment: statements and new connections."""
+
+import re
+
+from .catalog_queries import is_catalog_query, log_entries
+from .postgres import PostgresCluster
+
+_STATEMENT = re.compile(r"(?:statement|execute [^:]*|fastpath function call): (.*)", re.DOTALL)
+# A Query of nothing but SETs, and the BEGIN and COMMIT around them
+_SETS = re.compile(r"(?:\s*(?:BEGIN|COMMIT|(?:RE)?SET [^;]*)\s*(?:;|$))+")
+
+
+def is_replayed_set(text: str) -> bool:
+    return _SETS.fullmatch(text) is not None
+
+
+def _is_function_check(text: str) -> bool:
+    """The catalog query begins with the same statement."""
+    return "SELECT 'functions'" in text and not is_catalog_query(text)
+
+
+class ServerLogs:
+    """Shows what is logged after its construction."""
+
+    def __init__(self, cluster: PostgresCluster, dbname: str):
+        self._dbname = dbname
+        self._begins = {server: len(server.log_text()) for server in cluster.servers}
+
+    def _messages(self) -> list[str]:
+        logs = [server.log_text()[begin:] for server, begin in self._begins.items()]
+        return [text for log in logs for _, database, text in log_entries(log) if database == self._dbname]
+
+    def statements(self) -> list[str]:
+        """The text of each Query and Execute. The servers must have log_statement = all.
+
+        Checks that depend on time are left out: the function check by its text, and health checks because they use another database.
+        """
+        texts = [found[1].strip() for message in self._messages() if (found := _STATEMENT.match(message))]
+        return [text for text in texts if not _is_function_check(text)]
+
+    def connections(self) -> int:
+        """How many were opened. The servers must have log_connections = on."""
+        return sum(message.startswith("connection authorized") for message in self._messages())
