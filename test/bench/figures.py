@@ -19,6 +19,11 @@ MANY_CLIENTS, MANY_WORKERS = 10000, 2
 ON_STANDBY = 0.95  # of the reads of a table at rest
 GROWTH = 1.2  # how much faster than the catalog the cost of its query may grow
 CORE_SHARE = 0.05  # of one core at each server, for pgbalancer's own queries
+EQUAL = 0.05  # a difference from pgbouncer that counts as none
+SHAPES_THROUGHPUT, DYNAMIC_THROUGHPUT = 0.95, 0.6  # × pgbouncer's
+FIRST_SIGHT_CPU = 1 / 3  # × that of the earlier pgbalancer
+# The workloads that must be as fast and as cheap as through pgbouncer
+AS_PGBOUNCER = ("trigger", "function", "function-superuser", "postgis", "temporary-table", "serial", "search-paths", "full-pool")
 
 
 @dataclass(frozen=True)
@@ -42,12 +47,19 @@ class Verdict:
     found: str
 
 
+def _completed(sample: dict) -> dict:
+    """Adds `total_cpu_us`, the CPU of proxy and servers together. Older records lack the servers' CPU."""
+    own, server = sample["cpu_us"], sample.get("server_cpu_us")
+    total = None if own is None or server is None else own + server
+    return {"server_cpu_us": None, "opened": None} | sample | {"total_cpu_us": total}
+
+
 class Samples:
     """The samples of one run, errors apart, by cell and proxy."""
 
     def __init__(self, samples: list[dict]):
         self._samples = samples
-        self._good = {(s["cell"], s["proxy"], s["round"]): s for s in samples if not s["error"]}
+        self._good = {(s["cell"], s["proxy"], s["round"]): _completed(s) for s in samples if not s["error"]}
 
     def values(self, cell: str, proxy: str, figure: str) -> list[float]:
         good = [s for (c, p, _), s in self._good.items() if (c, p) == (cell, proxy)]
@@ -159,6 +171,41 @@ def connection_verdicts(run: dict) -> list[Verdict]:
         target = f"another client's longest wait while 500 shake hands ≤ {BURST_MS} ms"
         verdicts.append(Verdict(target, longest <= BURST_MS, f"{longest:.1f} ms"))
     return verdicts
+
+
+def application_verdicts(samples: Samples) -> list[Verdict]:
+    """One for each workload and figure, so that a missed target names its workload."""
+
+    def verdict(name: str, target: str, figure: str, limit: float, yardstick: str = "pgbouncer") -> Verdict:
+        cell = f"app-{name}"
+        ratio = samples.ratio(cell, "pgbalancer", yardstick, figure)
+        if ratio is None:
+            failed = any((sample["cell"], sample["proxy"]) == (cell, "pgbalancer") for sample in samples.errors())
+            return Verdict(f"{cell}: {target}", False if failed else None, "failed" if failed else "not measured")
+        met = ratio.median >= limit if figure == "tps" else ratio.median <= limit
+        return Verdict(f"{cell}: {target}", met, f"{ratio.median:.3f}" + _incomplete({cell: ratio}))
+
+    def as_fast(name: str) -> Verdict:
+        return verdict(name, "throughput ≥ pgbouncer's", "tps", 1 - EQUAL)
+
+    def as_cheap(name: str) -> Verdict:
+        return verdict(name, "CPU of pooler and servers ≤ that with pgbouncer", "total_cpu_us", 1 + EQUAL)
+
+    def reaches(name: str, limit: float) -> Verdict:
+        return verdict(name, f"throughput ≥ {limit} × pgbouncer's", "tps", limit)
+
+    def first_sight(kind: str) -> Verdict:
+        return verdict(f"first-sight-{kind}", "pooler CPU ≤ a third of the earlier pgbalancer's", "cpu_us", FIRST_SIGHT_CPU, "earlier")
+
+    return [
+        *(judge(name) for name in AS_PGBOUNCER for judge in (as_fast, as_cheap)),
+        reaches("shapes-orm", SHAPES_THROUGHPUT),
+        reaches("shapes-short", SHAPES_THROUGHPUT),
+        reaches("dynamic", DYNAMIC_THROUGHPUT),
+        as_fast("dynamic-vouched"),
+        first_sight("orm"),
+        first_sight("short"),
+    ]
 
 
 def _incomplete(ratios: dict[str, Spread | None]) -> str:

@@ -11,6 +11,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from crowd import Client, error_text, first_value, message  # noqa: E402
 from figures import Samples, cpu_verdict, freshness_verdicts, memory_verdicts, peer_verdicts, routing_verdict, verdicts  # noqa: E402
+from figures import application_verdicts  # noqa: E402
 from throughput import PgbenchFailed, parse_pgbench  # noqa: E402
 
 CELLS = [f"{protocol}-{clients}" for protocol in ("simple", "extended", "prepared") for clients in (16, 48)]
@@ -28,6 +29,25 @@ def rounds_at(ratios, rounds=7):
             floor = 10.0 + 5 * number
             taken += [sample(cell, "floor", number, floor), sample(cell, "pgbalancer", number, floor * ratio)]
     return taken
+
+
+class Applications(unittest.TestCase):
+    def passed(self, **ours):
+        """The verdicts on throughput and CPU of app-trigger, where pgbouncer takes 10 µs and its server 90 µs."""
+        theirs = sample("app-trigger", "pgbouncer", 1, 10.0) | {"server_cpu_us": 90.0}
+        found = application_verdicts(Samples([theirs, theirs | {"proxy": "pgbalancer"} | ours]))
+        return [verdict.passed for verdict in found if verdict.target.startswith("app-trigger:")]
+
+    def test_five_per_cent_count_as_equal(self):
+        self.assertEqual(self.passed(tps=960.0, server_cpu_us=94.0), [True, True])
+        self.assertEqual(self.passed(tps=940.0, server_cpu_us=96.0), [False, False])
+
+    def test_pooler_and_server_count_together(self):
+        self.assertEqual(self.passed(cpu_us=20.0, server_cpu_us=80.0), [True, True])
+        self.assertEqual(self.passed(cpu_us=20.0), [True, False])
+
+    def test_a_failure_misses_the_targets(self):
+        self.assertEqual(self.passed(error="refused"), [False, False])
 
 
 class Ratios(unittest.TestCase):

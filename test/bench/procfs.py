@@ -8,6 +8,8 @@ the same account or root.
 import os
 from pathlib import Path
 
+from support import processes
+
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 
 
@@ -59,6 +61,23 @@ class CpuSample:
         """
         spent = sum(now - earlier.threads.get(thread, 0) for thread, now in self.threads.items())
         return spent / 1000, len(earlier.threads.keys() - self.threads.keys())
+
+
+def server_cpu_us(postmaster: int) -> float:
+    """Microseconds that a PostgreSQL has spent since its start, including processes that have ended.
+
+    The kernel counts ended processes in ticks. So a difference is exact if none has ended, and within two ticks otherwise.
+    """
+    while True:
+        children = processes.children(postmaster)
+        ended = sum(int(field) for field in _stat_fields(Path(f"/proc/{postmaster}/stat"))[13:15]) / _TICKS_PER_SECOND
+        try:
+            living = sum(processes.cpu_seconds(pid) for pid in [postmaster, *children])
+        except (FileNotFoundError, ProcessLookupError):
+            if not Path(f"/proc/{postmaster}/schedstat").exists():
+                return _ticks_with_ended(postmaster) / _TICKS_PER_SECOND * 1e6
+            continue  # a process has just ended, and may be in neither sum
+        return (ended + living) * 1e6
 
 
 def memory_bytes(root: int) -> dict[str, int]:

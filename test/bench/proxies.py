@@ -90,6 +90,7 @@ class Proxy:
 
     name: str
     title: str
+    host = HOST
     port: int
 
     def __init__(self, setup: Setup):
@@ -101,6 +102,10 @@ class Proxy:
     def root_pid(self) -> int | None:
         """None: nothing stands between client and server."""
         return self._process.pid if self._process else None
+
+    @property
+    def postmaster_pids(self) -> list[int]:
+        return [server.pid for server in self._setup.cluster.servers]
 
     def version(self) -> str:
         return ""
@@ -184,7 +189,7 @@ class PgBouncer(Proxy):
         self._has_prepared = self._version_numbers(program) >= (1, 21)
         directory = setup.session.make(self.name, for_server=True)
         server = f"host={setup.server_host} port={setup.server_port} dbname={DATABASE}"
-        (directory / "users").write_text(f'"{USER}" ""\n')
+        (directory / "users").write_text(f'"{USER}" ""\n"postgres" ""\n')
         (directory / "pgbouncer.ini").write_text(
             "[databases]\n"
             f"{DATABASE} = {server}\n"
@@ -328,6 +333,10 @@ class PgBalancer(Proxy):
             **settings,
         )
         self.port = self._balancer.port
+
+    @property
+    def process(self) -> SupportPgBalancer:
+        return self._balancer
 
     @property
     def root_pid(self) -> int:

@@ -1,14 +1,25 @@
 """The Markdown of a run: what doc/BENCHMARKS.md holds and `make bench` prints.
 
-A run has up to four parts, each with a section of its own in the document: pgbalancer beside its peers, what connections
-and encryption cost, what routing costs, and freshness with the catalog's cost.
+A run has up to five parts, each with a section of its own in the document: pgbalancer beside its peers, applications' workloads,
+what connections and encryption cost, what routing costs, and freshness with the catalog's cost.
 """
 
 from collections.abc import Callable
 
-from figures import Samples, Spread, Verdict, catalog_growth, connection_verdicts, freshness_verdicts, routing_verdict, verdicts
+from figures import (
+    Samples,
+    Spread,
+    Verdict,
+    application_verdicts,
+    catalog_growth,
+    connection_verdicts,
+    freshness_verdicts,
+    routing_verdict,
+    verdicts,
+)
 
 _TITLES = {"pgpool": "pgpool-II", "haproxy": "HAProxy"}
+_SERVER_CPU = "Server CPU µs per transaction"
 
 
 def _title(proxy: str) -> str:
@@ -39,6 +50,8 @@ def _proxies_of(run: dict, cells: list[str]) -> list[str]:
 def _figure_table(run: dict, cells: list[str], figure: str, digits: int) -> str:
     samples = Samples(run["samples"])
     proxies = [p for p in _proxies_of(run, cells) if any(samples.values(c, p, figure) for c in cells)]
+    if not proxies:
+        return ""
     rows = []
     for cell in cells:
         notes = {proxy: f" ({note})" for proxy, note in run["notes"].get(cell, {}).items() if note}
@@ -66,6 +79,7 @@ def _throughput_sections(run: dict) -> list[str]:
         for heading, table in (
             ("CPU µs per transaction", _figure_table(run, cells, "cpu_us", 1)),
             (f"CPU per transaction against {yardstick}", _ratio_table(run, cells, yardstick, "cpu_us")),
+            (_SERVER_CPU, _figure_table(run, cells, "server_cpu_us", 1)),
             ("Transactions per second", _figure_table(run, cells, "tps", 0)),
             ("Transactions per second against pgbouncer", _ratio_table(run, cells, "pgbouncer", "tps")),
         ):
@@ -192,6 +206,7 @@ def _routing(run: dict) -> str:
     sections = {
         "Target": _verdict_table([routing_verdict(samples)]),
         "CPU µs per transaction": table("cell", ["one", "off", "routing"], 1, cpu),
+        _SERVER_CPU: table("cell", ["one", "off", "routing"], 1, lambda cell, proxy: samples.spread(cell, proxy, "server_cpu_us")),
         "CPU µs per transaction more than with one node": table("− one", ["off", "routing"], 2, more_than_one),
         "CPU per transaction against one node": table("÷ one", ["off", "routing"], 3, ratio_to("one")),
         "CPU per transaction against load_balance_mode = off": table("÷ off", ["routing"], 3, ratio_to("off")),
@@ -223,6 +238,7 @@ def _connections(run: dict) -> str:
     sections = {
         "Targets": _verdict_table(connection_verdicts(run)),
         "CPU µs per transaction": table("cell", proxies, 1, lambda c, p: samples.spread(c, p, "cpu_us")),
+        _SERVER_CPU: _figure_table(run, cells, "server_cpu_us", 1),
         "CPU against pgbouncer": table("÷ pgbouncer", ratios, 3, lambda c, p: samples.ratio(c, p, "pgbouncer", "cpu_us")),
         "Transactions per second": table("cell", proxies, 0, lambda c, p: samples.spread(c, p, "tps")),
         "Transactions per second against pgbouncer": table(
@@ -233,6 +249,34 @@ def _connections(run: dict) -> str:
         "Remarks": _remarks(run),
     }
     return "\n".join([_head(run), *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
+
+
+def _applications(run: dict) -> str:
+    """`run` has what applications.measure() found."""
+    samples = Samples(run["samples"])
+    measured = list(dict.fromkeys(sample["cell"] for sample in run["samples"]))
+    first_sight = [cell for cell in measured if cell.startswith("app-first-sight")]
+    cells = [cell for cell in measured if cell not in first_sight]
+    figures = {"pooler CPU": "cpu_us", "server CPU": "server_cpu_us", "both": "total_cpu_us", "throughput": "tps"}
+    ratios = [[cell, *(_spread(samples.ratio(cell, "pgbalancer", "pgbouncer", name), 2) for name in figures.values())] for cell in cells]
+    has_pgbouncer = "pgbouncer" in run["proxies"]
+    sections = {
+        "Targets": _verdict_table(application_verdicts(samples)),
+        "Against pgbouncer": _table(["pgbalancer ÷ pgbouncer", *figures], ratios) if ratios and has_pgbouncer else "",
+        "CPU µs per transaction": _figure_table(run, cells, "cpu_us", 1),
+        _SERVER_CPU: _figure_table(run, cells, "server_cpu_us", 1),
+        "Transactions per second": _figure_table(run, cells, "tps", 0),
+        "Server connections opened in a sample": _figure_table(run, [c for c in cells if c == "app-full-pool"], "opened", 0),
+        "CPU µs for a statement at first sight": _figure_table(run, first_sight, "cpu_us", 1),
+        "Server CPU µs for a statement at first sight": _figure_table(run, first_sight, "server_cpu_us", 1),
+        "Remarks": _remarks(run),
+    }
+    options = run["options"]
+    head = _origin(run) + (
+        f"To the server over {options['transport']}; {options['workers']} workers; {options['rounds']} rounds of "
+        f"{options['seconds']} s. Median (minimum–maximum).\n"
+    )
+    return "\n".join([head, *(f"### {title}\n\n{text}" for title, text in sections.items() if text)])
 
 
 def _freshness(run: dict) -> str:
@@ -285,6 +329,10 @@ _IN_THE_DOCUMENT = {
     "Target",
     "Targets",
     "CPU µs per transaction",
+    _SERVER_CPU,
+    "Against pgbouncer",
+    "Server connections opened in a sample",
+    "CPU µs for a statement at first sight",
     "CPU against pgbouncer",
     "Transactions per second against pgbouncer",
     "Idle clients",
@@ -309,6 +357,8 @@ def sections(run: dict) -> dict[str, str]:
     found = {}
     if run["samples"] or run["idle"] or run["skew"]:
         found[f"make bench, {run['options']['transport']}"] = _comparison(run)
+    if run.get("applications"):
+        found["make bench, applications"] = _applications(run | run["applications"])
     if run.get("connections"):
         found["make bench, connections"] = _connections(run | run["connections"])
     if run.get("routing"):

@@ -4,7 +4,7 @@
     test/bench/run.py [--quick] [--rounds N] [--cells PATTERN,…] [--proxies NAME,…] [--json FILE] [--update-doc]
     test/bench/run.py --from-json FILE      prints (or puts into the document) a run recorded before
 
-A full run takes about three quarters of an hour and means something only on a machine that does nothing else. What is
+A full run takes about an hour and means something only on a machine that does nothing else. What is
 measured and how to read it is in doc/BENCHMARKS.md. The server and everything started end with this process, also when
 it is killed.
 """
@@ -25,6 +25,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+import applications  # noqa: E402
 import catalog_cost  # noqa: E402
 import connections  # noqa: E402
 import freshness  # noqa: E402
@@ -42,7 +43,7 @@ IDLE_CELLS = ["idle-plain", "idle-state"]
 SKEW_CELL = "skew"
 ALL_CELLS = [cell.name for cell in CELLS] + IDLE_CELLS + [SKEW_CELL] + connections.ALL_CELLS
 FRESHNESS_CELLS = [freshness.STALE_CELL, freshness.SHARE_CELL, catalog_cost.LOAD_CELL, catalog_cost.QUERY_CELL]
-ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS
+ALL_CELLS += [cell.name for cell in routing.CELLS] + FRESHNESS_CELLS + applications.ALL_CELLS
 DOCUMENT = ROOT / "doc" / "BENCHMARKS.md"
 
 
@@ -64,6 +65,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--idle-clients", default="2000,10000", help="the two numbers the memory slope is between")
     parser.add_argument("--tables", default="500,5000,50000", help="sizes of the catalogs; the first two also count functions")
     parser.add_argument("--databases", type=int, default=50, help="small databases that are read together (default 50)")
+    parser.add_argument("--earlier", type=Path, help=f"an earlier pgbalancer program, the yardstick of {applications.FIRST_SIGHT_CELL}")
     parser.add_argument("--quick", action="store_true", help="3 rounds of 1 s, 200 to 1000 idle clients, small catalogs: a try-out")
     parser.add_argument("--json", type=Path, help="write everything recorded to this file")
     parser.add_argument("--from-json", type=Path, help="measure nothing, report a recorded run")
@@ -129,8 +131,8 @@ def start_contestants(setup: Setup, names: list[str], unavailable: dict[str, str
 
 def show_progress(sample: Sample) -> None:
     cpu = f"{sample.cpu_us:6.2f} µs" if sample.cpu_us is not None else "         "
-    figures = sample.error or f"{sample.tps:8.0f} tps {cpu}  others {sample.foreign:.0%}"
-    say(f"round {sample.round:2} {sample.cell:20} {sample.proxy:11} {figures}")
+    figures = sample.error or f"{sample.tps:8.0f} tps {cpu}  server {sample.server_cpu_us:7.1f} µs  others {sample.foreign:.0%}"
+    say(f"round {sample.round:2} {sample.cell:22} {sample.proxy:11} {figures}")
 
 
 def run_tournament(setup: Setup, chosen: argparse.Namespace, cells: list[Cell], record: dict) -> None:
@@ -196,6 +198,15 @@ def run_connections(setup: Setup, chosen: argparse.Namespace, record: dict) -> N
         say(f"connections: {error}")
 
 
+def run_applications(setup: Setup, chosen: argparse.Namespace, record: dict) -> None:
+    cells = [cell for cell in applications.ALL_CELLS if cell in chosen.cells]
+    if not cells or "pgbalancer" not in chosen.proxies or "pgbalancer" in record["unavailable"]:
+        return
+    say("applications")
+    found = record["applications"] = {"proxies": {}, "samples": [], "unavailable": {}}
+    applications.measure(setup, cells, chosen, found, show_progress)
+
+
 def run_routing(setup: Setup, chosen: argparse.Namespace, record: dict) -> None:
     cells = [cell for cell in routing.CELLS if cell.name in chosen.cells]
     if not cells or "pgbalancer" not in chosen.proxies or "pgbalancer" in record["unavailable"]:
@@ -243,7 +254,9 @@ def run_freshness(setup: Setup, chosen: argparse.Namespace, record: dict) -> Non
 
 def command(chosen: argparse.Namespace) -> str:
     """As it was given, without the directory of a file that is nobody else's."""
-    words = [word.replace(str(chosen.json), chosen.json.name) if chosen.json else word for word in sys.argv[1:]]
+    words = sys.argv[1:]
+    for path in filter(None, (chosen.json, chosen.earlier)):
+        words = [word.replace(str(path), path.name) for word in words]
     return shlex.join(["test/bench/run.py", *words])
 
 
@@ -253,7 +266,7 @@ def measure(chosen: argparse.Namespace) -> dict:
         "command": command(chosen),
         "date": time.strftime("%Y-%m-%d"),
         "machine": machine(),
-        "options": {k: v for k, v in vars(chosen).items() if k not in ("json", "from_json", "update_doc")},
+        "options": {k: v for k, v in vars(chosen).items() if k not in ("json", "from_json", "update_doc", "earlier")},
         "proxies": {},
         "unavailable": {},
         "notes": {},
@@ -261,6 +274,7 @@ def measure(chosen: argparse.Namespace) -> dict:
         "samples": [],
         "idle": [],
         "skew": None,
+        "applications": None,
         "routing": None,
         "connections": None,
         "freshness": None,
@@ -274,6 +288,7 @@ def measure(chosen: argparse.Namespace) -> dict:
             run_idle(setup, chosen, record)
             run_skew(setup, chosen, record)
             run_connections(setup, chosen, record)
+            run_applications(setup, chosen, record)
             run_freshness(setup, chosen, record)
             run_routing(setup, chosen, record)  # last: the others' server has no standbys
     except KeyboardInterrupt:

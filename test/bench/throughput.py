@@ -6,7 +6,8 @@ within a cell the contestants, one right after another: figures of one round are
 machine has changed since the round before.
 
 CPU is that of all the contestant's processes from just before pgbench starts until just after it ends, clients'
-logins included, divided by the transactions of that pgbench.
+logins included, divided by the transactions of that pgbench. The servers' CPU is taken in the same way, over all
+processes of all nodes.
 """
 
 import os
@@ -42,6 +43,7 @@ class Cell:
     tls: bool = False
     busy: bool = False
     label: str = ""
+    user: str = USER
 
     @property
     def name(self) -> str:
@@ -69,6 +71,8 @@ class Sample:
     transactions: int = 0
     tps: float = 0.0
     cpu_us: float | None = None  # per transaction; None: no proxy, or not to be had
+    server_cpu_us: float | None = None  # per transaction
+    opened: int | None = None  # server connections opened during the sample; None: not counted
     foreign: float = 0.0  # share of the machine that went to others
     error: str = ""  # then the figures mean nothing
 
@@ -93,7 +97,7 @@ def pgbench_argv(proxy: Proxy, cell: Cell, how_long: list[str], jobs: int = 1) -
     return [
         postgres_program("pgbench"), "-n", "-M", protocol, "-c", str(cell.clients), "-j", str(jobs), *how_long,
         *cell.load.arguments,
-        "-h", HOST, "-p", str(proxy.port), "-U", USER, proxy.database(protocol),
+        "-h", HOST, "-p", str(proxy.port), "-U", cell.user, proxy.database(protocol),
     ]  # fmt: skip
 
 
@@ -111,23 +115,8 @@ def run_pgbench(proxy: Proxy, cell: Cell, seconds: float, jobs: int) -> tuple[in
     return transactions * cell.load.statements, tps * cell.load.statements
 
 
-def take_sample(round_number: int, proxy: Proxy, cell: Cell, seconds: float, jobs: int) -> Sample:
-    sample = Sample(round_number, cell.name, proxy.name)
-    machine = procfs.MachineSample(os.getpid())
-    before = procfs.CpuSample(proxy.root_pid) if proxy.root_pid else None
-    try:
-        with half_a_core_busy() if cell.busy else nullcontext():
-            sample.transactions, sample.tps = run_pgbench(proxy, cell, seconds, jobs)
-    except PgbenchFailed as error:
-        sample.error = str(error)
-        return sample
-    if before:
-        spent_us, lost = procfs.CpuSample(proxy.root_pid).since(before)
-        if lost:
-            sample.error = f"{lost} of its threads ended during the run"
-        sample.cpu_us = spent_us / sample.transactions
-    sample.foreign = procfs.MachineSample(os.getpid()).foreign_share(machine)
-    return sample
+def _server_cpu_us(proxy: Proxy) -> float:
+    return sum(procfs.server_cpu_us(pid) for pid in proxy.postmaster_pids)
 
 
 class Tournament:
@@ -150,12 +139,36 @@ class Tournament:
             proxies = [proxy for proxy in proxies if isinstance(proxy, (PgBouncer, PgBalancer))]
         return [proxy for proxy in proxies if proxy.database(cell.protocol)]
 
+    def run(self, proxy: Proxy, cell: Cell, seconds: float) -> tuple[int, float]:
+        """Runs the cell's load; returns its transactions, and how many that is per second."""
+        return run_pgbench(proxy, cell, seconds, self._jobs)
+
+    def take_sample(self, round_number: int, proxy: Proxy, cell: Cell) -> Sample:
+        sample = Sample(round_number, cell.name, proxy.name)
+        machine = procfs.MachineSample(os.getpid())
+        before = procfs.CpuSample(proxy.root_pid) if proxy.root_pid else None
+        servers_before = _server_cpu_us(proxy)
+        try:
+            with half_a_core_busy() if cell.busy else nullcontext():
+                sample.transactions, sample.tps = self.run(proxy, cell, self._seconds)
+        except PgbenchFailed as error:
+            sample.error = str(error)
+            return sample
+        sample.server_cpu_us = (_server_cpu_us(proxy) - servers_before) / sample.transactions
+        if before:
+            spent_us, lost = procfs.CpuSample(proxy.root_pid).since(before)
+            if lost:
+                sample.error = f"{lost} of its threads ended during the run"
+            sample.cpu_us = spent_us / sample.transactions
+        sample.foreign = procfs.MachineSample(os.getpid()).foreign_share(machine)
+        return sample
+
     def warm_up(self) -> None:
         """Server connections are opened and caches filled before anything is measured."""
         for cell in self._cells:
             for proxy in self.contestants(cell):
                 try:
-                    run_pgbench(proxy, cell, 1, self._jobs)
+                    self.run(proxy, cell, 1)
                 except PgbenchFailed:
                     pass  # the samples will say so
 
@@ -169,7 +182,7 @@ class Tournament:
             for number, cell in random.sample(numbered, len(numbered)):
                 contestants = self.contestants(cell)
                 for proxy in random.sample(contestants, len(contestants)):
-                    sample = take_sample(number, proxy, cell, self._seconds, self._jobs)
+                    sample = self.take_sample(number, proxy, cell)
                     self.samples.append(sample)
                     progress(sample)
 
