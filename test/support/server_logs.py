@@ -5,9 +5,11 @@ import re
 from .catalog_queries import is_catalog_query, log_entries
 from .postgres import PostgresCluster
 
-_STATEMENT = re.compile(r"(?:statement|execute [^:]*|fastpath function call): (.*)", re.DOTALL)
-# A Query of nothing but SETs, and the BEGIN and COMMIT around them
-_SETS = re.compile(r"(?:\s*(?:BEGIN|COMMIT|(?:RE)?SET [^;]*)\s*(?:;|$))+")
+# The server puts a tab before each further line of a statement.
+_STATEMENT = re.compile(r"(?:statement|execute [^:]*|fastpath function call): (.*(?:\n\t.*)*)")
+# A Query of nothing but settings, and the BEGIN and COMMIT around them. Startup settings are replayed with set_config().
+_SET_CONFIG = r"pg_catalog\.set_config\('[^']*', '[^']*', false\)"
+_SETS = re.compile(rf"(?:\s*(?:BEGIN|COMMIT|(?:RE)?SET [^;]*|SELECT {_SET_CONFIG}(?:, {_SET_CONFIG})*)(?:;|$))+")
 
 
 def is_replayed_set(text: str) -> bool:

@@ -104,7 +104,8 @@ def copy_out(workload: Workload, target: Any, dbname: str, *, seconds: float = 0
         clients = [stack.enter_context(connected(target, dbname, workload.user, timeout=60)) for _ in range(workload.clients)]
         begin = time.monotonic()
         copies = sum(threads.map(run, clients))
-        return copies, copies / (time.monotonic() - begin)
+        elapsed = time.monotonic() - begin
+    return copies, copies / elapsed
 
 
 _ITEMS = f"""
