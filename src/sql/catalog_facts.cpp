@@ -85,10 +85,12 @@ uint32_t CatalogFacts::effects_of(const Classification &what) const {
 
 std::string_view CatalogFacts::opaque_function(const Classification &what) const {
     uint32_t cause = 0;
+    const auto consider = [&cause](const CatalogUse *use) {
+        cause = cause == 0 && use != nullptr && (use->effects & kOpaque) != 0 ? use->cause : cause;
+    };
     const auto search = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, uint32_t offset) {
         for (const std::string &name : names) {
-            const CatalogUse *use = find(index, name, offset);
-            cause = cause == 0 && use != nullptr ? use->cause : cause;
+            consider(find(index, name, offset));
         }
     };
     search(names_.functions, what.functions, 0);
@@ -101,14 +103,15 @@ std::string_view CatalogFacts::opaque_function(const Classification &what) const
     search(names_.types, what.types, 0);
     for (const uint32_t hash : what.attributes) {
         const auto known = names_.attributes.find(hash);
-        cause = cause == 0 && known != names_.attributes.end() ? names_.uses[known->second].cause : cause;
+        consider(known != names_.attributes.end() ? &names_.uses[known->second] : nullptr);
     }
     for (const std::string &name : what.functions) {
         if (cause == 0 && !knows_function(name)) {
             return name;
         }
     }
-    return cause != 0 ? names_.causes[cause] : opaque_function_of_all();
+    consider(&names_.unnamed);
+    return names_.causes[cause];
 }
 
 bool CatalogFacts::knows_function(std::string_view name) const {
@@ -185,8 +188,10 @@ uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
         }
     }
     const bool may_use_unnamed = what.computes || !what.relations.empty() || !what.functions.empty();
-    if ((names_.event_triggers && ((what.effects & kDdl) != 0 || what.has_relation_ddl())) ||
-        (may_use_unnamed && (names_.unnamed.effects & kOpaque) != 0)) {
+    if (may_use_unnamed && (names_.unnamed.effects & (kOpaque | kRunsCode)) != 0) {
+        effects |= names_.unnamed.effects & (kHarm | kRunsCode | kPinSequence);
+    }
+    if (names_.event_triggers && ((what.effects & kDdl) != 0 || what.has_relation_ddl())) {
         effects |= kHarm;
     }
     return effects;

@@ -2,13 +2,14 @@
 // The query does not recurse, so its cost grows in proportion to the catalog.
 //
 // Objects are named by a letter and their OID: f a function, o an operator, t a type, r reading a relation, w writing
-// it. `x` stands for all casts and operator classes, which statements use without naming them, `e` for all event
-// triggers, and `d` for all defaults and check constraints.
+// it. Statements use casts, operator classes and operators with a builtin's name without naming them: c stands for
+// those of one user's type, and `x` for those of builtin types. `e` stands for all event triggers, and `d` for all
+// defaults and check constraints.
 //
 //   kind       object  detail                           schema, name  text
 //   relation   r       relkind and relpersistence       yes
 //   function   f       words, see FunctionTraits        yes           its source, in several rows if it is long
-//   operator   o       "builtin" if one has that name   yes
+//   operator   o                                        yes
 //   type       t                                        yes
 //   uses       any     another object
 //   inherits   r       the parent's r
@@ -58,6 +59,14 @@ user_type AS MATERIALIZED (
   SELECT oid, typarray, typnamespace, typname FROM pg_type
    WHERE oid = ANY (ARRAY(SELECT reltype FROM pg_class WHERE relkind = 'c'))
 ),
+type_oid(oid) AS MATERIALIZED (SELECT unnest(ARRAY[oid, typarray]) FROM user_type),
+-- What a statement may use when it has a value of the first type that is a user's, or of either for an operator.
+unnamed(object, first, second) AS (
+  SELECT 'f' || castfunc, castsource, casttarget FROM pg_cast WHERE castfunc >= 16384
+  UNION ALL SELECT 'f' || amproc::oid, amproclefttype, amprocrighttype FROM pg_amproc WHERE amproc::oid >= 16384
+  UNION ALL SELECT 'o' || oid, unnest(ARRAY[oprleft, oprright]), unnest(ARRAY[oprright, oprleft]) FROM pg_operator
+             WHERE oid >= 16384 AND oprname IN (SELECT oprname FROM pg_operator WHERE oid < 16384)
+),
 -- The rule of a view runs when the view is read. Other rules, and the query of a materialized view, run on writing.
 rule AS NOT MATERIALIZED (
   SELECT r.oid, r.ev_class, r.ev_action, r.ev_qual, r.ev_type,
@@ -68,7 +77,7 @@ dependency AS MATERIALIZED (
   SELECT DISTINCT classid, objid, refclassid, refobjid FROM pg_depend
    WHERE refobjid >= 16384
      AND (refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass)
-          OR refclassid = 'pg_type'::regclass AND refobjid IN (SELECT unnest(ARRAY[oid, typarray]) FROM user_type)
+          OR refclassid = 'pg_type'::regclass AND refobjid IN (TABLE type_oid)
           OR refclassid = 'pg_class'::regclass
              AND classid IN ('pg_rewrite'::regclass, 'pg_policy'::regclass, 'pg_proc'::regclass))
 ),
@@ -110,13 +119,14 @@ found(kind, object, detail, schema, name, text) AS (
     FROM pg_proc p
    WHERE p.oid >= 16384 OR p.pronamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'information_schema')
   UNION ALL
-  SELECT 'operator', 'o' || oid,
-         CASE WHEN oprname IN (SELECT oprname FROM pg_operator WHERE oid < 16384) THEN 'builtin' ELSE '' END,
-         oprnamespace, oprname, ''
-    FROM pg_operator WHERE oid >= 16384
+  SELECT 'operator', 'o' || oid, '', oprnamespace, oprname, '' FROM pg_operator WHERE oid >= 16384
+  UNION ALL
+  SELECT 'uses', CASE WHEN first IN (TABLE type_oid) THEN 'c' || first WHEN second IN (TABLE type_oid) THEN 'c' || second ELSE 'x' END,
+         object, 0, '', ''
+    FROM unnamed
   UNION ALL
   SELECT 'type', 't' || oid, '', typnamespace, typname, ''
-    FROM pg_type WHERE oid = ANY (ARRAY(SELECT unnest(ARRAY[oid, typarray]) FROM user_type))
+    FROM pg_type WHERE oid = ANY (ARRAY(TABLE type_oid))
   UNION ALL
   -- A part of a relation, such as a trigger or a default, counts for the relation.
   SELECT 'uses',
@@ -135,7 +145,6 @@ found(kind, object, detail, schema, name, text) AS (
              SELECT CASE WHEN ev_type = '1' AND NOT materialized THEN 'r' ELSE 'w' END || ev_class FROM rule WHERE oid = objid)
            WHEN 'pg_constraint'::regclass THEN (
              SELECT CASE WHEN conrelid <> 0 THEN 'w' || conrelid ELSE 't' || contypid END FROM pg_constraint WHERE oid = objid)
-           ELSE CASE WHEN classid IN ('pg_cast'::regclass, 'pg_opclass'::regclass, 'pg_amproc'::regclass) THEN 'x' END
          END,
          CASE refclassid WHEN 'pg_proc'::regclass THEN 'f' WHEN 'pg_operator'::regclass THEN 'o'
                          WHEN 'pg_type'::regclass THEN 't' ELSE 'r' END || refobjid, 0, '', ''

@@ -31,6 +31,11 @@ constexpr uint32_t kToSharedName = ~uint32_t{0};
 constexpr uint32_t kLeavesState = kOpaque | kPinSession;
 constexpr uint32_t kOfSession = kLeavesState | kMovesSequences;
 
+// The object with the same OID and another letter.
+std::string as_object(char letter, std::string_view object) {
+    return letter + std::string(object.substr(std::min<size_t>(object.size(), 1)));
+}
+
 // Undoes encode(…, 'escape'): a backslash is doubled, and other bytes are \ooo.
 std::string unescaped(std::string_view text) {
     std::string bytes;
@@ -78,6 +83,10 @@ void CatalogGraph::add_use(std::string_view user, std::string_view used) {
     const uint32_t passing = user[0] == 'r' ? kToReader : user[0] == 'w' || user[0] == 'f' ? kToWriter : kToAnyUser;
     const Vertex from = vertex_of(user);
     edges_.push_back({from, vertex_of(used), passing});
+    if (used.starts_with('t') && (user[0] == 'w' || user[0] == 't')) { // a column, an element or a domain's base type
+        const Vertex container = vertex_of(as_object(user[0] == 'w' ? 'r' : 'c', user));
+        edges_.push_back({container, vertex_of(as_object('c', used)), kToAnyUser});
+    }
 }
 
 // Objects that have the same name get a vertex in common, which uses all of them.
@@ -118,11 +127,9 @@ void CatalogGraph::add_row(const CatalogRow &row) {
         add_function(row);
     } else if (row.kind == "operator") {
         add_name(names_.operators, row, vertex_of(row.object));
-        if (row.detail == "builtin") { // which operator a statement means depends on the types
-            add_use("x", row.object);
-        }
     } else if (row.kind == "type") {
         add_name(names_.types, row, vertex_of(row.object));
+        add_use(row.object, as_object('c', row.object));
     } else if (row.kind == "uses") {
         add_use(row.object, row.detail);
     } else if (row.kind == "inherits" && row.object.starts_with('r') && row.detail.starts_with('r')) {
@@ -174,7 +181,7 @@ void CatalogGraph::add_function(const CatalogRow &row) {
     function_->text += unescaped(row.text);
 }
 
-void CatalogGraph::make_opaque(Vertex vertex, uint32_t effects, std::string cause) {
+void CatalogGraph::add_effects(Vertex vertex, uint32_t effects, std::string cause) {
     names_.uses[vertex].effects |= effects;
     names_.uses[vertex].cause = static_cast<uint32_t>(names_.causes.size());
     names_.causes.push_back(std::move(cause));
@@ -192,8 +199,9 @@ void CatalogGraph::judge_last_function() {
         verdict.effects |= (verdict.effects & kLeavesState) != 0 ? kRunsCode : kNoEffect;
     } else if (traits.has_known_extension() && !traits.is_volatile && (verdict.effects & kLeavesState) == 0) {
         roles_[function_->vertex] |= kStateless; // overloads of the names in its text may be opaque
-    } else if ((verdict.effects & kLeavesState) != 0) {
-        make_opaque(function_->vertex, verdict.effects, std::move(full_name));
+    }
+    if ((verdict.effects & (kLeavesState | kRunsCode)) != 0) {
+        add_effects(function_->vertex, verdict.effects, std::move(full_name));
     }
     CatalogUse &use = names_.uses[function_->vertex];
     use.effects |= verdict.effects;
@@ -236,7 +244,7 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
     const uint32_t effects = builtin_function_effects(row.name).value_or(kNoEffect);
     CatalogUse &use = names_.uses[vertex];
     if ((effects & (kOpaque | kPinAdvisoryLock | kPinSession)) != 0) {
-        make_opaque(vertex, kOpaque, std::string(row.name));
+        add_effects(vertex, kOpaque, std::string(row.name));
     } else if ((effects & (kReadsSequenceState | kPinSequence)) != 0) {
         use.effects |= of_relation ? kSerialInsert : kPinSequence;
         names_.asks_sequences |= (effects & kReadsSequenceState) != 0;
@@ -253,7 +261,7 @@ void CatalogGraph::add_system_relation(const CatalogRow &row) {
     const Vertex vertex = vertex_of(row.object);
     CatalogUse &use = names_.uses[vertex];
     if ((roles_[vertex] & kReads) == 0 && row.name == "pg_settings") { // a rule or function that updates it runs SET
-        make_opaque(vertex, kOpaque, "set_config");
+        add_effects(vertex, kOpaque, "set_config");
     }
     if ((roles_[vertex] & kWrites) == 0) {
         use.effects |= builtin_relation_effects(row.name) & kNodeBound;
@@ -372,7 +380,9 @@ void CatalogGraph::propagate() {
             CatalogUse &user = names_.uses[edge->user];
             const uint32_t effects = effects_along(*edge);
             bool grows = (effects & ~user.effects) != 0;
-            user.cause = user.cause == 0 && (effects & kLeavesState) != 0 ? used.cause : user.cause;
+            if ((user.effects & kLeavesState) == 0 && (effects & ~user.effects & (kLeavesState | kRunsCode)) != 0) {
+                user.cause = used.cause;
+            }
             user.effects |= effects;
             grows |= user.changed.add(used.changed);
             grows |= (roles_[edge->user] & kWrites) == 0 && user.read.add(used.read);
@@ -410,9 +420,7 @@ CatalogNames CatalogGraph::finish() {
     mark_tables();
     propagate();
     finish_effects();
-    CatalogUse &of_all = names_.unnamed = names_.uses[unnamed];
-    const bool writes = (of_all.effects & kRunsCode) != 0 && !of_all.changed.empty();
-    of_all.effects |= writes || (of_all.effects & kPinSequence) != 0 ? kOpaque : kNoEffect;
+    names_.unnamed = names_.uses[unnamed];
     std::vector<std::string> &settings = names_.reset_settings;
     std::ranges::sort(settings);
     settings.erase(std::unique(settings.begin(), settings.end()), settings.end());

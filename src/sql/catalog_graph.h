@@ -62,7 +62,7 @@ class CatalogGraph {
     void add_system_relation(const CatalogRow &row);
     void add_reset(const CatalogRow &row);
 
-    void make_opaque(Vertex vertex, uint32_t effects, std::string cause);
+    void add_effects(Vertex vertex, uint32_t effects, std::string cause);
     void judge_last_function();
     void link_body(Vertex function, const FunctionVerdict &verdict);
     void mark_tables();

@@ -43,7 +43,9 @@ extern "C" {
 
 [[gnu::weak, gnu::used, gnu::visibility("default")]] size_t
 pg_query__parse_result__get_packed_size(const PgQuery__ParseResult *message) {
-    pgbalancer::show_to_reader(*message);
+    if (message->n_stmts > 0) { // the library also serializes an empty tree after a syntax error
+        pgbalancer::show_to_reader(*message);
+    }
     return 0;
 }
 

@@ -181,12 +181,21 @@ def test_a_listed_function_is_not_probed_from_the_reload_on(make_balancer, clust
         assert probes(client) == before
 
 
-def test_the_log_names_a_function_that_any_statement_may_reach(single, cluster, dbname):
-    cast = "CREATE TYPE pair AS (a int);" + plpgsql("of_pair(p pair)", "SET work_mem = '7MB'")
-    cluster.primary.query(BASE + cast + "CREATE CAST (pair AS int) WITH FUNCTION of_pair AS IMPLICIT", dbname=dbname, user="app")
+def test_a_cast_counts_only_for_statements_with_its_type(single, cluster, dbname):
+    ddl = "CREATE TYPE pair AS (a int); CREATE TABLE pairs (p pair[]);" + plpgsql("of_pair(p pair)", "SET work_mem = '7MB'")
+    cluster.primary.query(BASE + ddl + "CREATE CAST (pair AS int) WITH FUNCTION of_pair AS IMPLICIT", dbname=dbname, user="app")
     with connected(single, dbname) as client:
-        await_condition(lambda: client.query("TABLE t") and probe_after(client, "TABLE t") == "function public.of_pair")
-    assert f"database {dbname}: a cast or operator calls public.of_pair" in single.log_text()
+        await_judged(client)
+        causes = [probe_after(client, sql) for sql in ("SELECT id + 1 FROM t", "SELECT p[1] + 1 FROM pairs", "SELECT ROW(1)::pair + 1")]
+    assert causes == [None, "function public.of_pair", "function public.of_pair"]
+
+
+def test_the_log_names_a_function_that_any_statement_may_reach(single, cluster, dbname):
+    operator = "CREATE OPERATOR + (LEFTARG = text, RIGHTARG = int, FUNCTION = plus)"
+    cluster.primary.query(BASE + plpgsql("plus(a text, b int)", "SET work_mem = '7MB'") + operator, dbname=dbname, user="app")
+    with connected(single, dbname) as client:
+        await_condition(lambda: client.query("TABLE t") and probe_after(client, "TABLE t") == "function public.plus")
+    assert any(dbname in line and "the volatile function public.plus" in line for line in single.log_text().splitlines())
 
 
 @pytest.mark.parametrize("held", ["the caller", "the one that replaces it"])
@@ -200,7 +209,7 @@ def test_a_function_that_is_replaced_while_sessions_run(held, three, cluster, db
         await_judged(caller)
         holder.execute("SELECT pg_advisory_lock(1)")
         if held == "the caller":
-            first, second, texts = caller, maker, (wait + "SELECT harmless()", replace)
+            first, second, texts = caller, maker, (wait + "SELECT harmless() FROM t", replace)
         else:
             first, second, texts = maker, caller, (f"BEGIN; {replace} COMMIT; {wait}", "SELECT harmless()")
         first.send(fe.query(texts[0]))

@@ -26,6 +26,7 @@ void what_a_text_tells(void **) {
         {"RESET ROLE", true, true},
         {"SET SESSION AUTHORIZATION other", false, false},
         {"RESET ALL", true, false},
+        {"SET DateStyle = 'ISO, YMD'", true, false},
         {"SET DateStyle = ISO", false, false}, // the order of day and month stays as it was
         {"SET app.name = 'caf\xc3\xa9'", false, false},
         {"SET app.name = E'a\\nb'", false, false},

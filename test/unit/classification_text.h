@@ -63,6 +63,7 @@ inline std::string describe(const Classification &what) {
                                                                  {kSetsLocally, "SetsLocally"},
                                                                  {kAltersDefaults, "AltersDefaults"},
                                                                  {kOpaque, "Opaque"},
+                                                                 {kRunsCode, "RunsCode"},
                                                                  {kReadsSequenceState, "ReadsSequenceState"},
                                                                  {kChain, "Chain"},
                                                                  {kTransactionControl, "TransactionControl"},

@@ -22,14 +22,14 @@ void load(CatalogFacts &facts) {
     test::load_rows(facts, R"(
 function|f1|sql|s|harmless|SELECT 1
 function|f2|sql|a|mixed|SELECT 1
-function|f3|volatile sql|b|mixed|SELECT 1
-function|f4|volatile sql|public|opaque|SELECT 1
+function|f3|volatile sql|b|mixed|LISTEN a
+function|f4|volatile sql|public|opaque|LISTEN a
 function|f5|volatile compiled extension=uuid-ossp|public|uuid_generate_v4
 function|f6|volatile compiled keeping extension=dblink|public|dblink_connect
-function|f7|volatile sql|public|format|SELECT 1
+function|f7|volatile sql|public|format|LISTEN a
 function|f8|sql|public|lower|SELECT 1
-function|f9|volatile sql attribute|public|computed|SELECT 1
-function|f11|volatile sql attribute|public|\303\251t\303\251|SELECT 1
+function|f9|volatile sql attribute|public|computed|LISTEN a
+function|f11|volatile sql attribute|public|\303\251t\303\251|LISTEN a
 function|f12|stable sql|public|stable|SELECT 1
 function|f13|stable sql|public|bound|SELECT pg_backend_pid()
 function|f14|stable sql|public|stable_resetting|SELECT 1
@@ -41,7 +41,8 @@ uses|x|f17
 operator|o1||public|<<<>>>
 operator|o2||public|@#@
 uses|o2|f4
-operator|o3|builtin|s|+
+operator|o3||s|+
+uses|x|o3
 type|t1||s|baddom
 uses|t1|f4
 relation|r1|vp|s|badview
@@ -128,7 +129,7 @@ void loaded_facts_judge_by_name(void **) {
         {"SELECT stable()", "Now"},
         {"SELECT bound()", "NodeBound"},
         {"SELECT stable_resetting()", "ResetsInside Now"},
-        {"SELECT calls_asking()", "Opaque Now Volatile"},
+        {"SELECT calls_asking()", "RunsCode Now Volatile SerialInsert"},
         {"SELECT * FROM clockview", "Now"},
         {"SELECT uuid_generate_v4()", "Volatile"},
         {"SELECT dblink_connect('x')", "PinSession Volatile"},
@@ -184,6 +185,42 @@ void loaded_facts_judge_by_name(void **) {
     assert_int_equal(count_wrong(facts, kRows), 0);
 }
 
+void volatile_functions_are_judged_by_their_text(void **) {
+    constexpr const char *kHarmless = "RunsCode Volatile";
+    constexpr const char *kDraws = "RunsCode Volatile SerialInsert";
+    constexpr const char *kLeaves = "Opaque Volatile";
+    static const Row kBodies[] = {
+        {"BEGIN NEW.at = now(); RETURN NEW; END", kHarmless},
+        {"BEGIN UPDATE t SET a = 1; load := 1; NEW.reset := 2; END", kHarmless},
+        {"BEGIN SELECT a INTO b FROM t; SET LOCAL a.b = 1; SET CONSTRAINTS ALL DEFERRED; END", kHarmless},
+        {"SELECT set_config('a.b', f(1, false), true), pg_advisory_xact_lock(1)", kHarmless},
+        {"INSERT INTO t VALUES (1)", kDraws},
+        {"UPDATE t SET a = DEFAULT", kDraws},
+        {"SELECT nextval('s')", kDraws},
+        {"SELECT a INTO b FROM t", kLeaves},
+        {"BEGIN SET local.name = 1; END", kLeaves},
+        {"BEGIN LOOP SET ROLE a; END LOOP; END", kLeaves},
+        {"SELECT set_config('a.b', 'c', NOT true)", kLeaves},
+        {"SELECT pg_catalog.\"set_config\"('a.b', 'c', false)", kLeaves},
+        {"SELECT (1).pg_advisory_lock", kLeaves},
+        {"SELECT pg_temp.f()", kLeaves},
+        {"DECLARE c CURSOR WITH HOLD FOR SELECT 1", kLeaves},
+        {"BEGIN RETURN QUERY EXECUTE q; END", kLeaves},
+        {"SELECT 'not closed", kLeaves},
+    };
+    int wrong = 0;
+    for (const Row &body : kBodies) {
+        CatalogFacts facts(1);
+        test::load_rows(facts, std::string("relation|r1|rp|s|t\ncalls|w1|v||nextval\nfunction|f1|volatile sql|s|g|") +
+                                   body.sql);
+        if (const std::string found = added(facts, "SELECT g()"); found != body.expected) {
+            printf("%s\n  expected %s\n  found    %s\n", body.sql, body.expected, found.c_str());
+            ++wrong;
+        }
+    }
+    assert_int_equal(wrong, 0);
+}
+
 void flags_reach_further(void **) {
     static const Row kTriggers[] = {
         {"CREATE TABLE s.t (a int)", "Opaque Volatile"},
@@ -199,7 +236,7 @@ void flags_reach_further(void **) {
     CatalogFacts triggers(1);
     test::load_rows(triggers, "uses|e|f1");
     CatalogFacts anything(1);
-    test::load_rows(anything, "function|f1|sql|s|harmless\nfunction|f2|volatile sql|s|converts\nuses|x|f2");
+    test::load_rows(anything, "function|f1|sql|s|harmless\nfunction|f2|volatile sql|s|converts|LISTEN a\nuses|x|f2");
     const int wrong = count_wrong(triggers, kTriggers) + count_wrong(anything, kAnything);
     assert_int_equal(wrong, 0);
 }
@@ -208,11 +245,11 @@ void flags_reach_further(void **) {
 void resets_are_remembered(void **) {
     CatalogFacts facts(1);
     test::load_rows(facts, R"(
-function|f1|volatile sql|s|resets
+function|f1|volatile sql|s|resets|RESET work_mem
 resets|f1|||Work_Mem
 resets|f1|||time
 function|f2|volatile sql keeping|s|keeps|SELECT resets()
-function|f3|volatile sql|s|opaque
+function|f3|volatile sql|s|opaque|LISTEN a
 operator|o1||s|@#@
 uses|o1|f1
 type|t1||s|dom
@@ -291,6 +328,7 @@ int main() {
     const CMUnitTest tests[] = {
         cmocka_unit_test(unloaded_facts_trust_builtins_only),
         cmocka_unit_test(loaded_facts_judge_by_name),
+        cmocka_unit_test(volatile_functions_are_judged_by_their_text),
         cmocka_unit_test(flags_reach_further),
         cmocka_unit_test(resets_are_remembered),
         cmocka_unit_test(a_load_counts_when_it_is_finished),

@@ -296,8 +296,8 @@ const Row kRows[] = {
     {"EXPLAIN ANALYZE EXECUTE \"P\"(1)", "explain NamesPrepared Opaque name=P"},
     {"EXPLAIN DECLARE c CURSOR FOR SELECT 1", "explain"},
     // Code.
-    {"CALL p(1, f(2))", "call Opaque commits F:f,p"},
-    {"CALL s.p()", "call Opaque commits F:s.p"},
+    {"CALL p(1, f(2))", "call RunsCode commits F:f,p"},
+    {"CALL s.p()", "call RunsCode commits F:s.p"},
     {"DO $$ BEGIN PERFORM 1; END $$", "do_block ResetsInside Ddl Opaque commits"},
     {"DO LANGUAGE plpgsql 'begin end'", "do_block ResetsInside Ddl Opaque commits"},
     {"LOAD 'x'", "write PinLoad"},

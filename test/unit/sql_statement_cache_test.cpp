@@ -132,14 +132,14 @@ void effects_follow_the_facts(void **) {
     const StatementRef statement = cache.classify("SELECT f(1), nextval('s')", {});
     const uint32_t unloaded = statement->effects(one);
     test::load_rows(one, "function|f1|sql|s|f");
-    test::load_rows(other, "function|f1|volatile sql|s|f");
+    test::load_rows(other, "function|f1|volatile sql|s|f|LISTEN a");
     std::vector<uint32_t> loaded;
     for (int i = 0; i < 3; ++i) { // more databases than are remembered at once
         loaded.push_back(statement->effects(one));
         loaded.push_back(statement->effects(other));
         loaded.push_back(statement->effects(CatalogFacts(3)));
     }
-    test::load_rows(one, "function|f1|volatile sql|s|f");
+    test::load_rows(one, "function|f1|volatile sql|s|f|LISTEN a");
     const uint32_t reloaded = statement->effects(one);
     one.forget();
     const uint32_t forgotten = statement->effects(one);

@@ -126,12 +126,12 @@ void ServerConnection::on_facts(bool failed) {
         log_at(LogLevel::warning, "database %s: catalog facts could not be read: %s", account_.database().c_str(),
                own_answer_.error().message.c_str());
     } else {
-        const std::string before(known.facts.opaque_function_of_all());
+        const std::string before(known.facts.function_of_all());
         known.finish_facts(worker_.now_ms());
-        if (const std::string_view now = known.facts.opaque_function_of_all(); !now.empty() && now != before) {
+        if (const std::string_view now = known.facts.function_of_all(); !now.empty() && now != before) {
             log_at(LogLevel::warning,
-                   "database %s: a cast or operator calls %s, which may change the session: all statements run on the "
-                   "primary and are probed; see stateless_function_list",
+                   "database %s: all statements run on the primary, because a cast or operator for builtin types calls "
+                   "the volatile function %s",
                    account_.database().c_str(), visible(now).c_str());
         }
     }

@@ -301,7 +301,7 @@ void Session::apply_probe() {
     if (!found.digest.empty()) {
         server_->note_digest(std::move(found.digest));
     }
-    if (!found.watched.empty()) {
+    if (!found.watched.empty() && (found.reasons & kPinnedBySetting) == 0) { // under another role, less may be seen
         pool_->watched_settings() = std::move(found.watched);
     }
     bring_in_line(); // where something was reset behind our back to less than the client started with
@@ -333,10 +333,12 @@ void Session::on_exchange_done(Purpose purpose, const Error *error, std::string_
         return; // the other settings follow
     }
     if (error != nullptr && purpose == Purpose::probe) {
-        if (lease_.exchange.settings() == ProbedSettings::digest) {
+        // 42501: the session's present role may not read one of the watched settings.
+        const bool denied = error->sqlstate == "42501" && !pool_->watched_settings().empty();
+        if (denied || lease_.exchange.settings() == ProbedSettings::digest) {
             pool_->watched_settings().clear();
         }
-        if (lease_.exchange.ask_again(error->sqlstate)) {
+        if (lease_.exchange.ask_again(error->sqlstate) || denied) {
             send_probe();
             return;
         }

@@ -34,7 +34,10 @@ class Footprint {
     // Behind follow(). `effects`: by the text and by the catalog; `catalog_known`: else its functions may do anything.
     void note(const Classification &what, uint32_t effects, bool catalog_known);
     void note_unread(SentKinds kinds);
-    void add(uint32_t effects) { effects_ |= effects; }
+    void add(uint32_t effects) {
+        effects_ |= effects;
+        lasting_temporary_ |= (effects & kPinTempObject) != 0;
+    }
     void note_query(uint16_t statements) { query_size_ = statements; }
     // A portal outlives its batch as long as the transaction does: COMMIT may be bound in one and run in another.
     void note_bound(std::string_view portal, StatementKind kind) {

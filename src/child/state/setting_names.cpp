@@ -27,7 +27,7 @@ size_t comment_length(std::string_view text) {
     return length;
 }
 
-// The words of a text that is known to be BEGIN or START TRANSACTION, without comments.
+// The words of a text, in lower case and without comments. Literals are not recognized.
 std::vector<std::string> words_of(std::string_view text) {
     std::vector<std::string> words;
     size_t i = 0;
@@ -209,9 +209,16 @@ std::vector<std::string> custom_settings_before(size_t end, std::string_view tex
 }
 
 bool means_the_same_anywhere(const Classification &what, std::string_view text) {
-    return what.name != "datestyle" && std::all_of(text.begin(), text.end(), [](char c) {
-               return c != '\\' && (static_cast<unsigned char>(c) & 0x80) == 0;
-           });
+    if (what.name == "datestyle") { // a part that the value leaves out keeps its former value
+        const std::vector<std::string> words = words_of(text);
+        const auto has_any = [&words](std::initializer_list<std::string_view> choices) {
+            return std::ranges::find_first_of(words, choices) != words.end();
+        };
+        if (!has_any({"iso", "sql", "postgres", "german"}) || !has_any({"ymd", "dmy", "mdy"})) {
+            return false;
+        }
+    }
+    return std::ranges::all_of(text, [](char c) { return c != '\\' && (static_cast<unsigned char>(c) & 0x80) == 0; });
 }
 
 std::string without_comments(std::string_view text) {

@@ -70,9 +70,9 @@ class CatalogFacts {
     [[nodiscard]] uint32_t effects_of(const Classification &what) const;
     // The function that makes the statement opaque, called directly or not. Empty: there is none.
     std::string_view opaque_function(const Classification &what) const;
-    // The function that makes nearly all statements opaque, because a cast, an operator class or an operator with a
-    // builtin's name calls it. Empty: there is none.
-    std::string_view opaque_function_of_all() const { return names_.causes[names_.unnamed.cause]; }
+    // A volatile or opaque function that nearly all statements may reach: a cast, an operator class or an operator with
+    // a builtin's name calls it for builtin types. Empty: there is none.
+    std::string_view function_of_all() const { return names_.causes[names_.unnamed.cause]; }
     // Whether an operator, a cast or a domain in the statement may draw from a sequence.
     bool hides_draws(const Classification &what) const {
         return loaded_ && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;

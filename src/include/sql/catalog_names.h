@@ -17,7 +17,7 @@ namespace pgbalancer {
 // Of calling a function or operator, casting to a type, reading a relation or writing it.
 struct CatalogUse {
     uint32_t effects = 0; // Effect bits
-    uint32_t cause = 0;   // of kOpaque or kPinSession: a place in CatalogNames::causes
+    uint32_t cause = 0;   // of kOpaque or kPinSession, else of kRunsCode: a place in CatalogNames::causes
     TableSet read;
     TableSet changed;
 };
@@ -44,7 +44,8 @@ struct CatalogNames {
     Index relations; // the place of reading it; writing it has the next one. Without temporary relations
     // Functions that can be written like columns, by attribute_hash().
     std::unordered_map<uint32_t, uint32_t> attributes;
-    CatalogUse unnamed; // of all casts, operator classes, and operators with a builtin's name
+    CatalogUse
+        unnamed; // of the casts, operator classes, and operators with a builtin's name that are for builtin types
 
     std::unordered_map<TableKey, std::string> table_names; // those in ASCII
     std::vector<std::string> reset_settings;               // lower case
