@@ -262,7 +262,7 @@ uses|r2|f1
 )");
     static const Row kLoaded[] = {
         {"SELECT resets()", "ResetsInside Opaque Volatile"},
-        {"SELECT keeps()", "PinSession ResetsInside Volatile"},
+        {"SELECT keeps()", "PinSession ResetsInside Opaque Volatile"},
         {"SELECT 1 @#@ 2", "ResetsInside Opaque Volatile"},
         {"SELECT 1::dom", "ResetsInside Opaque Volatile"},
         {"SELECT * FROM triggered", ""},
