@@ -72,6 +72,7 @@ CatalogGraph::Vertex CatalogGraph::vertex_of(std::string_view object) {
     const auto [known, is_new] = objects_.try_emplace(std::move(key));
     if (is_new) {
         known->second = add_vertices(writing || object.starts_with('r'));
+        roles_[known->second] |= object.starts_with('c') ? kUnnamed : 0;
     }
     return known->second + (writing ? 1 : 0);
 }
@@ -198,7 +199,9 @@ void CatalogGraph::judge_last_function() {
         roles_[function_->vertex] |= kStateless;
         verdict.effects |= (verdict.effects & kLeavesState) != 0 ? kRunsCode : kNoEffect;
     } else if (traits.has_known_extension() && !traits.is_volatile && (verdict.effects & kLeavesState) == 0) {
-        roles_[function_->vertex] |= kStateless; // overloads of the names in its text may be opaque
+        // The names in its text may have overloads that are opaque, or that use tables.
+        roles_[function_->vertex] |= kStateless;
+        verdict.body = traits.stable ? std::move(verdict.body) : Classification();
     }
     if ((verdict.effects & (kLeavesState | kRunsCode)) != 0) {
         add_effects(function_->vertex, verdict.effects, std::move(full_name));
@@ -384,8 +387,11 @@ void CatalogGraph::propagate() {
                 user.cause = used.cause;
             }
             user.effects |= effects;
-            grows |= user.changed.add(used.changed);
-            grows |= (roles_[edge->user] & kWrites) == 0 && user.read.add(used.read);
+            // One stable function of an extension must not give unknown tables to every table with its type.
+            const bool only_known = (roles_[edge->user] & kUnnamed) != 0 && (used.effects & (kOpaque | kRunsCode)) == 0;
+            grows |= !(only_known && used.changed.unknown()) && user.changed.add(used.changed);
+            grows |=
+                !(only_known && used.read.unknown()) && (roles_[edge->user] & kWrites) == 0 && user.read.add(used.read);
             if (grows && !queued[edge->user]) {
                 queued[edge->user] = true;
                 changed.push_back(edge->user);

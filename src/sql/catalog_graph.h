@@ -77,6 +77,7 @@ class CatalogGraph {
         kShared = 4,     // stands for all objects of one name
         kChild = 8,      // a partition or child table
         kStateless = 16, // a function that is trusted to leave nothing in the session, whatever it calls
+        kUnnamed = 32,   // the casts and operators of a type
     };
 
     uint32_t database_hash_;

@@ -78,7 +78,7 @@ class _Match(Tournament):
 
 def _show_every_shape(balancer: PgBalancer, workload: Workload) -> None:
     """Each worker has its own statement cache. A transaction keeps the session from being handed over to another worker."""
-    statement = workload.statements[0].replace(":id", "1")
+    statement = workload.statements[0].replace(":id", "1") + ";"  # as pgbench sends it
     queries = [frontend.query(statement.replace(":shape", str(shape))) for shape in range(1, workload.shapes + 1)]
     with closing(Sessions(balancer.process)) as sessions:
         for worker in sessions.workers():
