@@ -17,7 +17,7 @@ def sqlstates(messages):
     return [message.sqlstate for message in messages if message.kind == b"E"]
 
 
-@pytest.mark.parametrize("statement", ["SELECT 1/0", "BEGIN; SELECT 1; ROLLBACK", "VACUUM pg_am", "BEGIN ISOLATION LEVEL SERIALIZABLE; END"])
+@pytest.mark.parametrize("statement", ["SELECT 1/0", "BEGIN; ROLLBACK", "VACUUM pg_am", "BEGIN ISOLATION LEVEL SERIALIZABLE; END"])
 def test_settings_are_no_part_of_the_sessions_transaction(statement, single, dbname):
     with connected(single, dbname, options="-c work_mem=7MB") as client, connected(single, dbname) as other:
         other.query("SELECT 1")
