@@ -67,6 +67,10 @@ HIDDEN = {
     "default of an argument": (plpgsql(f"g(a text DEFAULT {SET_CONFIG})", "NULL") + plpgsql("f()", "PERFORM g()"), CALL),
     "domain behind a function": (DOMAIN + plpgsql("f()", "PERFORM 1::checked"), CALL),
     "view behind a function": ("CREATE VIEW v AS SELECT setter();" + plpgsql("f()", "PERFORM * FROM v"), CALL),
+    "table that the same transaction has renamed": (
+        "CREATE TABLE u (a int DEFAULT setter()); CREATE TABLE w ();" + plpgsql("f()", "INSERT INTO w DEFAULT VALUES"),
+        "DROP TABLE w; ALTER TABLE public.u RENAME TO w; SELECT f()",
+    ),
     "default of a table that is dropped at commit": (
         "",
         "CREATE TEMP TABLE x (a int DEFAULT setter()) ON COMMIT DROP; INSERT INTO x DEFAULT VALUES",

@@ -271,7 +271,8 @@ bool Session::may_have_run_new_code() {
         return false;
     }
     const CatalogVersionShm &version = pool_->known().version;
-    return worker_.now_ms() - version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs ||
+    return lease_.changes_catalog ||
+           worker_.now_ms() - version.defining_ms.load(std::memory_order_acquire) < kAnnouncedMs ||
            *judged_by != version.facts.load(std::memory_order_acquire);
 }
 

@@ -40,8 +40,7 @@ bool Session::conclude(char status) {
     if (destination_.is_read()) {
         return end_read();
     }
-    if (lease_.settings_ahead && !lease_.footprint.may(kResets))
-        [[unlikely]] { // a reset is reported when it is settled
+    if (lease_.settings_ahead && !lease_.footprint.may(kResets)) { // a reset is reported when it is settled
         lease_.settings_ahead = false;
         report_changes();
     }
