@@ -144,7 +144,9 @@ void CancelCourier::tick(int64_t now_ms) {
 }
 
 void CancelCourier::reap() {
-    errands_.remove_if([](const Errand &errand) { return errand.done; });
+    if (!errands_.empty()) { // this runs in every turn of the loop
+        errands_.remove_if([](const Errand &errand) { return errand.done; });
+    }
 }
 
 } // namespace pgbalancer

@@ -140,7 +140,9 @@ void SurvivalCheck::on_unreachable() {
 }
 
 void SurvivalCheck::reap() {
-    visits_.remove_if([](const Visit &visit) { return visit.done; });
+    if (!visits_.empty()) { // this runs in every turn of the loop
+        visits_.remove_if([](const Visit &visit) { return visit.done; });
+    }
 }
 
 // -- Who asks: a server connection whose process was told to end while a client waits for its answer.
