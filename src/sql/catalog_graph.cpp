@@ -17,19 +17,23 @@ namespace {
 // itself: a trigger that creates a partition now and then must not have the catalog read after each row.
 constexpr uint32_t kStaticDdl = kChain; // a bit that no object has
 
+// Of a function that is not volatile and has dynamic SQL. Its declaration is trusted where a query calls it, so that
+// the query can run on a standby. Becomes kOpaque for volatile code that reaches it.
+constexpr uint32_t kDynamicQuery = kTransactionControl; // likewise
+
 // The effects that pass along an edge. kPinSequence means that code draws from a sequence, kSerialInsert that a default
 // or a view does.
-constexpr uint32_t kToAnyUser = kOpaque | kRunsCode | kPinSequence | kResetsInside | kStaticDdl;
+constexpr uint32_t kToAnyUser = kOpaque | kRunsCode | kDynamicQuery | kPinSequence | kResetsInside | kStaticDdl;
 constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert;
 constexpr uint32_t kToReader = kToWriter | kNodeBound | kNow;
 // A word in a function's text may mean something else. Whether the function needs the primary follows from its own
 // declaration.
-constexpr uint32_t kToBody = kOpaque | kPinSequence;
+constexpr uint32_t kToBody = kOpaque | kDynamicQuery | kPinSequence;
 constexpr uint32_t kToNamingFunction = kToBody | kResetsInside | kReadsSequenceState | kStaticDdl;
 constexpr uint32_t kToSharedName = ~uint32_t{0};
 
 constexpr uint32_t kLeavesState = kOpaque | kPinSession;
-constexpr uint32_t kOfSession = kLeavesState | kMovesSequences;
+constexpr uint32_t kOfSession = kLeavesState | kDynamicQuery | kMovesSequences;
 
 // The object with the same OID and another letter.
 std::string as_object(char letter, std::string_view object) {
@@ -203,7 +207,8 @@ void CatalogGraph::judge_last_function() {
         roles_[function_->vertex] |= kStateless;
         verdict.body = traits.stable ? std::move(verdict.body) : Classification();
     }
-    if ((verdict.effects & (kLeavesState | kRunsCode)) != 0) {
+    verdict.effects |= verdict.body.uses_unnamed_tables ? kDynamicQuery : kNoEffect;
+    if ((verdict.effects & (kLeavesState | kRunsCode | kDynamicQuery)) != 0) {
         add_effects(function_->vertex, verdict.effects, std::move(full_name));
     }
     CatalogUse &use = names_.uses[function_->vertex];
@@ -359,6 +364,9 @@ uint32_t CatalogGraph::effects_along(const Edge &edge) const {
     if ((effects & ~edge.effects & kPinSession) != 0) {
         effects |= kOpaque; // the function check tells the session to pin
     }
+    if ((effects & kDynamicQuery) != 0 && (names_.uses[edge.user].effects & kRunsCode) != 0) {
+        effects |= kOpaque;
+    }
     return effects & edge.effects & ((roles_[edge.user] & kStateless) != 0 ? ~kOfSession : ~kNoEffect);
 }
 
@@ -383,7 +391,8 @@ void CatalogGraph::propagate() {
             CatalogUse &user = names_.uses[edge->user];
             const uint32_t effects = effects_along(*edge);
             bool grows = (effects & ~user.effects) != 0;
-            if ((user.effects & kLeavesState) == 0 && (effects & ~user.effects & (kLeavesState | kRunsCode)) != 0) {
+            if ((user.effects & kLeavesState) == 0 &&
+                (effects & ~user.effects & (kLeavesState | kRunsCode | kDynamicQuery)) != 0) {
                 user.cause = used.cause;
             }
             user.effects |= effects;
@@ -409,7 +418,7 @@ void CatalogGraph::finish_effects() {
             use.effects |= kVolatile;
         }
         use.effects |= (use.effects & kStaticDdl) != 0 ? kDdl : kNoEffect;
-        use.effects &= ~(kReadsSequenceState | kStaticDdl);
+        use.effects &= ~(kReadsSequenceState | kStaticDdl | kDynamicQuery);
     }
 }
 
@@ -427,6 +436,7 @@ CatalogNames CatalogGraph::finish() {
     propagate();
     finish_effects();
     names_.unnamed = names_.uses[unnamed];
+    names_.unnamed.cause = (names_.unnamed.effects & (kOpaque | kRunsCode)) != 0 ? names_.unnamed.cause : 0;
     std::vector<std::string> &settings = names_.reset_settings;
     std::ranges::sort(settings);
     settings.erase(std::unique(settings.begin(), settings.end()), settings.end());

@@ -34,6 +34,10 @@ HIDDEN = {
     "function": (plpgsql("f()", "PERFORM setter()"), CALL),
     "three functions": (plpgsql("h()", "PERFORM setter()") + plpgsql("g()", "PERFORM h()") + plpgsql("f()", "PERFORM g()"), CALL),
     "stable function": (plpgsql("f()", "PERFORM setter()", options="STABLE"), CALL),
+    "dynamic SQL in a stable function behind a volatile one": (
+        plpgsql("g(name text)", "EXECUTE format('SELECT %I()', name)", options="STABLE") + plpgsql("f()", "PERFORM g('setter')"),
+        CALL,
+    ),
     "SQL function": ("CREATE FUNCTION f() RETURNS void LANGUAGE sql AS $$SET work_mem = '7MB'$$", CALL),
     "SQL body": ("CREATE FUNCTION f() RETURNS int RETURN setter()", CALL),
     "procedure": ("CREATE PROCEDURE p() LANGUAGE plpgsql AS $$BEGIN PERFORM setter(); END$$", "CALL p()"),
@@ -146,6 +150,15 @@ def test_other_state_behind_two_functions_pins(body, three, cluster, dbname):
         await_judged(caller)
         succeeds(caller, CALL)
         assert (other.value(LEFT[body]), caller.value(LEFT[body])) == ("f", "t")
+
+
+def test_a_sequence_that_outlives_its_temporary_table_pins(three, cluster, dbname):
+    cluster.primary.query(BASE, dbname=dbname, user="app")
+    exists = "SELECT to_regclass('pg_temp.x_id_seq') IS NOT NULL"
+    with connected(three, dbname) as caller, connected(three, dbname) as other:
+        await_judged(caller)
+        succeeds(caller, "CREATE TEMP TABLE x (id serial) ON COMMIT DROP; ALTER SEQUENCE x_id_seq OWNED BY NONE")
+        assert (other.value(f"BEGIN; {exists}"), caller.value(exists)) == ("f", "t")
 
 
 @pytest.mark.parametrize("way", HARMLESS)

@@ -61,7 +61,8 @@ bool Footprint::complete(std::string_view tag) {
 
 Footprint::Passed Footprint::pass_boundary() {
     const bool used_temporary = may(kPinTempObject);
-    const uint32_t gone = std::exchange(lasting_temporary_, false) ? kNoEffect : kPinTempObject;
+    // DDL may have detached something from such a table.
+    const uint32_t gone = std::exchange(lasting_temporary_, false) || may(kDdl) ? kNoEffect : kPinTempObject;
     const uint32_t effects = std::exchange(effects_, 0) & ~gone;
     traces_ |= effects;
     unknown_ = false;
