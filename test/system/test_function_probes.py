@@ -154,11 +154,10 @@ def test_other_state_behind_two_functions_pins(body, three, cluster, dbname):
 
 def test_a_sequence_that_outlives_its_temporary_table_pins(three, cluster, dbname):
     cluster.primary.query(BASE, dbname=dbname, user="app")
-    exists = "SELECT to_regclass('pg_temp.x_id_seq') IS NOT NULL"
-    with connected(three, dbname) as caller, connected(three, dbname) as other:
+    with connected(three, dbname) as caller:
         await_judged(caller)
         succeeds(caller, "CREATE TEMP TABLE x (id serial) ON COMMIT DROP; ALTER SEQUENCE x_id_seq OWNED BY NONE")
-        assert (other.value(f"BEGIN; {exists}"), caller.value(exists)) == ("f", "t")
+        assert caller.rows("EXPLAIN ROUTE SELECT 1")[0][4] == b"pinned"
 
 
 @pytest.mark.parametrize("way", HARMLESS)
