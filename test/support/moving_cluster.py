@@ -49,8 +49,8 @@ def end(server: PostgresServer, signum: int = signal.SIGQUIT) -> None:
     pid = pid_in(server)
     if pid is not None:
         family = [pid, *processes.children(pid)]
-        os.kill(pid, signum)
-        os.kill(pid, signal.SIGCONT)
+        processes.send_signal(pid, signum)
+        processes.send_signal(pid, signal.SIGCONT)
 
         def gone():
             reap(server)

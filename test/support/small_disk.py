@@ -22,7 +22,7 @@ class SmallDisk:
         mount = f"mount -t tmpfs -o size={megabytes}m none {self.path} && touch {ready} && exec sleep infinity"
         self._keeper = processes.spawn(["unshare", "--mount", "sh", "-c", mount])
         await_condition(ready.exists, what="the disk is mounted")
-        self._enter = ["nsenter", "--mount", f"--target={self._keeper.pid}"]
+        self._enter = ["nsenter", "--mount", "--root", "--wd", f"--target={self._keeper.pid}"]
         self.seen_from_here = Path(f"/proc/{self._keeper.pid}/root{self.path}")
         self.program = directory / "program"
         self.program.write_text(f'#!/bin/sh\nexec {" ".join(self._enter)} {pgbalancer_binary()} "$@"\n')

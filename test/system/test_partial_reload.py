@@ -91,6 +91,7 @@ def test_the_api_takes_over_its_authorities(make_balancer, authority):
 
     def is_answered(files):
         context = ssl.create_default_context(cafile=str(authority.certificate))
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 wants extensions that the tests' authority lacks
         context.load_cert_chain(*files)
         try:
             return RestClient(balancer.rest_port, tls=context).get("/api/v1/health/live").status == 200

@@ -22,10 +22,10 @@ PRIMARY, STANDBY = [0], [1]
 SCHEMA = """
 CREATE TABLE items (id int PRIMARY KEY, name text);
 INSERT INTO items SELECT n, 'item ' || n FROM generate_series(1, 100) n;
-CREATE SEQUENCE counter;
+CREATE FUNCTION notifies() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN NOTIFY a; RETURN 1; END';
 -- They say less than they do, as functions may.
-CREATE FUNCTION counted() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT nextval(''counter'')';
-CREATE FUNCTION numbered(int) RETURNS bigint LANGUAGE sql IMMUTABLE AS 'SELECT nextval(''counter'') + $1';
+CREATE FUNCTION counted() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT notifies()';
+CREATE FUNCTION numbered(int) RETURNS bigint LANGUAGE sql IMMUTABLE AS 'SELECT notifies() + $1';
 CREATE FUNCTION noted() RETURNS int LANGUAGE plpgsql STABLE AS 'BEGIN RAISE NOTICE ''so''; RETURN 1; END';
 """
 

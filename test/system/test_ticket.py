@@ -84,7 +84,7 @@ def test_a_paused_standby_never_serves_a_ticketed_read(two, paused):
             assert role_of(other) == "standby"
         assert reader.info.parameter_status("pgbalancer.route_reason") == "ticket"
         route = reader.execute(f"EXPLAIN ROUTE {COUNT}").fetchone()
-        assert route[3:] == ("primary", "ticket")
+        assert route[3:5] == ("primary", "ticket")
         for hint in ("standby", "node=1", "node=2"):
             assert role_of(reader, f"/*+ pgbalancer: {hint} */ {COUNT}") == "primary"
         paused[1].query("SELECT pg_wal_replay_resume()")
