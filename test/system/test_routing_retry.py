@@ -52,7 +52,8 @@ def before(pair, routes, session_directory):
 
     def make(server, **settings):
         backends = [(s.host, s.port) for s in (pair.primary, server)]
-        settings = {"num_init_children": 1, "backend_weight0": 0, "sr_check_period": "50ms"} | settings
+        # A read that the standby refuses counts as a write. It must not keep the next test's read on the primary.
+        settings = {"num_init_children": 1, "backend_weight0": 0, "sr_check_period": "50ms", "read_your_writes": "session"} | settings
         balancer = PgBalancer(session_directory, pair, backends=backends, **settings)
         made.append(balancer)
         return balancer
@@ -378,8 +379,7 @@ def of_the_primary(others: str = "") -> str:
 def actor(pair, before):
     """A standby that follows a script, and a pgbalancer that sends it reads."""
     with ScriptedServer(pair.standbys[0], script(lambda *_: False)) as server:
-        # A read that the standby refuses counts as a write. It must not keep the next session's read on the primary.
-        yield server, before(server, read_your_writes="session")
+        yield server, before(server)
 
 
 @pytest.fixture
