@@ -161,8 +161,8 @@ std::string digest_query(const ProbeQuestion &question) {
 }
 
 constexpr std::string_view kStateQueries[] = {
-    "SELECT 'listen', ''::pg_catalog.text, ''::pg_catalog.text WHERE EXISTS (SELECT 1 FROM "
-    "pg_catalog.pg_listening_channels())",
+    R"sql(SELECT 'listen', ''::pg_catalog.text, ''::pg_catalog.text
+ WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_listening_channels()))sql",
     R"sql(SELECT 'temp', '', '' WHERE pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) 0::pg_catalog.oid
    AND EXISTS (SELECT 1 FROM pg_catalog.pg_depend
                 WHERE refclassid OPERATOR(pg_catalog.=) 'pg_catalog.pg_namespace'::pg_catalog.regclass
