@@ -66,7 +66,7 @@ def test_the_clients_address_counts(balancer, dbname, version, source):
         client.send(data + fe.startup({"user": "app", "database": dbname}))
         assert client.receive_ready()[-1].kind == b"Z"
         client.query("BEGIN; SELECT 1")
-        assert source in clients_shown(balancer)
+        await_condition(lambda: source in clients_shown(balancer))  # the worker publishes a connection's client at its next tick
     await_condition(lambda: f"client {source} disconnected" in balancer.log_text())
     assert f'client {source}, database "{dbname}"' in balancer.log_text()
     with RawClient(balancer) as client:  # byte by byte, and by pool_hba.conf from elsewhere
