@@ -23,7 +23,7 @@ struct CanonicalText {
     size_t nesting = 0;
 };
 
-// The parser takes some 4 µs per token, during which the process does nothing else.
+// Bounds the time for parsing one text, during which the process does nothing else.
 constexpr size_t kMostTokens = 8000;
 
 // No value in doubt, exactly when fingerprint() has none.

@@ -157,7 +157,8 @@ class WordReader {
         }
         return false;
     }
-    // In PL/pgSQL, whose bodies have a BEGIN, variables follow INTO.
+    // SELECT INTO creates a table in the language SQL, but sets variables in PL/pgSQL. Only PL/pgSQL bodies have a
+    // BEGIN.
     bool selects_into_table(size_t i) const {
         return tokens_[i].is({"into"}) && !at(i - 1).is({"insert", "merge"}) && !has_begin_;
     }

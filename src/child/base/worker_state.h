@@ -68,7 +68,7 @@ class Worker {
 
     StatementCache &statements() { return statements_; }
     PreparedStatementTable &prepared() { return prepared_; }
-    // One of pgbalancer's own, whose text means the same under all settings.
+    // Interns a statement that pgbalancer itself runs. The text must mean the same under all session settings.
     PreparedStatementRef own_statement(std::string_view text) {
         const PreparedStatementTable::Context context{
             .settings = {}, .rules = {}, .catalog_generation = 0, .now_ms = 0};

@@ -17,7 +17,7 @@ namespace pgbalancer {
 [[nodiscard]] bool shows_the_same_everywhere(const Classification &what, std::string_view text,
                                              const ParameterSet *settings);
 
-// A SHOW whose answer is the same inside a transaction block and outside.
+// Whether the statement is a SHOW that gives the same answer inside and outside a transaction block.
 [[nodiscard]] bool shows_no_transaction_state(const Classification &what);
 
 } // namespace pgbalancer

@@ -44,8 +44,8 @@ struct CatalogNames {
     Index relations; // the place of reading it; writing it has the next one. Without temporary relations
     // Functions that can be written like columns, by attribute_hash().
     std::unordered_map<uint32_t, uint32_t> attributes;
-    CatalogUse
-        unnamed; // of the casts, operator classes, and operators with a builtin's name that are for builtin types
+    // What the users' casts, operator classes and operators with a builtin's name do for builtin types.
+    CatalogUse unnamed;
 
     std::unordered_map<TableKey, std::string> table_names; // those in ASCII
     std::vector<std::string> reset_settings;               // lower case

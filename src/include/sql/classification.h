@@ -103,7 +103,7 @@ enum Effect : uint32_t {
     // current_setting(): which setting it is decides whether a node's own shows (child/state/shown_settings.h).
     kShowsSetting = 1U << 29,
     kSignalsBackend = 1U << 30, // pg_cancel_backend(), pg_terminate_backend(): a client of pgbalancer may be meant
-    // Runs a volatile function or a procedure whose text shows that it leaves nothing in the session. It may write.
+    // The statement runs a volatile function or a procedure. That code may write, but leaves nothing in the session.
     kRunsCode = 1U << 31,
 };
 
