@@ -122,6 +122,32 @@ def test_what_a_statement_means_in_a_changed_transaction_is_no_others_matter(mod
     )
 
 
+REPARSED = {
+    "after ANALYZE": [query("ANALYZE place", who="c")],
+    "where the connection lacks it": [query("DEALLOCATE ALL", who="c")],
+}
+
+
+@pytest.mark.parametrize("name", ["s", ""], ids=["named", "unnamed"])
+@pytest.mark.parametrize("change", ["SET", "BEGIN; SET LOCAL"])
+@pytest.mark.parametrize("cause", REPARSED.values(), ids=REPARSED)
+def test_a_time_zone_set_after_preparing_does_not_reach_another_session(one_server, same, cause, change, name):
+    """The statement is parsed again while session a has another time zone. Its answer shows that only to session b."""
+    moment = "SELECT current_setting('TimeZone') <> 'UTC' OR timestamptz '2020-07-01 00:00' = '2020-07-01 00:00+00' FROM place"
+    replies = same(
+        one_server,
+        *(query("SET TimeZone = 'UTC'", who=who) for who in "ab"),
+        *(say(fe.parse(name, moment), run(name), fe.sync(), who=who) for who in "ab"),
+        *cause,
+        *(say(fe.parse(sql, sql), run(sql), fe.sync(), who="a") for sql in f"{change} TimeZone = 'Asia/Tokyo'".split(";")),
+        say(run(name), fe.sync(), who="a"),
+        say(fe.parse("c", "COMMIT"), run("c"), fe.sync(), who="a"),
+        say(run(name), fe.sync(), who="b"),
+        setup="CREATE TABLE place AS SELECT 'here' AS name",
+    )
+    assert shown(replies[-1]) == [b"t"]
+
+
 def test_statement_prepared_inside_a_failed_transaction_of_another(one_server, same):
     same(
         one_server,

@@ -23,6 +23,9 @@ bool takes_parameters(StatementKind kind) {
     }
 }
 
+// Whether the server gives values to its literals when it parses it. It does not for COMMIT, SET or most DDL.
+bool is_analyzed(const Classification &what) { return what.runs_query || takes_parameters(what.kind); }
+
 void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
                 uint32_t note) {
     std::string message;
@@ -205,15 +208,20 @@ Preparing::Ready Preparing::prepare(std::string_view name, const ClientStatement
     if (known.materialised) {
         return Ready::yes;
     }
+    const uint64_t meaning = here_.other_meaning(*known.statement, *server_.settings());
     StatementsHere::There there;
     if (name.empty()) {
         const Unnamed &last = server_.unnamed();
         there = {.exists = last.statement == known.statement, .version = last.version, .shape = last.shape};
     } else if (const auto *prepared = server_.statements().touch(*known.statement)) {
-        there = {.exists = true, .version = prepared->version, .shape = prepared->shape};
+        there = {.exists = true, .version = prepared->version_for(meaning), .shape = prepared->shape};
     }
     const StatementsHere::Need need = here_.need_of(known, there);
-    return need == StatementsHere::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
+    const Ready ready = need == StatementsHere::Need::nothing ? Ready::yes : make_ready(name, known, need, there);
+    if (meaning != 0 && !name.empty() && is_analyzed(known.statement->statement()->what())) {
+        server_.statements().reserve(*known.statement, meaning);
+    }
+    return ready;
 }
 
 Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatement &known, StatementsHere::Need need,
@@ -227,7 +235,8 @@ Preparing::Ready Preparing::make_ready(std::string_view name, const ClientStatem
     }
     const std::string_view its_name = unnamed ? std::string_view() : std::string_view(statement->server_name());
     if (need != Need::compare) {
-        const uint32_t version = here_.version_of(known);
+        const bool serves_once = unnamed && here_.other_meaning(*statement, *server_.settings()) != 0;
+        const uint32_t version = serves_once ? 0 : here_.version_of(known);
         uint32_t note_number = 0;
         if (unnamed) {
             note_number = server_.change_unnamed(known, {true, statement, version});

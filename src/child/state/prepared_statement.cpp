@@ -132,6 +132,15 @@ void ServerStatements::set_shape(const PreparedStatement &statement, uint64_t sh
     }
 }
 
+void ServerStatements::reserve(const PreparedStatement &statement, uint64_t meaning) {
+    const auto at = nodes_.find(statement.id());
+    if (at != nodes_.end() && at->second.prepared.reserved_for != meaning) {
+        Prepared &prepared = at->second.prepared;
+        prepared.reserved_for = meaning;
+        prepared.reserved_version = std::exchange(prepared.version, 0);
+    }
+}
+
 void ServerStatements::remove(const PreparedStatement &statement) {
     const auto at = nodes_.find(statement.id());
     if (at != nodes_.end()) {

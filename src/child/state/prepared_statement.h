@@ -168,12 +168,23 @@ class ServerStatements {
         uint32_t undecided = 0; // until its Parse is answered: the note, and the batch it is part of
         uint32_t batch = 0;
         uint64_t shape = 0; // if it was described here, else 0
+        // See reserve().
+        uint64_t reserved_for = 0;
+        uint32_t reserved_version = 0;
+
+        uint32_t version_for(uint64_t meaning) const {
+            return meaning != 0 && meaning == reserved_for ? reserved_version : version;
+        }
     };
     // Null if not prepared here; otherwise it becomes the most recently used. Valid until the next change.
     const Prepared *touch(const PreparedStatement &statement);
     void add(PreparedStatementRef statement, uint32_t version, uint32_t undecided = 0, uint32_t batch = 0);
     void decide(const PreparedStatement &statement, uint32_t note);
     void set_shape(const PreparedStatement &statement, uint64_t shape);
+    // The statement is used with other settings than it was prepared with (StatementsHere::other_meaning()). The
+    // server may parse it again at any use, which gives its literals another meaning. So from now on it has version 0
+    // for all sessions with other settings, and they prepare it again.
+    void reserve(const PreparedStatement &statement, uint64_t meaning);
     void remove(const PreparedStatement &statement);
     // The statement to close before another is added; null while there is room.
     Prepared evict();

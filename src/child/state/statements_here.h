@@ -25,6 +25,14 @@ class StatementsHere {
     // version 0 serves once.
     uint32_t version_of(const ClientStatement &known) const;
 
+    // Identifies the meaning that texts have now, if the statement was prepared with another one; otherwise 0. Also 0
+    // for a statement that no other session can share.
+    uint64_t other_meaning(const PreparedStatement &statement, const ParameterSet &settings) const {
+        const std::string &now = meaning(settings);
+        const bool is_private = !statement.settings().empty() && statement.settings().front() == '\0';
+        return now == statement.settings() || is_private ? 0 : std::hash<std::string>()(now) | 1;
+    }
+
     // What comes before a Bind or Describe of a statement.
     enum class Need : uint8_t {
         nothing,
