@@ -108,10 +108,11 @@ constexpr std::string_view kReached = R"sql(]::name[])
     PERFORM set_config('jit', compiled, true), set_config('search_path', path, true);
   END;)sql";
 
+// Reads pg_sequence, because a scan of pg_class would cost more with every table and index of the database.
 constexpr std::string_view kEverywhere = R"sql(
   IF NOT complete THEN
-    FOR one IN SELECT oid FROM pg_catalog.pg_class WHERE relkind OPERATOR(pg_catalog.=) 'S'
-       AND relname OPERATOR(pg_catalog.<>) 'pgb_lastval')sql";
+    FOR one IN SELECT oid FROM pg_catalog.pg_sequence s(oid)
+     WHERE oid::pg_catalog.regclass::pg_catalog.text OPERATOR(pg_catalog.!~) '(^|[.])pgb_lastval$')sql";
 
 // currval() locks the sequence until the transaction ends: of an open one, only those that it has locked already.
 constexpr std::string_view kLocked = R"sql(
