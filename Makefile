@@ -13,30 +13,31 @@
 .SUFFIXES:
 MAKEFLAGS += --no-builtin-rules --no-print-directory
 
-## make              build build/bin/pgbalancer; CONFIGURE_ARGS="--prefix=/usr" (and more) configure it
-## make demo         a primary, two standbys and pgbalancer, installed, built, started and left running
-## make demo-stop    ends them
-## make demo-cluster three pgbalancers with a virtual address, whose machines lose their power; as root
-## make check        every kind of check, bounded in time; installs what is missing
-## make check-long   the rest
-## make check-upgrade FROM=TAG    several pgbalancers of an earlier version are replaced by this one
+## make              build build/bin/pgbalancer; CONFIGURE_ARGS="--prefix=/usr" is passed to configure
+## make demo         install what is needed, build, and start a primary, two standbys and pgbalancer
+## make demo-stop    stop the demo and remove its files
+## make demo-cluster show three pgbalancers that share a virtual address while their machines fail; needs root
+## make check        install what is needed, then run the linters and the tests
+## make check-long   run the tests that take too long for make check
+## make check-upgrade FROM=TAG    test the upgrade of several pgbalancers from an earlier version
 ##
-## make deps         install what building and checking need (Debian, Ubuntu)
-## make check-unit check-system check-postgres     single kinds of tests
-## make check-versions PG_BINDIRS="DIR ..."    failover, switchover and recovery with each of these PostgreSQL versions
-## make check-debian13        unit and system tests on Debian 13, and its package, in a folder; as root, on Debian
-## make check-deb            the Debian package is installed, upgraded and removed, in a folder; as root, on Debian
-## make check-kernel-tls      clients whom the kernel encrypts, on a kernel that can; as root, on Debian
-## make asan ubsan   unit and system tests with a sanitizer
-## make fuzz         every fuzz target for FUZZ_SECONDS=10
-## make bench        performance beside other poolers; BENCH_ARGS="..."
-## make format       format the source; format-check, lint, tidy and check-layers only look
+## make deps         install the packages for building and testing (Debian, Ubuntu)
+## make check-unit check-system check-postgres     run one kind of tests
+## make check-versions PG_BINDIRS="DIR ..."    test failover, switchover and recovery with these PostgreSQL versions
+## make check-debian13        run the unit, system and package tests in a Debian 13 chroot; needs root and Debian
+## make check-deb            install, upgrade and remove the Debian package in a chroot; needs root and Debian
+## make check-kernel-tls      test kernel TLS on a user-mode Linux kernel; needs root and Debian
+## make asan ubsan   run the unit and system tests with a sanitizer
+## make fuzz         run every fuzz target for FUZZ_SECONDS=10
+## make bench        compare performance with other poolers; BENCH_ARGS="..."
+## make format       format the source; format-check, lint, tidy and check-layers change nothing
 ## make generate     write the sample configuration and its manual from the parameter table
-## make install      to prefix=, below DESTDIR=
-## make uninstall    removes what that has installed; configuration and state stay
-## make deb          a Debian package in build/deb, for the release that this machine runs
-## make image        a container's image of that, build/image/pgbalancer-image.tar; as root
-## make dist         build/pgbalancer-5.0.0.tar.gz
+## make picture      make the README's picture of the dashboard from the demo
+## make install      install to prefix=, below DESTDIR=
+## make uninstall    remove the installed files; configuration and state are kept
+## make deb          build a Debian package for this machine's release, in build/deb
+## make image        build a container image from that package, build/image/pgbalancer-image.tar; needs root
+## make dist         build build/pgbalancer-5.0.0.tar.gz
 ## make clean distclean
 
 BUILD ?= build
@@ -48,7 +49,7 @@ PYTEST_ARGS ?=
 PYTEST_JOBS ?= $(shell expr 2 \* $$(nproc))
 
 # Goals that work before anything is installed; any other reads, and thereby makes, config.mk.
-BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster check check-long check-debian13 check-kernel-tls check-deb check-image bench dist deb image clean distclean format format-check lint check-layers
+BOOTSTRAP_GOALS := help deps demo demo-stop demo-cluster picture check check-long check-debian13 check-kernel-tls check-deb check-image bench dist deb image clean distclean format format-check lint check-layers
 ifneq ($(filter-out $(BOOTSTRAP_GOALS),$(or $(MAKECMDGOALS),all)),)
 include build/config.mk
 # What only checks need may have been installed since.
@@ -341,7 +342,7 @@ bench:
 
 # --- The two commands ---
 
-.PHONY: deps check check-long demo demo-stop demo-cluster help
+.PHONY: deps check check-long demo demo-stop demo-cluster picture help
 deps:
 	@scripts/install-dependencies all
 
@@ -391,10 +392,13 @@ demo:
 demo-stop:
 	@$(python) scripts/demo.py stop
 demo-cluster:
-	@test "$$(id -u)" = 0 || { echo "make demo-cluster takes root: it makes machines of its own on this one (network namespaces)"; exit 1; }
+	@test "$$(id -u)" = 0 || { echo "make demo-cluster needs root, because it creates network namespaces"; exit 1; }
 	@scripts/install-dependencies demo iproute2 nftables python3-psycopg
 	+@$(submake) $(quick) all
 	@PGBALANCER_BIN=$(demo_programs)/pgbalancer $(python) scripts/demo_cluster.py
+picture: demo
+	@scripts/install-dependencies demo chromium chromium-driver python3-selenium
+	@$(python) scripts/dashboard_picture.py; status=$$?; $(python) scripts/demo.py stop; exit $$status
 
 help:
 	@sed -n 's/^## //p' $(firstword $(MAKEFILE_LIST))
@@ -404,8 +408,9 @@ help:
 # Whom the service runs as: an account that exists wherever PostgreSQL is installed from a package
 SERVICE_USER ?= postgres
 
-# Where an earlier version has put what is in $(docdir)/doc now
-former_documentation := $(addprefix $(DESTDIR)$(docdir)/,$(notdir $(wildcard doc/*.md)))
+# Pages that earlier versions have installed: in $(docdir) itself, or under names that are no longer used.
+merged_pages := $(addsuffix .md,CLIENT_RULES INSTALLING LIFE_OF_A_QUERY LOGINS MOVING_IN NODES REST_API_FACES TLS)
+former_documentation := $(addprefix $(DESTDIR)$(docdir)/,$(notdir $(wildcard doc/*.md)) $(merged_pages) $(merged_pages:%=doc/%))
 
 .PHONY: install install-files uninstall dist deb image clean distclean
 install: all install-files
@@ -420,7 +425,7 @@ install-files:
 	    $(DESTDIR)$(datadir)/pgbalancer/container
 	install -m 644 conf/pgbalancer.conf.sample $(DESTDIR)$(sysconfdir)/pgbalancer
 	install -m 644 README.md LICENSE $(DESTDIR)$(docdir)
-	install -m 644 $(wildcard doc/*.md) $(DESTDIR)$(docdir)/doc
+	install -m 644 $(wildcard doc/*.md doc/*.png) $(DESTDIR)$(docdir)/doc
 	install -m 644 doc/bctl.1 $(DESTDIR)$(mandir)/man1
 	install -m 644 doc/pgbalancer.conf.5 $(DESTDIR)$(mandir)/man5
 	install -m 644 doc/pgbalancer.8 doc/pgbalancer-server.8 $(DESTDIR)$(mandir)/man8

@@ -293,7 +293,7 @@ def show_session(client: Login, superuser: Login) -> None:
     step("A client talks to pgbalancer as to PostgreSQL")
     client.show("CREATE TABLE visits (id int GENERATED ALWAYS AS IDENTITY, at timestamptz DEFAULT now())")
     client.show("INSERT INTO visits DEFAULT VALUES RETURNING id, current_user, current_setting('cluster_name') AS server")
-    say("The standbys follow:")
+    say("The standbys replicate from the primary:")
     for line in superuser.values(
         "SELECT application_name || ' is ' || state || ', replayed up to ' || replay_lsn FROM pg_stat_replication ORDER BY 1"
     ):
@@ -320,12 +320,12 @@ def show_routing(client: Login) -> None:
     step("Reads are spread over the servers, everything else goes to the primary")
     client.show("EXPLAIN ROUTE INSERT INTO visits DEFAULT VALUES")
     client.show("EXPLAIN ROUTE SELECT count(*) FROM visits")
-    say("What pgbench's statements and those before went to, and why:")
+    say("Where the statements so far were sent, and why:")
     client.show("SHOW POOL_ROUTES")
 
 
 def show_processes(client: Login) -> None:
-    step("What pgbalancer says about itself")
+    step("The clients and server connections of each worker")
     client.show("SHOW POOL_PROCESSES")
 
 
@@ -353,7 +353,7 @@ def await_operation(kind: str) -> None:
 
 
 def show_failover(client: Login) -> None:
-    step("The primary is killed: a standby takes its place, clients only wait")
+    step("The primary is killed: a standby is promoted, and clients wait for it")
     pid = int((data_directory("primary") / "postmaster.pid").read_text().split()[0])
     say(f"$ kill -9 {pid}")
     os.kill(pid, signal.SIGKILL)
@@ -366,7 +366,7 @@ def show_failover(client: Login) -> None:
 
 
 def show_api(client: Login) -> None:
-    step("The same over HTTP: the REST API, and bctl that uses it")
+    step("The REST API, and its command-line client bctl")
     say(f"$ curl {client.api}/api/v1/health")
     with urllib.request.urlopen(f"{client.api}/api/v1/health", timeout=10) as answer:
         say(answer.read().decode())
@@ -376,14 +376,14 @@ def show_api(client: Login) -> None:
 
 def say_how_to_connect(client: Login) -> None:
     passfile, conf = PASSFILE.relative_to(ROOT), CONF.relative_to(ROOT)
-    step("It is running")
+    step("The demo keeps running")
     say(f"""\
   connect          PGPASSFILE={passfile} psql -h {HOST} -p {client.environment["PGPORT"]} -U {USER} {DATABASE}
   dashboard        {client.api}/
   configuration    {conf}    (then: build/demo/bin/pgbalancer -f {conf} reload)
   switch over      build/demo/bin/pgbalancer -f {conf} ctl promote 0
   log              {DEMO.relative_to(ROOT)}/pgbalancer.log
-  end it           make demo-stop""")
+  stop the demo    make demo-stop""")
 
 
 # --- Start, stop ---
@@ -404,7 +404,7 @@ def start(programs: Path = BUILD / "bin") -> None:
     make_directory()
     (DEMO / "bin").symlink_to(programs.resolve())
     ports, superuser, passwords = start_servers()
-    step("pgbalancer before them")
+    step("pgbalancer in front of these servers")
     client = start_pgbalancer(ports, passwords)
     show_session(client, superuser)
     show_pooling(client, superuser)
@@ -418,7 +418,7 @@ def start(programs: Path = BUILD / "bin") -> None:
 def stop() -> None:
     if not DEMO.exists() and not DEMO.is_symlink():
         return
-    say("Stopping the demo that runs")
+    say("Stopping the running demo")
     stop_pgbalancer()
     for server in reversed(SERVERS):
         if is_running(server):

@@ -124,13 +124,13 @@ def run(session: SessionDirectory, stack: contextlib.ExitStack) -> None:
     show(lab, "nodes")
     there = visitor.count()
     assert there == visitor.visits, f"of {visitor.visits} visits {there} are there"
-    step(f"Nothing is lost: all {there} visits are there. The demo ends, and nothing of it stays.")
+    step(f"No data was lost: the table has all {there} rows. The demo ends and removes its files.")
 
 
 def main() -> int:
     obstacle = namespaces.why_impossible()
     if obstacle:
-        say(f"The demo makes machines of its own on this one, which is not possible: {obstacle}")
+        say(f"The demo cannot create its network namespaces: {obstacle}")
         return 1
     os.environ.setdefault("PGBALANCER_BIN", str(ROOT / "build/bin/pgbalancer"))
     session = SessionDirectory()

@@ -34,12 +34,12 @@ tests:
         alertname: PgbalancerBackendDown
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node_id: '0', hostname: db0}
-            exp_annotations: {summary: Node 0 (db0) is not used}
+            exp_annotations: {summary: Node 0 (db0) is not up and gets no new queries}
       - eval_time: 6m
         alertname: PgbalancerReplicationLag
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node_id: '1', hostname: db1}
-            exp_annotations: {summary: Node 1 (db1) is 45s behind}
+            exp_annotations: {summary: Node 1 (db1) is 45s behind the primary}
       - eval_time: 9m
         alertname: PgbalancerClientsWait
         exp_alerts: []
@@ -69,7 +69,7 @@ tests:
         alertname: PgbalancerLoginRefused
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, node_id: '1', hostname: db1, login: cluster_admin_user}
-            exp_annotations: {summary: Node 1 (db1) does not let cluster_admin_user do its work}
+            exp_annotations: {summary: Node 1 (db1) denies cluster_admin_user the login or a required privilege}
       - eval_time: 4m
         alertname: PgbalancerFailoverNotReady
         exp_alerts: []
@@ -77,7 +77,7 @@ tests:
         alertname: PgbalancerFailoverNotReady
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: No standby would take the place of a lost primary; `bctl forecast` says why}
+            exp_annotations: {summary: No standby would be promoted if the primary failed; run `bctl forecast` for the reason}
   - name: maintenance is no failure, but not for ever
     interval: 1m
     input_series:
@@ -100,7 +100,7 @@ tests:
         alertname: PgbalancerMaintenance
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: 'Maintenance is still on, so no standby would take the place of a lost primary'}
+            exp_annotations: {summary: 'Maintenance is still on, so automatic failover is disabled'}
   - name: one of three pgbalancers is cut off
     interval: 30s
     input_series:
@@ -125,9 +125,9 @@ tests:
         alertname: PgbalancerIsolated
         exp_alerts:
           - exp_labels: {severity: critical, instance: c}
-            exp_annotations: {summary: The pgbalancer at c reaches no majority of the others; `bctl watchdog` says more}
+            exp_annotations: {summary: The pgbalancer at c has no quorum; run `bctl watchdog` for details}
       - eval_time: 6m
         alertname: PgbalancerPeerLost
         exp_alerts:
           - exp_labels: {severity: warning, peer_id: '2', hostname: pg2}
-            exp_annotations: {summary: Other pgbalancers do not hear from number 2 (pg2)}
+            exp_annotations: {summary: Other pgbalancers cannot reach pgbalancer 2 (pg2)}

@@ -19,13 +19,13 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is not used
+          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is not up and gets no new queries
       - alert: PgbalancerReplicationLag
         expr: pgbalancer_backend_replication_lag_seconds > 30
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is {{ $value | humanizeDuration }} behind
+          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) is {{ $value | humanizeDuration }} behind the primary
       - alert: PgbalancerClientsWait
         expr: pgbalancer_pool_waiting_clients > 0
         for: 2m
@@ -37,28 +37,28 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) does not let {{ $labels.login }} do its work
+          summary: Node {{ $labels.node_id }} ({{ $labels.hostname }}) denies {{ $labels.login }} the login or a required privilege
       - alert: PgbalancerFailoverNotReady
         expr: pgbalancer_failover_ready == 0 and on (instance) count by (instance) (pgbalancer_backend_up) > 1 unless on (instance) pgbalancer_maintenance == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: No standby would take the place of a lost primary; `bctl forecast` says why
+          summary: No standby would be promoted if the primary failed; run `bctl forecast` for the reason
       - alert: PgbalancerMaintenance
         expr: pgbalancer_maintenance == 1
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: Maintenance is still on, so no standby would take the place of a lost primary
+          summary: Maintenance is still on, so automatic failover is disabled
       - alert: PgbalancerIsolated
         expr: pgbalancer_watchdog_state > 0 and pgbalancer_watchdog_quorum == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: The pgbalancer at {{ $labels.instance }} reaches no majority of the others; `bctl watchdog` says more
+          summary: The pgbalancer at {{ $labels.instance }} has no quorum; run `bctl watchdog` for details
       - alert: PgbalancerPeerLost
         expr: min by (peer_id, hostname) (pgbalancer_watchdog_peer_up) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Other pgbalancers do not hear from number {{ $labels.peer_id }} ({{ $labels.hostname }})
+          summary: Other pgbalancers cannot reach pgbalancer {{ $labels.peer_id }} ({{ $labels.hostname }})

@@ -15,11 +15,11 @@ Attempt<std::string> read_new_password(const std::string &user) {
     if (!password || isatty(STDIN_FILENO) == 0) {
         return password;
     }
-    const auto again = read_line("Once more: ", Echo::off);
+    const auto again = read_line("Enter it again: ", Echo::off);
     return again && *again == *password
                ? password
                : Attempt<std::string>(
-                     Failure{.code = ExitCode::usage, .message = "that was another one; nothing was changed"});
+                     Failure{.code = ExitCode::usage, .message = "the passwords do not match; nothing was changed"});
 }
 
 ExitCode send_user(Session &session, const std::string &path, const JsonDocument &body) {
@@ -48,7 +48,8 @@ ExitCode log_in(Session &session, const CommandLine &line) {
     const auto token = answer->root().member("token").text();
     const auto seconds = answer->root().member("expires_in").number();
     if (!token || !seconds) {
-        return session.fail({.code = ExitCode::not_understood, .message = "the answer is not understood: no token"});
+        return session.fail(
+            {.code = ExitCode::not_understood, .message = "unexpected response from the REST API: no token"});
     }
     const auto saved = save_login(session.api().settings(), std::string(*token));
     if (!saved) {
@@ -67,7 +68,8 @@ ExitCode create_key(Session &session, const CommandLine &line) {
     const auto answer = session.api().change("POST", "auth/keys", body.root());
     const auto key = answer ? answer->root().member("key").text() : std::nullopt;
     if (!answer || !key) {
-        return session.fail(answer ? Failure{.code = ExitCode::not_understood, .message = "the answer has no key"}
+        return session.fail(answer ? Failure{.code = ExitCode::not_understood,
+                                             .message = "unexpected response from the REST API: no key"}
                                    : answer.error());
     }
     return session.print((session.prints_json() ? answer->root().dump(2) : printable(*key)) + "\n");

@@ -39,7 +39,7 @@ Attempt<JsonDocument> read_answer(const HttpAnswer &answer, long also_good) {
     if (!text) {
         return Failure{.code = ExitCode::not_understood,
                        .message = "HTTP status " + std::to_string(answer.status) +
-                                  " without a reason: is this pgbalancer's REST API?"};
+                                  " without an error message; check that the URL points to pgbalancer's REST API"};
     }
     return Failure{
         .code = exit_code(answer.status), .message = printable(*text), .needs_login = answer.status == kUnauthorized};
@@ -92,7 +92,9 @@ Attempt<Ok> ApiClient::stream(const std::string &path, HttpClient::Reader &reade
     }
     if (answer->status != 200) {
         const auto refusal = read_answer(*answer);
-        return refusal ? Failure{.code = ExitCode::not_understood, .message = "no stream of events"} : refusal.error();
+        return refusal ? Failure{.code = ExitCode::not_understood,
+                                 .message = "unexpected response from the REST API: no event stream"}
+                       : refusal.error();
     }
     return Ok{};
 }

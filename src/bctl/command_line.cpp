@@ -57,15 +57,15 @@ constexpr option kOptions[] = {
 };
 
 constexpr char kOptionsHelp[] = R"(
-Where pgbalancer is:
-  -H, --host=HOST, -p, --port=PORT   its REST API (127.0.0.1, 8080)
-      --url=URL                      the same in one, such as https://db.example.com:8443
-      --cacert=FILE                  who may have signed its certificate
-      --cert=FILE, --key=FILE        a certificate of your own
-      --insecure                     take any certificate
-  TLS options without a URL mean https. A token is taken from BCTL_TOKEN or ~/.config/bctl/config.yaml.
+Connection options:
+  -H, --host=HOST, -p, --port=PORT   address of the REST API (default: 127.0.0.1, 8080)
+      --url=URL                      URL of the REST API, such as https://db.example.com:8443
+      --cacert=FILE                  CA certificates for verifying the API's certificate
+      --cert=FILE, --key=FILE        client certificate and its private key
+      --insecure                     do not verify the API's certificate
+  Without --url, a TLS option selects https. The token is read from BCTL_TOKEN or ~/.config/bctl/config.yaml.
 
-What is printed:
+Output options:
   -F, --format=table|json|plain      default: table on a terminal, plain elsewhere
   -V, --version, -h, --help
 )";
@@ -75,27 +75,29 @@ struct OptionHelp {
     const char *text;
 };
 constexpr OptionHelp kCommandOptions[] = {
-    {kForce, "--force            attach: even if it does not answer; detach: end its transactions, also the primary;\n"
-             "                         promote: accept that writes may be lost; recover: also one that is in use;\n"
-             "                         restart: end its transactions if they take too long"},
-    {kSeconds, "--seconds=N        detach, drain: for how long transactions may go on (drain: 60; detach: no limit);\n"
-               "                         restart: within which it must take connections again (startup_grace)"},
-    {kAt, "--at=TIME          promote, restart: not now, but then, such as 2026-12-24T03:00:00+01:00"},
-    {kIfPending, "--if-pending       restart: only if a parameter waits for it"},
-    {kIfRole, "--if-role=ROLE     restart: only if it is the primary, or a standby"},
-    {kIfOlderThan, "--if-older-than=V  restart: only if its PostgreSQL is older than that version"},
+    {kForce, "--force            attach: attach the node even if it does not answer\n"
+             "                         detach: end the node's transactions at once; required for the primary\n"
+             "                         promote: accept that writes may be lost\n"
+             "                         recover: rebuild the node even if it is in use\n"
+             "                         restart: end transactions that take too long"},
+    {kSeconds, "--seconds=N        detach, drain: time limit for open transactions (drain: 60; detach: none)\n"
+               "                         restart: time limit for the server to come back (default: startup_grace)"},
+    {kAt, "--at=TIME          promote, restart: schedule for this time, such as 2026-12-24T03:00:00+01:00"},
+    {kIfPending, "--if-pending       restart: only if a parameter change is waiting for a restart"},
+    {kIfRole, "--if-role=ROLE     restart: only if the node has this role (primary or standby)"},
+    {kIfOlderThan, "--if-older-than=V  restart: only if the node's PostgreSQL is older than version V"},
     {kWait,
-     "--wait=N           promote, recover, restart, drain: at most so many seconds (3600); 0: do not wait for the end"},
-    {kMode, "--mode=MODE        stop: smart, fast or immediate (smart)"},
-    {kFollow, "--follow           events: go on until interrupted"},
-    {kNode, "--node=ID          reconnect: only connections to this server"},
-    {kReset, "--reset            config set: back to what the configuration file says"},
-    {kRole, "--role=ROLE        apikey create, user add: viewer, operator or admin (viewer)"},
+     "--wait=N           promote, recover, restart, drain: wait up to N seconds (default: 3600; 0: do not wait)"},
+    {kMode, "--mode=MODE        stop: smart, fast or immediate (default: smart)"},
+    {kFollow, "--follow           events: print new events until interrupted"},
+    {kNode, "--node=ID          reconnect: replace only the connections to this node"},
+    {kReset, "--reset            config set: return to the value in the configuration file"},
+    {kRole, "--role=ROLE        apikey create, user add: viewer, operator or admin (default: viewer)"},
 };
 
 constexpr char kCodesHelp[] = R"(
 Exit codes: 0 done, 1 failed, 2 usage, 3 no answer, 4 not allowed, 5 not found, 6 not possible now,
-7 not understood; of health: 8 degraded, 9 down.
+7 unexpected response; health only: 8 degraded, 9 down.
 )";
 
 template <class Number> std::optional<Number> number(std::string_view text, Number max) {
@@ -119,7 +121,7 @@ std::string take_option(CommandLine &line, int which, const char *value) {
         constexpr uint32_t kMax = 7 * 24 * 3600;
         const auto given = number<uint32_t>(value, kMax);
         if (!given) {
-            return "not a number of seconds: \"" + std::string(value) + "\"";
+            return "invalid number of seconds: \"" + std::string(value) + "\"";
         }
         into = std::chrono::seconds(*given);
         return {};
@@ -128,7 +130,7 @@ std::string take_option(CommandLine &line, int which, const char *value) {
     case 'H': line.host = value; break;
     case 'p':
         line.port = number<uint16_t>(value, UINT16_MAX);
-        return line.port.value_or(0) != 0 ? "" : "not a port: \"" + std::string(value) + "\"";
+        return line.port.value_or(0) != 0 ? "" : "invalid port: \"" + std::string(value) + "\"";
     case 'F':
         line.format = format(value).value_or(Format::automatic);
         return line.format != Format::automatic ? "" : "unknown format \"" + std::string(value) + "\"";
@@ -146,7 +148,7 @@ std::string take_option(CommandLine &line, int which, const char *value) {
     case kSecondsOption: return take_seconds(line.seconds);
     case kNodeOption:
         line.node = number<uint32_t>(value, INT32_MAX);
-        return line.node ? "" : "not a server's number: \"" + std::string(value) + "\"";
+        return line.node ? "" : "invalid node number: \"" + std::string(value) + "\"";
     case kAtOption: line.at = value; break;
     case kIfPendingOption: line.if_pending = true; break;
     case kIfRoleOption: line.if_role = value; break;
@@ -245,7 +247,7 @@ Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, 
         return line;
     }
     if (words.empty()) {
-        return usage_failure("what is to be done?");
+        return usage_failure("no command given");
     }
     const std::string asked = words[0] + (words.size() > 1 ? " " + words[1] : "");
     line.command = choose(words, commands);
@@ -256,7 +258,7 @@ Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, 
         return usage_failure("usage: bctl " + spelled(*line.command) + " " + line.command->arguments);
     }
     if ((command_options & ~line.command->options) != 0) {
-        return usage_failure("an option does not belong to \"" + spelled(*line.command) + "\"");
+        return usage_failure("one of the given options is not valid for \"" + spelled(*line.command) + "\"");
     }
     line.arguments = std::move(words);
     return line;
@@ -264,7 +266,7 @@ Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, 
 
 std::string help_text(std::span<const Command> commands, std::span<const std::string> topic) {
     constexpr size_t kColumn = 34;
-    std::string text = "bctl: looks after pgbalancer through its REST API\n\nUsage: bctl [OPTION...] COMMAND\n\n";
+    std::string text = "bctl manages pgbalancer through its REST API\n\nUsage: bctl [OPTION...] COMMAND\n\n";
     uint32_t options = 0;
     for (const Command &command : commands) {
         if (!is_about(command, topic)) {
@@ -277,14 +279,14 @@ std::string help_text(std::span<const Command> commands, std::span<const std::st
     }
     text += topic.empty() ? kOptionsHelp : "";
     if (options != 0) {
-        text += topic.empty() ? "\nOptions of single commands:\n" : "\n";
+        text += topic.empty() ? "\nCommand options:\n" : "\n";
     }
     for (const OptionHelp &help : kCommandOptions) {
         if ((options & help.option) != 0) {
             text.append("      ").append(help.text).append("\n");
         }
     }
-    return text + (topic.empty() ? kCodesHelp : "\nbctl --help tells the options that every command takes.\n");
+    return text + (topic.empty() ? kCodesHelp : "\nRun \"bctl --help\" for the options that apply to all commands.\n");
 }
 
 } // namespace pgbalancer::bctl

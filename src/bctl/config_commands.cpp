@@ -53,7 +53,7 @@ ExitCode get_parameter(Session &session, const CommandLine &line) {
 
 ExitCode set_parameter(Session &session, const CommandLine &line) {
     if (line.reset == (line.arguments.size() == 2)) {
-        return session.fail({.code = ExitCode::usage, .message = "config set takes a value, or --reset"});
+        return session.fail({.code = ExitCode::usage, .message = "config set needs either a value or --reset"});
     }
     const JsonDocument body(line.reset ? json_pack("{s:n}", line.arguments[0].c_str())
                                        : json_pack("{s:s}", line.arguments[0].c_str(), line.arguments[1].c_str()));
@@ -62,7 +62,7 @@ ExitCode set_parameter(Session &session, const CommandLine &line) {
     }
     const auto answer = session.api().change("PATCH", "config", body.root());
     if (answer && answer->root().member("pending_restart").size() > 0) {
-        fprintf(stderr, "bctl: %s waits for a restart of pgbalancer\n", printable(line.arguments[0]).c_str());
+        fprintf(stderr, "bctl: %s takes effect after a restart of pgbalancer\n", printable(line.arguments[0]).c_str());
     }
     return session.show_outcome(answer);
 }

@@ -22,7 +22,8 @@ ExitCode maintenance(Session &session, const CommandLine &line) {
     }
     const std::string &wanted = line.arguments[0];
     if (wanted != "on" && wanted != "off") {
-        return session.fail({.code = ExitCode::usage, .message = "maintenance is on or off, not \"" + wanted + "\""});
+        return session.fail(
+            {.code = ExitCode::usage, .message = "maintenance must be on or off, not \"" + wanted + "\""});
     }
     const JsonDocument body(json_pack("{s:b}", "enabled", wanted == "on" ? 1 : 0));
     return control(session, "maintenance", body.root());
@@ -30,7 +31,7 @@ ExitCode maintenance(Session &session, const CommandLine &line) {
 
 ExitCode stop(Session &session, const CommandLine &line) {
     if (line.mode != "smart" && line.mode != "fast" && line.mode != "immediate") {
-        return session.fail({.code = ExitCode::usage, .message = "unknown mode: smart, fast or immediate"});
+        return session.fail({.code = ExitCode::usage, .message = "--mode must be smart, fast or immediate"});
     }
     const JsonDocument body(json_pack("{s:s}", "mode", line.mode.c_str()));
     return control(session, "stop", body.root());

@@ -63,8 +63,8 @@ ExitCode follow_events(Session &session) {
         if (printer.exit_code() != ExitCode::done) {
             return printer.exit_code();
         }
-        Failure why =
-            end ? Failure{.code = ExitCode::no_answer, .message = "pgbalancer has ended the stream"} : end.error();
+        Failure why = end ? Failure{.code = ExitCode::no_answer, .message = "pgbalancer has closed the event stream"}
+                          : end.error();
         if (printer.heard()) {
             last_id = printer.last_id();
             outage.reset();

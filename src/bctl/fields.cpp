@@ -26,7 +26,7 @@ std::string_view colour_of_state(std::string_view state) {
 }
 
 Failure not_understood(const std::string &what) {
-    return {.code = ExitCode::not_understood, .message = "the answer is not understood: " + what};
+    return {.code = ExitCode::not_understood, .message = "unexpected response from the REST API: " + what};
 }
 
 using Cells = std::vector<std::string>;
@@ -39,7 +39,7 @@ Attempt<Cells> read_cells(JsonView object, std::span<const Field> fields, Reader
     for (const Field &field : fields) {
         auto text = value_text(object.at(field.path), field.kind, reader);
         if (!text) {
-            return not_understood("\"" + std::string(field.path) + "\" is of another type");
+            return not_understood("\"" + std::string(field.path) + "\" has the wrong type");
         }
         cells.push_back(std::move(*text));
     }

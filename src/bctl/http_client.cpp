@@ -122,7 +122,7 @@ struct HttpClient::Impl {
         error[0] = '\0';
         const CURLcode code = curl_easy_perform(curl);
         if (too_long) {
-            return Failure{.code = ExitCode::not_understood, .message = settings.url + ": the answer does not end"};
+            return Failure{.code = ExitCode::not_understood, .message = settings.url + ": the response is too large"};
         }
         if (code != CURLE_OK && !enough) {
             return Failure{.code = ExitCode::no_answer,

@@ -47,7 +47,7 @@ Attempt<JsonDocument> JsonDocument::parse(std::string_view text) {
     JsonDocument document(json_loadb(text.data(), text.size(), 0, &error));
     if (document.root().raw() == nullptr) {
         return Failure{.code = ExitCode::not_understood,
-                       .message = "the answer is not JSON: " + std::string(error.text)};
+                       .message = "the response is not JSON: " + std::string(error.text)};
     }
     return document;
 }

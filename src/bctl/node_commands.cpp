@@ -38,7 +38,7 @@ ExitCode list_nodes(Session &session, const CommandLine &) {
     const ExitCode shown = session.show_rows(answer, "nodes", fields);
     const bool maintenance = shown == ExitCode::done && json_is_true(answer->root().member("maintenance").raw());
     return maintenance && session.look().reader == Reader::person && !session.prints_json()
-               ? session.print("\nMaintenance is on: nobody is promoted unless you ask for it.\n")
+               ? session.print("\nMaintenance mode is on: automatic failover is disabled.\n")
                : shown;
 }
 
@@ -55,8 +55,8 @@ ExitCode show_node(Session &session, const CommandLine &line) {
         {"Server version", "server_version", Kind::any},
         {"Timeline", "timeline", Kind::number},
         {"Position", "lsn"},
-        {"Behind the primary", "replication_delay", Kind::bytes},
-        {"Behind in time", "replication_delay_seconds", Kind::seconds},
+        {"Lag in bytes", "replication_delay", Kind::bytes},
+        {"Lag in time", "replication_delay_seconds", Kind::seconds},
         {"Replication", "replication_state"},
         {"Synchronous", "replication_sync_state"},
         {"Connections in use", "connections.active", Kind::number},
@@ -66,10 +66,10 @@ ExitCode show_node(Session &session, const CommandLine &line) {
         {"Queries per second", "stats.queries_per_second", Kind::number},
         {"Mean response time", "stats.avg_response_time_ms", Kind::milliseconds},
         {"Last check", "health.last_check"},
-        {"Check took", "health.latency_ms", Kind::milliseconds},
+        {"Check duration", "health.latency_ms", Kind::milliseconds},
         {"Failed checks in a row", "health.consecutive_failures", Kind::number},
         {"Remark", "remark"},
-        {"Takes writes", "takes_writes", Kind::yes_no},
+        {"Accepts writes", "takes_writes", Kind::yes_no},
         {"Tags", "tags", Kind::any},
     };
     return session.show_record(session.api().get(node_path(line)), fields);
@@ -79,7 +79,7 @@ ExitCode set_weight(Session &session, const CommandLine &line) {
     const std::string &text = line.arguments[1];
     const double weight = parse_number<double>(text).value_or(-1);
     if (!(weight >= 0) || weight > 1e9) {
-        return session.fail({.code = ExitCode::usage, .message = "not a weight: \"" + text + "\""});
+        return session.fail({.code = ExitCode::usage, .message = "invalid weight: \"" + text + "\""});
     }
     const JsonDocument body(json_pack("{s:f}", "weight", weight));
     return change(session, line, "/weight", body.root());

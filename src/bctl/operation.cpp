@@ -16,11 +16,11 @@ constexpr std::chrono::seconds kDefaultWait{3600};
 constexpr std::chrono::milliseconds kLongestInterval{1000};
 
 Failure not_understood(const char *what) {
-    return {.code = ExitCode::not_understood, .message = std::string("the answer is not understood: ") + what};
+    return {.code = ExitCode::not_understood, .message = std::string("unexpected response from the REST API: ") + what};
 }
 
 Failure still_running(const std::string &what) {
-    return {.code = ExitCode::no_answer, .message = what + " goes on, but --wait is over"};
+    return {.code = ExitCode::no_answer, .message = what + " is still running; the --wait time has expired"};
 }
 
 } // namespace
@@ -91,7 +91,8 @@ ExitCode follow_operation(Session &session, const CommandLine &line, const Attem
         if (state != "running") {
             progress.clear();
             const auto message = root.member("message").text();
-            return session.fail({.code = ExitCode::failed, .message = printable(message.value_or("it has failed"))});
+            return session.fail(
+                {.code = ExitCode::failed, .message = printable(message.value_or("the operation failed"))});
         }
         progress.show(root.member("percent").integer().value_or(-1),
                       printable(root.member("phase").text().value_or("")));
@@ -120,9 +121,9 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<J
         if (status != "draining") {
             progress.clear();
             const std::string now = "node " + node + " is " + printable(status.value_or("in an unknown state"));
-            return status == "detached" ? session.print(now + "\n")
-                                        : session.fail({.code = ExitCode::conflict,
-                                                        .message = now + ": it was not left to drain to its end"});
+            return status == "detached"
+                       ? session.print(now + "\n")
+                       : session.fail({.code = ExitCode::conflict, .message = now + ": the drain was interrupted"});
         }
         const auto active = answer->root().at("connections.active").integer();
         progress.show(-1, "draining" + (active ? ": " + std::to_string(*active) + " connections in use" : ""));

@@ -21,16 +21,16 @@ ExitCode show_pool_stats(Session &session, const CommandLine &) {
     constexpr Field fields[] = {
         {"Mode", "mode"},
         {"Workers", "num_init_children", Kind::number},
-        {"Connections of each", "max_pool", Kind::number},
+        {"Connections per worker", "max_pool", Kind::number},
         {"Connections in total", "total_capacity", Kind::number},
         {"In use", "active_connections", Kind::number},
         {"Open", "open_connections", Kind::number},
         {"Utilization", "utilization_percent", Kind::percent},
-        {"Used again", "cache_hits", Kind::number},
-        {"Opened anew", "cache_misses", Kind::number},
+        {"Connections reused", "cache_hits", Kind::number},
+        {"Connections opened", "cache_misses", Kind::number},
         {"Hit rate", "cache_hit_rate", Kind::percent},
         {"Clients", "clients", Kind::number},
-        {"Clients that wait", "waiting_clients", Kind::number},
+        {"Waiting clients", "waiting_clients", Kind::number},
         {"Longest wait", "max_wait_ms", Kind::milliseconds},
     };
     return session.show_record(session.api().get("pool/stats"), fields);

@@ -71,14 +71,14 @@ ExitCode Session::show_outcome(const Attempt<JsonDocument> &answer) {
     }
     const auto message = answer->root().member("message").text();
     if (!message) {
-        return fail({.code = ExitCode::not_understood, .message = "the answer is not understood: no message"});
+        return fail({.code = ExitCode::not_understood, .message = "unexpected response from the REST API: no message"});
     }
     return print((prints_json() ? answer->root().dump(kIndent) : printable(*message)) + "\n");
 }
 
 ExitCode Session::print(const std::string &text) {
     if (fwrite(text.data(), 1, text.size(), stdout) != text.size() || fflush(stdout) != 0) {
-        return fail({.code = ExitCode::failed, .message = "standard output cannot be written"});
+        return fail({.code = ExitCode::failed, .message = "could not write to standard output"});
     }
     return ExitCode::done;
 }

@@ -90,16 +90,16 @@ Attempt<FileSettings> read_settings_text(std::string_view text) {
         return settings;
     }
     if (root->type != YAML_MAPPING_NODE) {
-        return usage_failure("a mapping of names to texts is expected");
+        return usage_failure("expected lines of the form \"name: value\"");
     }
     for (const auto *pair = root->data.mapping.pairs.start; pair < root->data.mapping.pairs.top; pair++) {
         const char *name = document.text(pair->key);
         const char *value = document.text(pair->value);
         if (name == nullptr || std::ranges::find(kNames, std::string_view(name)) == std::end(kNames)) {
-            return usage_failure("unknown name \"" + std::string(name != nullptr ? name : "?") + "\"");
+            return usage_failure("unknown setting \"" + std::string(name != nullptr ? name : "?") + "\"");
         }
         if (value == nullptr) {
-            return usage_failure("\"" + std::string(name) + "\" is not a text");
+            return usage_failure("\"" + std::string(name) + "\" must be a string");
         }
         settings[name] = value;
     }
@@ -112,7 +112,7 @@ Attempt<Settings> choose_settings(const CommandLine &line, const FileSettings &f
         return found != file.end() ? found->second : std::string();
     };
     if (line.url && (line.host || line.port)) {
-        return usage_failure("either --url or -H and -p");
+        return usage_failure("cannot use --url together with -H or -p");
     }
     Settings settings{.url = {},
                       .token = token,
@@ -130,14 +130,14 @@ Attempt<Settings> choose_settings(const CommandLine &line, const FileSettings &f
     }
     if (!settings.url.starts_with("http://") && !settings.url.starts_with("https://") &&
         !settings.url.starts_with("unix:/")) {
-        return usage_failure("not an http or https URL, nor unix:/PATH: \"" + settings.url + "\"");
+        return usage_failure("the URL must begin with http://, https:// or unix:/, but is \"" + settings.url + "\"");
     }
     if (settings.token.empty() && settings.url == file_url) {
         settings.token = from_file("token");
     }
     // It becomes part of a header.
     if (!std::ranges::all_of(settings.token, [](char c) { return c > ' ' && c < 0x7f; })) {
-        return usage_failure("the token has characters that no token has");
+        return usage_failure("the token contains invalid characters");
     }
     return settings;
 }
@@ -184,7 +184,8 @@ Attempt<Settings> load_settings(const CommandLine &line) {
         return usage_failure(path + ": " + file.error().message);
     }
     if (text->open_to_others && file->erase("token") > 0) {
-        fprintf(stderr, "bctl: the token in %s is not used: others may read the file (chmod 600)\n", path.c_str());
+        fprintf(stderr, "bctl: the token in %s is not used: other users can read the file; run chmod 600 on it\n",
+                path.c_str());
     }
     const char *token = getenv("BCTL_TOKEN");
     return choose_settings(line, *file, token != nullptr ? token : "");
@@ -205,10 +206,10 @@ Attempt<Ok> save_login(const Settings &settings, const std::string &token) {
     }
     const std::string text = with_settings(old_file->text, changes);
     if (auto check = read_settings_text(text); !check || (*check)["token"] != token) {
-        return usage_failure(path + " is not written line by line: put the token there yourself");
+        return usage_failure("could not save the token: " + path + " must have one setting per line");
     }
     if (old_file->open_to_others) {
-        return usage_failure("others may read " + path + ": chmod 600 first");
+        return usage_failure("could not save the token: other users can read " + path + "; run chmod 600 on it");
     }
     std::error_code error; // replacing says it as well
     std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);

@@ -14,7 +14,8 @@ Attempt<JsonDocument> operations_of(const Attempt<JsonDocument> &history) {
     constexpr std::string_view types[] = {"failover", "switchover", "recovery",
                                           "restart",  "schedule",   "primary_changed"};
     if (!history || !history->root().member("events").is_array()) {
-        return history ? Failure{.code = ExitCode::not_understood, .message = "the answer is not understood: no events"}
+        return history ? Failure{.code = ExitCode::not_understood,
+                                 .message = "unexpected response from the REST API: no events"}
                        : history.error();
     }
     JsonDocument kept(json_pack("{s:[]}", "events"));
@@ -34,7 +35,7 @@ Attempt<JsonDocument> operations_of(const Attempt<JsonDocument> &history) {
 ExitCode show_status(Session &session, const CommandLine &) {
     constexpr Field fields[] = {
         {"Version", "server.version"},
-        {"Running for", "server.uptime_seconds", Kind::seconds},
+        {"Uptime", "server.uptime_seconds", Kind::seconds},
         {"Servers up", "backends.up", Kind::number},
         {"Servers in total", "backends.total", Kind::number},
         {"Primaries", "backends.primary", Kind::number},
@@ -45,7 +46,7 @@ ExitCode show_status(Session &session, const CommandLine &) {
         {"Server connections in use", "pool.active_connections", Kind::number},
         {"Server connections open", "pool.open_connections", Kind::number},
         {"Pool in use", "pool.utilization_percent", Kind::percent},
-        {"Clients that wait", "pool.waiting_clients", Kind::number},
+        {"Waiting clients", "pool.waiting_clients", Kind::number},
         {"Queries per second", "performance.queries_per_second", Kind::number},
         {"Mean response time", "performance.avg_response_time_ms", Kind::milliseconds},
         {"Error rate", "performance.error_rate", Kind::number},
@@ -70,7 +71,7 @@ ExitCode show_health(Session &session, const CommandLine &) {
         {"Health", "status", Kind::state},
         {"Reason", "reason"},
         {"Version", "version"},
-        {"Running for", "uptime_seconds", Kind::seconds},
+        {"Uptime", "uptime_seconds", Kind::seconds},
         {"Servers up", "nodes_up", Kind::number},
         {"Servers down", "nodes_down", Kind::number},
         {"Primary", "primary_node", Kind::number},
@@ -88,14 +89,14 @@ ExitCode show_health(Session &session, const CommandLine &) {
 
 ExitCode show_forecast(Session &session, const CommandLine &) {
     constexpr Field fields[] = {
-        {"A standby would take over", "ready", Kind::yes_no},
-        {"What stands in the way", "obstacle"},
-        {"Lost primary", "primary", Kind::number},
-        {"Its successor", "successor", Kind::number},
-        {"Lost with it", "lost_bytes", Kind::bytes},
-        {"Sessions wait for", "wait_seconds", Kind::seconds},
-        {"Sessions that end", "sessions_ended", Kind::number},
-        {"Transactions that fail", "transactions_failed", Kind::number},
+        {"Ready for failover", "ready", Kind::yes_no},
+        {"Obstacle", "obstacle"},
+        {"Primary", "primary", Kind::number},
+        {"Standby to promote", "successor", Kind::number},
+        {"WAL that would be lost", "lost_bytes", Kind::bytes},
+        {"Sessions would wait", "wait_seconds", Kind::seconds},
+        {"Sessions that would end", "sessions_ended", Kind::number},
+        {"Transactions that would fail", "transactions_failed", Kind::number},
         {"Remarks", "remarks", Kind::any},
         {"Maintenance", "maintenance", Kind::yes_no},
     };

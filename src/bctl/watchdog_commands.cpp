@@ -18,7 +18,7 @@ constexpr Field kPeers[] = {
     {"VERSION", "version"},
     {"SERVERS LOST", "lost_nodes", Kind::any},
     {"CLOCK AHEAD", "clock_ahead_seconds", Kind::seconds},
-    {"NOT IN FORCE", "gap"},
+    {"NOT APPLIED", "gap"},
     {"CUT OFF", "cut_off", Kind::yes_no},
 };
 
@@ -32,12 +32,12 @@ ExitCode show_watchdog(Session &session, const CommandLine &) {
         {"Term", "term", Kind::number},
         {"Leader", "leader"},
         {"Virtual address", "virtual_ip"},
-        {"It is here", "vip_active", Kind::yes_no},
-        {"Why nobody leads", "reason"},
-        {"Who is kept out", "kept_out"},
+        {"Virtual address is here", "vip_active", Kind::yes_no},
+        {"Why there is no leader", "reason"},
+        {"Refused peer", "kept_out"},
         {"Since", "since"},
         {"Leader's number", "leader_id", Kind::number},
-        {"This one's number", "node_id", Kind::number},
+        {"Own number", "node_id", Kind::number},
         {"Accepts writes", "writes", Kind::yes_no},
         {"Agreed revision", "revision", Kind::number},
         {"Cut off from the others", "cut_off", Kind::yes_no},
@@ -63,7 +63,7 @@ ExitCode transfer_lead(Session &session, const CommandLine &line) {
         const auto peer = parse_number<uint32_t>(line.arguments[0]);
         if (!peer) {
             return session.fail(
-                {.code = ExitCode::usage, .message = "not the number of a pgbalancer: \"" + line.arguments[0] + "\""});
+                {.code = ExitCode::usage, .message = "invalid pgbalancer number: \"" + line.arguments[0] + "\""});
         }
         json_object_set_new(const_cast<json_t *>(body.root().raw()), "node_id", json_integer(*peer));
     }

@@ -86,13 +86,13 @@ Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) 
             return !now || now->waiting < before.waiting || fails() || !bench.reporter.supervisor_lives();
         };
         if (!await(changed, bench.config.failover_command_timeout, kArchiverLook)) {
-            return archiver_error(bench, primary, "has finished no segment within failover_command_timeout");
+            return archiver_error(bench, primary, "did not archive a segment within failover_command_timeout");
         }
         if (!bench.reporter.supervisor_lives()) {
-            return Error{.message = "the supervisor is gone", .sqlstate = {}};
+            return Error{.message = "the supervisor has exited", .sqlstate = {}};
         }
         if (now && now->waiting >= before.waiting) {
-            return archiver_error(bench, primary, "fails");
+            return archiver_error(bench, primary, "keeps failing");
         }
     }
     return now ? Status(Ok{}) : now.error();
@@ -140,12 +140,13 @@ Status pause_slow_archiver(Workbench &bench, int primary) {
         (void)await_backlog(bench, primary, *archiving); // the shutdown has less to wait for then
         return Ok{};
     }
-    log_at(LogLevel::notice, "%s archives slowly or not at all: archive_command is empty until the restart",
+    log_at(LogLevel::notice,
+           "%s archives WAL slowly or not at all; archive_command is disabled until the server has restarted",
            bench.name(primary).c_str());
     (void)reload_server(bench, primary);
     Status paused = await_present_command(bench, primary, *archiving);
     if (Status restored = alter_setting(bench, primary, name, *original); !restored) {
-        log_at(LogLevel::error, "%s archives no WAL until archive_command is mended in its postgresql.auto.conf: %s",
+        log_at(LogLevel::error, "%s archives no WAL until you correct archive_command in its postgresql.auto.conf: %s",
                bench.name(primary).c_str(), restored.error().message.c_str());
         return archiver_error(bench, primary, "is left with an empty archive_command in postgresql.auto.conf");
     }

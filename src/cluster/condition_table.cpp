@@ -41,14 +41,17 @@ std::string too_few_can_store(const Subject &subject) {
         able += peer.view.voter && peer.alive() && !no_disk ? 1 : 0;
         unable += no_disk ? "pgbalancer " + std::to_string(peer.number) + " cannot write to its work_dir, " : "";
     }
-    return unable.empty() || 2 * able > voters ? "" : unable + "and a failover has to be stored by a majority";
+    return unable.empty() || 2 * able > voters
+               ? ""
+               : unable + "and a failover needs a majority of pgbalancers that can save their state";
 }
 
 std::string health_stays_silent(const Subject &subject) {
     const SharedState *shared = subject.cluster.shared;
     return shared != nullptr && subject.cluster.config.child_response_timeout.count() == 0 &&
                    shared->supervision().health_is_away.load(std::memory_order_relaxed)
-               ? "its loss would not be noticed: the health process does not respond, and is not replaced"
+               ? "a failure of the primary would not be detected: the health process does not respond and is not "
+                 "restarted"
                : "";
 }
 
@@ -56,7 +59,7 @@ std::string health_stays_silent(const Subject &subject) {
 
 std::string alter_system_is_off(const Subject &subject) {
     return subject.answer("allow_alter_system") == "off"
-               ? "allow_alter_system is off, so pgbalancer cannot tell the server which primary to follow"
+               ? "allow_alter_system is off, so pgbalancer cannot point the server to a new primary"
                : "";
 }
 
@@ -115,8 +118,8 @@ std::string commits_would_wait(const Subject &subject, const std::string &operat
     for (const std::string &name : standbys) {
         names += (names.empty() ? "" : ", ") + name;
     }
-    return "after a " + operation + " its commits would wait for ever: it has " + quoted_names(subject) + ", and " +
-           (names.empty() ? "no standby" : "only " + names) + " would follow it";
+    return "after a " + operation + " to this node, commits would wait forever: the node has " + quoted_names(subject) +
+           ", and " + (names.empty() ? "no standby" : "only " + names) + " would follow it";
 }
 
 std::string commits_wait_after_failover(const Subject &subject) {
@@ -134,7 +137,7 @@ std::string commits_wait_after_switchover(const Subject &subject) {
 std::string becomes_asynchronous(const Subject &subject) {
     return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
                    !subject.primary().answer("synchronous_standby_names").empty()
-               ? "after its promotion replication would be asynchronous: only the primary has " +
+               ? "after a promotion of this node, replication would be asynchronous: only the primary has " +
                      quoted_names(subject.primary())
                : "";
 }
@@ -159,7 +162,8 @@ std::string promotion_would_stop_it(const Subject &subject) {
     if (cause.empty() && subject.answer("paused_by_limits") == "true") {
         cause = "the primary has run with a higher max_connections or a similar setting";
     }
-    return cause.empty() ? "" : "it cannot replay the primary's WAL, and a promotion would shut it down: " + cause;
+    return cause.empty() ? ""
+                         : "the standby cannot replay the primary's WAL, and a promotion would shut it down: " + cause;
 }
 
 std::string others_would_stop_replaying(const Subject &subject) {
@@ -168,7 +172,7 @@ std::string others_would_stop_replaying(const Subject &subject) {
     for (const Subject &other : others) {
         const std::string cause = lower_limit(other, subject);
         if (!cause.empty() && lower_limit(other, subject.primary()).empty()) {
-            return "after its promotion " + numbered(other) + " could not replay its WAL: " + cause;
+            return "after a promotion of this node, " + numbered(other) + " could not replay the new WAL: " + cause;
         }
     }
     return {};
@@ -178,7 +182,8 @@ std::string restart_would_stop_standbys(const Subject &subject) {
     for (const Subject &standby : subject.other_standbys()) {
         const std::string cause = subject.is_primary() ? lower_limit(standby, subject, "limits_in_files") : "";
         if (!cause.empty() && lower_limit(standby, subject).empty()) {
-            return "after its restart " + numbered(standby) + " cannot replay its WAL: then " + cause;
+            return "after the primary's restart, " + numbered(standby) +
+                   " cannot replay its WAL: with the new settings, " + cause;
         }
     }
     return {};
@@ -194,7 +199,8 @@ std::string has_recovery_target(const Subject &subject) {
 
 std::string would_be_read_only(const Subject &subject) {
     return subject.answer("read_only") == "true" && subject.primary().answer("read_only") != "true"
-               ? "after its promotion clients could not write: it has default_transaction_read_only = on"
+               ? "after a promotion of this node, clients could not write: the node has default_transaction_read_only "
+                 "= on"
                : "";
 }
 
@@ -208,7 +214,7 @@ std::string lacks_logical_slots(const Subject &subject) {
     }
     return lacking.empty() || !subject.has_answer("logical_slots")
                ? ""
-               : "after its promotion these logical replication slots would be left behind: " + lacking;
+               : "after a promotion of this node, these logical replication slots would be missing: " + lacking;
 }
 
 std::string has_unlogged_tables(const Subject &subject) {
@@ -222,18 +228,18 @@ constexpr unsigned kHindersServerCommand = kHindersNewStandby | kHindersRestart;
 
 std::string archiver_fails(const Subject &subject) {
     const std::string segment(subject.answer("failing_archiver"));
-    return segment.empty() ? "" : "archiving of " + segment + " fails, and a switchover is refused while it does";
+    return segment.empty() ? "" : "archiving of " + segment + " fails; a switchover is refused until archiving works";
 }
 
 constexpr unsigned kHindersPromotion = kHindersFailoverTo | kHindersSwitchoverTo;
 constexpr std::string_view kSynchronousHint =
-    "list every server on every server, as in ANY 1 (server0, server1, server2)";
+    "set synchronous_standby_names on every server to list all servers, as in ANY 1 (server0, server1, server2)";
 
 constexpr Condition kConditions[] = {
     {.name = "watchdog_disks",
      .hinders = kHindersEveryFailover,
      .problem = too_few_can_store,
-     .hint = "make room in work_dir, or make it writable"},
+     .hint = "free disk space in work_dir, or make the directory writable"},
     {.name = "health_process",
      .hinders = kHindersEveryFailover,
      .problem = health_stays_silent,
@@ -263,7 +269,7 @@ constexpr Condition kConditions[] = {
     {.name = "commits_after_failover",
      .hinders = kHindersWritesAfterFailover,
      .problem = commits_wait_after_failover,
-     .hint = "a failover needs one standby more than commits wait for, and every server in that list"},
+     .hint = "list all servers in that setting, and run one more standby than commits wait for"},
     {.name = "commits_after_switchover",
      .hinders = kHindersSwitchoverTo,
      .problem = commits_wait_after_switchover,
@@ -301,7 +307,7 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersPromotion,
      .warning = true,
      .problem = others_would_stop_replaying,
-     .hint = "give the setting one value on all servers"},
+     .hint = "give that setting the same value on all servers"},
 
     {.name = "port", .question = "current_setting('port')"},
     {.name = "data_directory", .question = "current_setting('data_directory')", .needs_superuser = true},
@@ -325,7 +331,7 @@ constexpr Condition kConditions[] = {
     {.name = "can_be_redirected",
      .hinders = kHindersFollowing,
      .problem = cannot_be_redirected,
-     .hint = "set allow_alter_system = on, or follow_primary_command"},
+     .hint = "set allow_alter_system = on, or set follow_primary_command"},
 
     {.name = "recovery_target",
      .question = "SELECT min(name) FROM unnest(ARRAY['recovery_target', 'recovery_target_lsn', 'recovery_target_name', "
@@ -362,7 +368,7 @@ constexpr Condition kConditions[] = {
      .hinders = kHindersSwitchoverFrom,
      .warning = true,
      .problem = archiver_fails,
-     .hint = "the server's log says why"},
+     .hint = "see the server's log"},
     // Each unlogged relation has a file NUMBER_init. The files show them for all databases through one connection.
     {.name = "unlogged_tables",
      .question = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database d "

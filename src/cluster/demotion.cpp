@@ -215,7 +215,7 @@ Result<std::string> Demotion::restart_as_standby() {
         return received || role != Role::unknown;
     };
     if (!await(over, bench_.config.failover_command_timeout, kQuickLook) || role == Role::primary) {
-        return Error{.message = bench_.name(primary_) + " has not come back as a standby", .sqlstate = {}};
+        return Error{.message = bench_.name(primary_) + " did not restart as a standby", .sqlstate = {}};
     }
     return received ? std::string() : checkpoint_;
 }
@@ -273,7 +273,8 @@ Status Demotion::start() {
         return stop_second_primary();
     }
     if (!receives) {
-        return Error{.message = bench_.name(primary_) + " does not receive from the new primary", .sqlstate = {}};
+        return Error{.message = bench_.name(primary_) + " is not streaming from the new primary; see that node's log",
+                     .sqlstate = {}};
     }
     return Ok{};
 }
@@ -281,9 +282,10 @@ Status Demotion::start() {
 // pgbalancer sends it nothing, but other clients may write there.
 Error Demotion::stop_second_primary() {
     const std::string fact = bench_.name(primary_) + " has come back as a primary instead of a standby";
-    log_at(LogLevel::error, "%s: two servers take writes", fact.c_str());
+    log_at(LogLevel::error, "%s: two servers accept writes", fact.c_str());
     const bool stopped = means_ == Means::command && run("stop");
-    return {.message = fact + (stopped ? ", and was stopped: recover it" : ": stop it at once, and recover it"),
+    return {.message = fact + (stopped ? ", and was stopped; recover the node"
+                                       : "; stop that server at once, then recover the node"),
             .sqlstate = {}};
 }
 
@@ -307,7 +309,7 @@ Status Demotion::resume() {
         return bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
     }
     if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionLook)) {
-        return Error{.message = bench_.name(primary_) + " is no primary again", .sqlstate = {}};
+        return Error{.message = bench_.name(primary_) + " did not return as the primary", .sqlstate = {}};
     }
     return Ok{};
 }

@@ -101,10 +101,10 @@ int run_failover(Workbench &bench) {
     // What they have told of by then is what the standbys are asked for.
     const auto let_go = [&] { return (bench.shared.hold() & kHoldFailover) != 0 && bench.shared.all_held(); };
     if (!await(let_go, kLetGoTime, 1ms)) {
-        log_at(LogLevel::warning, "not every worker has let go of the lost primary in time");
+        log_at(LogLevel::warning, "some workers did not stop using the lost primary in time; the failover continues");
     }
     SecondLook second_look(bench);
-    bench.reporter.progress(10, "asking the standbys how far they have got");
+    bench.reporter.progress(10, "asking the standbys for their WAL positions");
     Succession succession = survey_standbys(bench);
     if (succession.successor >= 0 && !succession.find(succession.successor)->has_left && !bench.resumes) {
         if (second_look.finds_it_back()) {
@@ -128,7 +128,7 @@ int run_failover(Workbench &bench) {
     if (!synchronous) {
         bench.reporter.promoted(node);
     }
-    bench.reporter.progress(70, "the other standbys follow " + bench.name(node));
+    bench.reporter.progress(70, "pointing the other standbys to " + bench.name(node));
     const std::string problems = follow(bench, others, node, Cascading::goes_on);
     if (synchronous) {
         bench.reporter.promoted(node);

@@ -91,10 +91,10 @@ void drop_stale_failover_slots(Workbench &bench, int standby, int primary) {
             continue;
         }
         if (const Status dropped = drop_even_if_active(bench, standby, name); dropped) {
-            log_at(LogLevel::notice, "%s: dropped the failover slot \"%s\", which is on the primary now",
+            log_at(LogLevel::notice, "%s: dropped the failover slot \"%s\", because the primary now has that slot",
                    bench.name(standby).c_str(), name.c_str());
         } else {
-            log_at(LogLevel::warning, "the outdated failover slot \"%s\" could not be dropped on %s", name.c_str(),
+            log_at(LogLevel::warning, "could not drop the outdated failover slot \"%s\" on %s", name.c_str(),
                    dropped.error().message.c_str());
         }
     }

@@ -83,15 +83,15 @@ int find_fed_standby(Workbench &bench, const Succession &succession) {
 Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
     const std::string primary = bench.name(bench.operation.old_primary);
     const std::string alive =
-        primary + " does not answer, but is alive: " + bench.name(fed) + " still receives from it";
+        primary + " does not answer, but is alive: " + bench.name(fed) + " still receives WAL from it";
     const bool has_command = !bench.config.demote_command.empty();
     std::string problem = "demote_command is not set";
     if (has_command) {
         if (!bench.leads()) {
-            return Error{.message = primary + " is not stopped: this pgbalancer is no longer the leader",
+            return Error{.message = primary + " was not stopped: this pgbalancer is no longer the leader",
                          .sqlstate = {}};
         }
-        log_at(LogLevel::warning, "%s; it is stopped before a standby is promoted", alive.c_str());
+        log_at(LogLevel::warning, "%s; stopping the old primary before a standby is promoted", alive.c_str());
         bench.reporter.progress(20, "stopping " + primary);
         const auto stopped = run_demote_command(bench, successor, "stop");
         if (stopped) {
@@ -102,7 +102,9 @@ Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
     if (bench.config.failover_require_stop && !bench.force) {
         return Error{.message = alive + "; failover_require_stop is on, and " + problem, .sqlstate = {}};
     }
-    log_at(LogLevel::warning, "%s; it is replaced without being stopped, and may go on taking writes from others: %s",
+    log_at(LogLevel::warning,
+           "%s; the old primary is replaced without being stopped, and may still accept writes from direct "
+           "connections: %s",
            alive.c_str(), problem.c_str());
     return has_command;
 }

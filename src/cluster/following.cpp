@@ -104,12 +104,13 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         return row.error();
     }
     if (row->front() != "t") {
-        return Error{.message = bench.name(node) + " is no standby", .sqlstate = {}};
+        return Error{.message = bench.name(node) + " is not a standby", .sqlstate = {}};
     }
     const std::string &conninfo = (*row)[1];
     const bool recovery = bench.operation.kind == OperationKind::recovery;
     if (conninfo.empty() && (*row)[2] == "t" && !(recovery && bench.force)) {
-        const std::string fact = bench.name(node) + " gets its WAL from the archive alone, and is left as it is";
+        const std::string fact =
+            bench.name(node) + " gets its WAL only from the archive, so its configuration is not changed";
         if (recovery) {
             return Error{.message = fact, .sqlstate = {}};
         }
@@ -236,7 +237,7 @@ std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary
         if (follower.restore.hangs()) {
             complain(follower.restore.cause());
         } else if (!follower.comes_closer) {
-            complain(bench.name(follower.node) + " does not receive from the new primary");
+            complain(bench.name(follower.node) + " is not streaming from the new primary");
         }
     }
     return problems;

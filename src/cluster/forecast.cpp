@@ -53,7 +53,7 @@ class Forecaster {
         }
         if (shared_.in_maintenance()) {
             // Its end would not help where there is another obstacle, which is told first then.
-            const std::string maintenance = "maintenance is on: " + std::string(kMaintenanceMeaning);
+            const std::string maintenance = "maintenance mode is on: " + std::string(kMaintenanceMeaning);
             result_.obstacle += (result_.obstacle.empty() ? "" : "; ") + maintenance;
         }
         if (!result_.obstacle.empty()) {
@@ -96,7 +96,7 @@ class Forecaster {
         NodeFacts facts = facts_of(shared_, config_, node);
         NodeLogins logins;
         if (!shared_.read_logins(node, logins)) {
-            facts.complaint = "it has not been asked yet";
+            facts.complaint = "the node has not been checked yet";
             return facts;
         }
         NodeSnapshot snapshot;
@@ -109,7 +109,7 @@ class Forecaster {
             logins.standing_monotonic_us != 0 && login.state != LoginVerdict::refused &&
             (facts.status == NodeStatus::up || facts.status == NodeStatus::quarantined || is_taken_out(facts.status));
         if (!facts.answered) {
-            facts.complaint = login.is_bad() ? std::string(login.error.view()) : "it has not been asked yet";
+            facts.complaint = login.is_bad() ? std::string(login.error.view()) : "the node has not been checked yet";
             return facts;
         }
         facts.standing = logins.standing;
@@ -147,7 +147,7 @@ class Forecaster {
             snapshots[i].role = nodes_[i].role;
             permissions.push_back(NodePermission::of(backend));
             if (backend.always_primary && !backend.removed) {
-                return nodes_[i].name + " is the primary whatever happens: its flag is ALWAYS_PRIMARY";
+                return nodes_[i].name + " is never replaced as the primary: its flag is ALWAYS_PRIMARY";
             }
         }
         if (!result_.lost && result_.primary >= 0) {
@@ -156,12 +156,12 @@ class Forecaster {
         const PrimaryView view = view_primary(snapshots, permissions, {.primary = -1, .former = result_.primary});
         if (result_.primary >= 0 && !permissions[static_cast<size_t>(result_.primary)].allow_to_failover) {
             return nodes_[static_cast<size_t>(result_.primary)].name +
-                   " would be waited for: its flag is DISALLOW_TO_FAILOVER";
+                   " would not be replaced: its flag is DISALLOW_TO_FAILOVER";
         }
         if (view.condition == PrimaryCondition::not_ours) {
-            return "the primary was taken out by an operator, or does not say what it is";
+            return "the primary was detached by an operator, or its role is unknown";
         }
-        return view.standby ? std::string() : "there is no standby that could take the primary's place" + bars();
+        return view.standby ? std::string() : "no standby is available for promotion" + bars();
     }
 
     // Any eligible standby is promoted if it turns out to have received most, so each of them must take writes then.
@@ -173,7 +173,7 @@ class Forecaster {
         for (const Assessment &assessment : result_.succession.nodes) {
             const NodeFacts &node = nodes_[static_cast<size_t>(assessment.node)];
             if (assessment.eligible && !node.no_writes.empty()) {
-                return node.name + " is promoted if it has received most, but " + node.no_writes;
+                return node.name + " would be promoted if it had the most WAL, but " + node.no_writes;
             }
         }
         return {};
@@ -244,7 +244,8 @@ std::string synchronous_remark(const SharedState &shared, const Config &config, 
     const auto place = static_cast<size_t>(node);
     const bool contradicts = place < config.backends.size() && config.backends[place].tags.nosync() &&
                              !config.backends[place].removed && shared.is_synchronous(node);
-    return contradicts ? "commits wait for it in spite of its tag nosync: see synchronous_standby_names" : "";
+    return contradicts ? "commits wait for this standby although it has the tag nosync; check synchronous_standby_names"
+                       : "";
 }
 
 std::string login_remark(const NodeLogins &logins, bool details) {
@@ -254,8 +255,8 @@ std::string login_remark(const NodeLogins &logins, bool details) {
         if (result.is_bad()) {
             const std::string user(name_of(purpose));
             text += (text.empty() ? "" : "; ") +
-                    (result.state == LoginVerdict::refused ? "it refuses the login of " + user
-                                                           : "it does not let " + user + " do its work") +
+                    (result.state == LoginVerdict::refused ? "the server refuses the login of " + user
+                                                           : "the server denies " + user + " a required privilege") +
                     (details ? ": " + std::string(result.error.view()) : std::string());
         }
     }

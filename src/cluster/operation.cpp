@@ -19,7 +19,7 @@ int run_operation(OperationContext context) {
     case OperationKind::recovery: return run_recovery(bench);
     case OperationKind::restart: return run_restart(bench);
     }
-    return bench.reporter.fail("an operation that nobody knows");
+    return bench.reporter.fail("unknown kind of operation");
 }
 
 } // namespace pgbalancer

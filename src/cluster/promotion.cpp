@@ -21,8 +21,7 @@ constexpr auto kClockMargin = 10ms; // for clocks that are set at that moment
 enum class Nudge { no, yes };
 
 Error lost_lead(Workbench &bench, int node) {
-    return {.message = bench.name(node) + " is not promoted: this pgbalancer leads the others no longer",
-            .sqlstate = {}};
+    return {.message = bench.name(node) + " was not promoted: this pgbalancer is no longer the leader", .sqlstate = {}};
 }
 
 // Only as long as no other pgbalancer can lead. The server looks at its own clock when it is to do it: the request may
@@ -94,9 +93,10 @@ class PromotionWait {
             return withdraw();
         }
         // One that is lost has forgotten the request when it comes back.
-        return Error{.message = bench_.name(node_) + " was told to leave recovery, but " +
-                                (event == Event::lost ? "is lost"
-                                                      : "has not within " + std::to_string(timeout_.count()) + " ms"),
+        return Error{.message =
+                         bench_.name(node_) + " was asked to become the primary, but " +
+                         (event == Event::lost ? "stopped responding"
+                                               : "did not finish within " + std::to_string(timeout_.count()) + " ms"),
                      .sqlstate = {}};
     }
 
@@ -141,7 +141,7 @@ class PromotionWait {
     // Where that is not possible, the wait goes on: the command may still end.
     Status bypass_command() {
         if (!restore_.can_bypass()) {
-            log_at(LogLevel::warning, "%s could be restarted without the command if restart_command were set",
+            log_at(LogLevel::warning, "cannot restart %s to bypass its restore_command: restart_command is not set",
                    bench_.name(node_).c_str());
             return Ok{};
         }
@@ -174,7 +174,7 @@ class PromotionWait {
         }
         if (const Status restarted = restore_.restart(); !restarted) {
             return Error{.message = restore_.cause() +
-                                    ", and may become a primary when that ends: " + restarted.error().message,
+                                    ", and may become a primary when that command ends: " + restarted.error().message,
                          .sqlstate = {}};
         }
         // If the command has ended at the last moment while the old primary is in use, the standby is quarantined.
@@ -187,7 +187,7 @@ class PromotionWait {
             (void)await(receives, kRejoinTime, kPromotionLook);
         }
         return {.message =
-                    restore_.cause() + ", and is not promoted" + (primary_is_back ? "; the primary is back" : ""),
+                    restore_.cause() + ", and was not promoted" + (primary_is_back ? "; the primary is back" : ""),
                 .sqlstate = std::string(kPromotionWithdrawn)};
     }
 

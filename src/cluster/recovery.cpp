@@ -33,13 +33,13 @@ class Recovery {
         // One that only looks for a former primary needs no more than to be told. One that receives is to be made anew.
         const bool cannot_follow = bench_.force && bench_.snapshot(node_).fault == NodeFault::diverged;
         if (!cannot_follow && !receives_from(bench_, node_, primary_)) {
-            bench_.reporter.progress(0, "telling " + bench_.name(node_) + " to follow " + bench_.name(primary_));
+            bench_.reporter.progress(0, "pointing " + bench_.name(node_) + " to " + bench_.name(primary_));
             const std::string problem = follow(bench_, std::span(&node_, 1), primary_, Cascading::ends);
             if (problem.empty()) {
                 return finish();
             }
             if (!bench_.force) {
-                return bench_.reporter.fail(problem + "; that server's log says why");
+                return bench_.reporter.fail(problem + "; see that server's log");
             }
         }
         // Without force the standby is only to follow the primary, and it does so already.
@@ -131,7 +131,7 @@ class Recovery {
     }
 
     Status await_stream() {
-        bench_.reporter.progress(99, "waiting for " + bench_.name(node_) + " to receive from the primary");
+        bench_.reporter.progress(99, "waiting for " + bench_.name(node_) + " to stream from the primary");
         write_something(); // after a base backup a quiet primary has nothing to send for many seconds
         bool settled = false;
         const auto receives = [&] {
@@ -139,7 +139,8 @@ class Recovery {
             return (settled && receives_from(bench_, node_, primary_)) || !bench_.reporter.supervisor_lives();
         };
         if (!await(receives, kRecoveredStreamTime, kRecoveryLook)) {
-            return Error{.message = bench_.name(node_) + " does not receive from the primary", .sqlstate = {}};
+            return Error{.message = bench_.name(node_) + " is not streaming from the primary; see that node's log",
+                         .sqlstate = {}};
         }
         return Ok{};
     }
@@ -158,8 +159,8 @@ class Recovery {
 
     int finish() {
         if (!gets_news()) {
-            return bench_.reporter.fail(bench_.name(node_) + " receives nothing new: the address of " +
-                                        bench_.name(primary_) + " leads to another server there");
+            return bench_.reporter.fail(bench_.name(node_) + " receives no new WAL: on its machine, the address of " +
+                                        bench_.name(primary_) + " leads to another server");
         }
         tidy_slots(bench_, primary_);
         return bench_.reporter.succeed(bench_.name(node_) + " is a standby of " + bench_.name(primary_));

@@ -46,7 +46,8 @@ Status clear_recovery_targets(Workbench &bench, int node) {
         if (Status cleared = alter_setting(bench, node, name, harmless); !cleared) {
             return cleared;
         }
-        log_at(LogLevel::notice, "%s: %s = '%s' would keep it from following as a standby; it is set to '%s'",
+        log_at(LogLevel::notice,
+               "%s: %s = '%s' would stop the server from following the primary; changed the setting to '%s'",
                bench.name(node).c_str(), name.c_str(), target.at(1).c_str(), harmless.c_str());
     }
     return Ok{};

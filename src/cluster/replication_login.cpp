@@ -60,7 +60,8 @@ Result<std::string> replication_login(Workbench &bench, int node, int source) {
                      .sqlstate = {}};
     } else if (!may_lend_login(bench.config, conninfo_of(*model))) {
         log_at(LogLevel::warning,
-               "%s gets the login of %s, with the password of cluster_admin_user: set replication_user and "
+               "%s gets the replication login of %s, which contains the password of cluster_admin_user; set "
+               "replication_user and "
                "replication_password to avoid that",
                bench.name(node).c_str(), bench.name(source).c_str());
     }

@@ -110,7 +110,7 @@ std::string provide_slot(Workbench &bench, int node, int source, const std::stri
                     (hold == HoldWal::now ? "true" : "false") +
                     ") WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE " + is_it + ")");
     if (!made && !made.error().sqlstate.empty()) { // else it does not answer, and nothing is known
-        log_at(LogLevel::warning, "%s receives without a replication slot: %s", bench.name(node).c_str(),
+        log_at(LogLevel::warning, "%s will stream without a replication slot: %s", bench.name(node).c_str(),
                made.error().message.c_str());
         return {};
     }
@@ -153,7 +153,9 @@ void tidy_slots(Workbench &bench, int primary) {
                                                       std::string(kIdleSlots) +
                                                       " AND slot_name = " + sql_literal(name));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {
-                log_at(LogLevel::warning, "%s keeps %s bytes of WAL for the replication slot \"%s\", which nobody uses",
+                log_at(LogLevel::warning,
+                       "%s keeps %s bytes of WAL for the replication slot \"%s\", which is not in use; drop the slot "
+                       "if it is not needed",
                        bench.name(standby.node).c_str(), slot[1].c_str(), name.c_str());
             }
         }

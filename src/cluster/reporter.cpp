@@ -71,8 +71,9 @@ bool Reporter::supervisor_lives() {
     const ssize_t n = recv(control_.fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);
     if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR)) {
         if (!alone_) {
-            log_at(LogLevel::warning,
-                   "the supervisor has ended the operation, or is gone; the operation stops at the next safe point");
+            log_at(
+                LogLevel::warning,
+                "the supervisor has canceled the operation or has exited; the operation stops at the next safe point");
         }
         alone_ = true;
     }

@@ -38,7 +38,7 @@ class Restart {
         : bench_(bench), node_(bench.operation.node), is_primary_(node_ == bench.operation.old_primary) {}
 
     int run() {
-        bench_.reporter.progress(5, "asking " + bench_.name(node_));
+        bench_.reporter.progress(5, "checking " + bench_.name(node_));
         const Result<ServerState> before = ask(kStatementTime);
         if (const std::string why = why_not(before); !why.empty()) {
             return bench_.reporter.fail("not restarted: " + why);
@@ -76,10 +76,10 @@ class Restart {
         bench_.reporter.hold(30, "waiting for transactions to end");
         if (!await_idle() && !bench_.force) {
             return bench_.reporter.fail("not restarted: transactions on " + bench_.name(node_) +
-                                        " have not ended within switchover_drain_timeout");
+                                        " did not end within switchover_drain_timeout");
         }
         if (!bench_.reporter.supervisor_lives()) {
-            return bench_.reporter.fail("not restarted: the supervisor is gone");
+            return bench_.reporter.fail("not restarted: the supervisor has exited");
         }
         bench_.reporter.progress(50, "restarting " + bench_.name(node_));
         return restart();
@@ -142,7 +142,7 @@ class Restart {
         if (!ended) {
             return bench_.reporter.fail(ended.error().message);
         }
-        bench_.reporter.progress(80, "waiting for " + bench_.name(node_) + " to take connections");
+        bench_.reporter.progress(80, "waiting for " + bench_.name(node_) + " to accept connections");
         const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
         return finish(await_return(std::max(bench_.restart.patience - passed, 0ms)));
     }
@@ -165,8 +165,9 @@ class Restart {
     int finish(const Result<ServerState> &now) {
         const std::string name = bench_.name(node_);
         if (!now || now->start_time == start_time_) {
-            return bench_.reporter.fail(now ? name + " was not restarted by restart_command"
-                                            : name + " does not take connections again: " + now.error().message);
+            return bench_.reporter.fail(
+                now ? name + " was not restarted by restart_command"
+                    : name + " does not accept connections after the restart: " + now.error().message);
         }
         if (is_primary_) {
             if (now->facts.role != NodeRole::primary) {

@@ -77,7 +77,7 @@ Status RestoreWatch::set_aside() {
             return set;
         }
     }
-    log_at(LogLevel::warning, "%s: restore_command is set aside in postgresql.auto.conf for this operation",
+    log_at(LogLevel::warning, "%s: restore_command is disabled in postgresql.auto.conf for this operation",
            bench_->name(node_).c_str());
     // After a crash the postmaster goes on with what it has read. It passes a reload on after it has read the files.
     const auto reloaded = [this] {
@@ -97,7 +97,7 @@ Status RestoreWatch::begin_restart() {
         return is_standby.error();
     }
     if (is_standby->front() != "t") {
-        return Error{.message = "it has almost left recovery, and cannot be restarted", .sqlstate = {}};
+        return Error{.message = "cannot restart the server: its promotion is almost complete", .sqlstate = {}};
     }
     // pg_promote() leaves its request in this file until the startup process looks for it.
     (void)bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f promote'");
@@ -109,9 +109,9 @@ Status RestoreWatch::begin_restart() {
         return ended ? Status(Ok{}) : ended.error();
     }
     if (!restarts_after_crash_) {
-        return Error{.message = "set restart_command, so that it can be restarted", .sqlstate = {}};
+        return Error{.message = "cannot restart the server: restart_command is not set", .sqlstate = {}};
     }
-    log_at(LogLevel::warning, "%s is restarted by ending one of its processes; its log will report a crash",
+    log_at(LogLevel::warning, "restarting %s by terminating one of its processes; its log will report a crash",
            bench_->name(node_).c_str());
     const Status ended = bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'kill -QUIT $PPID'");
     return ended || ended.error().sqlstate.empty() ? Status(Ok{}) : ended; // the connection is lost without an error
@@ -127,7 +127,7 @@ Status RestoreWatch::restart() {
         return row && row->front() != startup_pid_;
     };
     if (!await(is_back, bench_->config.failover_command_timeout, kRestoreRestartLook)) {
-        return Error{.message = "it takes no connections after its restart", .sqlstate = {}};
+        return Error{.message = "the server does not accept connections after its restart", .sqlstate = {}};
     }
     run_.clear();
     running_since_ = looked_at_;
@@ -143,12 +143,12 @@ void put_back_restore_command(Workbench &bench, int node) {
     const std::string rest = command.substr(kSetAside.size());
     const AlteredValue former = rest.starts_with(kFormerEntry) ? rest.substr(kFormerEntry.size()) : AlteredValue();
     if (const Status restored = alter_setting(bench, node, "restore_command", former); !restored) {
-        log_at(LogLevel::error, "restore_command stays set aside in postgresql.auto.conf of %s",
+        log_at(LogLevel::error, "could not re-enable restore_command in postgresql.auto.conf of %s",
                restored.error().message.c_str());
         return;
     }
     (void)reload_server(bench, node);
-    log_at(LogLevel::notice, "%s: restore_command is put back", bench.name(node).c_str());
+    log_at(LogLevel::notice, "%s: restore_command is enabled again", bench.name(node).c_str());
 }
 
 } // namespace pgbalancer

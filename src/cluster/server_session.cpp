@@ -81,7 +81,7 @@ void ServerSession::ask_all(std::span<Question> questions, std::chrono::millisec
     for (Question &question : questions) {
         if (question.server->question_ != nullptr) {
             question.server->close();
-            question.answer = Error{.message = "no answer in time", .sqlstate = {}};
+            question.answer = Error{.message = "the server did not answer in time", .sqlstate = {}};
             question.server->finish();
         }
     }

@@ -24,7 +24,7 @@ bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
     const uint64_t before = facts.standing.received_lsn;
     facts.answered = standing.has_value();
     if (!standing) {
-        facts.complaint = answer ? "no standby's answer" : answer.error().message;
+        facts.complaint = answer ? "the server sent an invalid answer about its WAL position" : answer.error().message;
         return false;
     }
     facts.standing = *standing;
@@ -98,7 +98,7 @@ Succession survey_standbys(Workbench &bench, bool orderly) {
     for (const Assessment &assessment : succession.nodes) {
         log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "%s: %s%s",
                bench.name(assessment.node).c_str(), assessment.reason.c_str(),
-               assessment.uncertain ? "; it may have more than it has replayed yet" : "");
+               assessment.uncertain ? "; the standby may have more WAL than it has replayed so far" : "");
     }
     if (orderly && !bench.force) {
         const int primary = bench.operation.old_primary;

@@ -47,23 +47,23 @@ std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
     }
     const ServerStanding &standing = node.standing;
     if (!standing.in_recovery) {
-        return "it is a primary, but not the cluster's";
+        return "the node runs as a primary, but is not this cluster's primary";
     }
     if (rules.system_identifier != 0 && standing.system_identifier != rules.system_identifier) {
-        return "it belongs to another cluster";
+        return "the node belongs to another cluster";
     }
     if (rules.force && rules.wanted == node.node) {
         return {};
     }
     if (standing.timeline < rules.timeline) {
-        return "it is on timeline " + std::to_string(standing.timeline) + ", but the cluster has gone on to timeline " +
+        return "the standby is on timeline " + std::to_string(standing.timeline) + ", but the cluster is on timeline " +
                std::to_string(rules.timeline);
     }
     // It may have been cut off long before the primary was lost. One that was not has all that was there a moment
     // earlier.
     const uint64_t missing = missing_bytes(standing.received_lsn, rules.primary_lsn);
     return missing <= kWalPageBytes ? std::string()
-                                    : "it lacks " + bytes_text(missing) + " of what the primary had written";
+                                    : "the standby lacks " + bytes_text(missing) + " of the primary's WAL";
 }
 
 // A standby that health has not judged yet is judged by its timeline and the point where the cluster left that.
@@ -98,7 +98,7 @@ class Judge {
         if (left != result_.nodes.end() && !rules_.orderly) {
             result_.successor = left->node;
             narrow([](const Contender &) { return false; },
-                   [](const Contender &) { return std::string("another one has left recovery already"); });
+                   [](const Contender &) { return std::string("another standby has already been promoted"); });
         } else if (contenders_.empty()) {
             result_.obstacle =
                 std::string(rules_.orderly && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
@@ -153,11 +153,11 @@ class Judge {
         }
         if (!node.standing.in_recovery) {
             assessment.has_left = true;
-            assessment.reason = "it has left recovery already";
+            assessment.reason = "the node has already been promoted";
             return;
         }
         if (rules_.wanted >= 0 && node.node != rules_.wanted) {
-            assessment.reason = "an operator has named another one";
+            assessment.reason = "an operator has chosen another standby";
             return;
         }
         const uint64_t received = received_by(node);
@@ -168,7 +168,7 @@ class Judge {
         assessment.replay_bytes =
             node.standing.received_lsn > replayed && replayed != 0 ? node.standing.received_lsn - replayed : 0;
         if (assessment.uncertain) {
-            complain(node, "it may have more than it has replayed yet");
+            complain(node, "the standby may have more WAL than it has replayed so far");
         }
         // How much is left is not known then, but not little, or it would be done.
         contenders_.push_back({.facts = &node,
@@ -214,18 +214,19 @@ class Judge {
         const uint32_t timeline = std::ranges::max_element(contenders_, {}, &Contender::timeline)->timeline;
         narrow([&](const Contender &c) { return c.timeline == timeline; },
                [&](const Contender &c) {
-                   return "it is on timeline " + std::to_string(c.timeline) + ", another one on timeline " +
-                          std::to_string(timeline);
+                   return "the standby is on timeline " + std::to_string(c.timeline) +
+                          ", but another standby is on timeline " + std::to_string(timeline);
                });
         spare_long_replay();
         const uint64_t received = most_received();
         narrow([&](const Contender &c) { return c.received_lsn == received; },
                [&](const Contender &c) {
-                   return "it has received " + bytes_text(received - c.received_lsn) + " less than another one";
+                   return "the standby has received " + bytes_text(received - c.received_lsn) +
+                          " less WAL than another standby";
                });
-        const std::string merit = alone                    ? "it is the only one"
+        const std::string merit = alone                    ? "the only standby that can be promoted"
                                   : contenders_.size() > 1 ? choose_of_equals()
-                                                           : "it has received most";
+                                                           : "the standby has received the most WAL";
         const Contender &chosen = contenders_.front();
         accept(chosen);
         assessment_of(chosen).reason = result_.successor < 0 ? result_.obstacle : merit;
@@ -233,33 +234,37 @@ class Judge {
 
     // Of those that have received the same; one is left. Returns what was in its favour.
     std::string choose_of_equals() {
-        std::string merit = "it comes first of those that are equal";
+        std::string merit = "tied with another standby, and listed first";
         const auto decide_by = [&](const char *by, auto stays, auto why) {
             const size_t before = contenders_.size();
             narrow(stays, why);
-            merit =
-                contenders_.size() < before ? std::string("it has received as much as any other, and ") + by : merit;
+            merit = contenders_.size() < before ? std::string("the standby has as much WAL as any other, and ") + by
+                                                : merit;
         };
         const auto decide_by_replay = [&](uint64_t tolerance) {
             const uint64_t least = std::ranges::min_element(contenders_, {}, &Contender::replay_bytes)->replay_bytes;
             decide_by(
-                "has less left to replay", [=](const Contender &c) { return c.replay_bytes - least <= tolerance; },
-                [](const Contender &) { return std::string("it has more left to replay than another one"); });
+                "has less WAL left to replay", [=](const Contender &c) { return c.replay_bytes - least <= tolerance; },
+                [](const Contender &) {
+                    return std::string("the standby has more WAL left to replay than another standby");
+                });
         };
         const auto takes_writes = [](const Contender &c) { return c.facts->no_writes.empty(); };
         if (std::ranges::any_of(contenders_, takes_writes)) {
-            decide_by("would take writes", takes_writes, [](const Contender &c) { return c.facts->no_writes; });
+            decide_by("would accept writes", takes_writes, [](const Contender &c) { return c.facts->no_writes; });
         }
         decide_by_replay(kShortReplayBytes);
         const auto weight_of = [](const Contender &c) { return c.facts->weight; };
         const double weight = weight_of(*std::ranges::max_element(contenders_, {}, weight_of));
         decide_by(
-            "has the greater weight", [&](const Contender &c) { return weight_of(c) == weight; },
-            [](const Contender &) { return std::string("it has received the same as another one of greater weight"); });
+            "has the higher weight", [&](const Contender &c) { return weight_of(c) == weight; },
+            [](const Contender &) { return std::string("another standby has as much WAL and a higher weight"); });
         decide_by_replay(kReplayNoiseBytes);
         const NodeFacts *first = contenders_.front().facts;
         narrow([&](const Contender &c) { return c.facts == first; },
-               [](const Contender &) { return std::string("it is equal to another one that comes before it"); });
+               [&](const Contender &) {
+                   return "tied with node " + std::to_string(first->id) + ", which is listed first";
+               });
         return merit;
     }
 
@@ -285,7 +290,7 @@ class Judge {
         };
         if (std::ranges::any_of(contenders_, spares)) {
             narrow(spares, [](const Contender &) {
-                return std::string("it has much more left to replay than another one that has every commit");
+                return std::string("another standby has every commit and much less WAL left to replay");
             });
         }
     }
@@ -296,7 +301,7 @@ class Judge {
         if (careful && !is_close_enough(chosen)) {
             result_.obstacle = name + " is the most advanced standby, but lacks " +
                                bytes_text(missing_bytes(chosen.received_lsn, rules_.primary_lsn)) +
-                               " of what the primary had written; failover_require_lag_below is " +
+                               " of the primary's WAL; failover_require_lag_below is " +
                                std::to_string(rules_.require_lag_below);
         } else if (careful && !has_every_commit(chosen)) {
             std::string others;
@@ -305,8 +310,8 @@ class Judge {
                     others += (others.empty() ? "" : ", ") + holder.facts->name;
                 }
             }
-            result_.obstacle = name + " may lack what was acknowledged when " + others +
-                               " had received it; if that is lost for good: ctl promote " +
+            result_.obstacle = name + " may lack commits that were confirmed only by " + others +
+                               "; to accept their loss, run pgbalancer ctl promote " +
                                std::to_string(chosen.facts->id) + " --force" +
                                (complaints_.empty() ? "" : " (" + complaints_ + ")");
         } else {
@@ -333,10 +338,10 @@ bool may_succeed(const NodeFacts &node) {
 std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules) {
     const bool wanted = node.node == rules.wanted;
     if (!may_succeed(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
-        return "it is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
+        return "the node is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
     }
     if (has_left_history(node, rules) && !(wanted && rules.force)) {
-        return "it has diverged from the cluster's history";
+        return "the node has diverged from the cluster's history";
     }
     if (node.answered) {
         // A server that has left recovery is past the other bars.
@@ -346,15 +351,15 @@ std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules) {
     } else if (!node.complaint.empty()) {
         return node.complaint;
     } else if (node.refuses_logins || node.role != NodeRole::standby) {
-        return node.refuses_logins ? "it takes no new connections" : "it does not say that it is a standby";
+        return node.refuses_logins ? "the node refuses new connections" : "the node is not known to be a standby";
     } else if (node.status == NodeStatus::quarantined && wanted && !rules.force) {
-        return "it is quarantined";
+        return "the node is quarantined";
     }
     if (!node.allowed && !wanted) {
-        return "its flag is DISALLOW_TO_FAILOVER";
+        return "the node's flag is DISALLOW_TO_FAILOVER";
     }
     if (node.nofailover && !(wanted && rules.force)) {
-        return "it has the tag nofailover";
+        return "the node has the tag nofailover";
     }
     if (node.answered && !node.standing.may_promote && !rules.by_command) {
         return "permission denied for function pg_promote (see cluster_admin_user)";

@@ -57,13 +57,13 @@ class Switchover {
             return told;
         }
         if (!demotion_.leaves_it_running()) {
-            if (Status archived = unless_forced(await_archiver(bench_, primary_), "the archive would keep a gap");
+            if (Status archived = unless_forced(await_archiver(bench_, primary_), "the WAL archive would have a gap");
                 !archived) {
                 return archived;
             }
         }
         if (Status copied = unless_forced(await_failover_slots(bench_, primary_, successor_, kSlotCopyTime),
-                                          "its consumer would lose its place");
+                                          "the slot's consumer would lose its position");
             !copied) {
             return copied;
         }
@@ -93,7 +93,7 @@ class Switchover {
         }
         const std::string problem = checked.error().message + ", so " + consequence;
         if (!bench_.force) {
-            return error(problem + "; mend that, or force the switchover");
+            return error(problem + "; correct this, or force the switchover");
         }
         log_at(LogLevel::warning, "%s; the switchover is forced", problem.c_str());
         return Ok{};
@@ -102,7 +102,8 @@ class Switchover {
     // What consumers have confirmed while transactions ended.
     void copy_last_confirmations() {
         if (const Status copied = await_failover_slots(bench_, primary_, successor_, kLastSlotCopyTime); !copied) {
-            log_at(LogLevel::warning, "%s; its consumer may get changes again", copied.error().message.c_str());
+            log_at(LogLevel::warning, "%s; the slot's consumer may receive some changes twice",
+                   copied.error().message.c_str());
         }
     }
 
@@ -114,7 +115,7 @@ class Switchover {
     Status await_idle() {
         const auto held = [&] { return (bench_.shared.hold() & kHoldSwitchover) != 0 && bench_.shared.all_held(); };
         if (!await(held, bench_.config.switchover_drain_timeout, kSwitchoverLook)) {
-            return error("transactions on the primary have not ended within switchover_drain_timeout");
+            return error("transactions on the primary did not end within switchover_drain_timeout");
         }
         return Ok{};
     }
@@ -145,7 +146,7 @@ class Switchover {
     // The successor has all that the old primary has written.
     Status take_over() {
         if (!bench_.reporter.supervisor_lives()) {
-            return error("the supervisor is gone");
+            return error("the supervisor has exited");
         }
         bench_.reporter.progress(60, "promoting " + bench_.name(successor_));
         Status promoted = promote(bench_, successor_);
@@ -160,7 +161,7 @@ class Switchover {
         }
         const std::vector<int> others = followers(bench_, successor_);
         bench_.reporter.promoted(successor_);
-        bench_.reporter.progress(80, "the others follow " + bench_.name(successor_));
+        bench_.reporter.progress(80, "pointing the other standbys to " + bench_.name(successor_));
         problems_of_followers_ = follow(bench_, others, successor_, Cascading::goes_on);
         return Ok{};
     }
@@ -174,7 +175,8 @@ class Switchover {
             return !answered || row->front() == "t";
         };
         if (!await(there, kCatchUpTime, kSwitchoverLook)) {
-            return error(bench_.name(successor_) + " does not keep up: it has not got to " + lsn);
+            return error(bench_.name(successor_) + " lags too far behind: it did not reach WAL position " + lsn +
+                         " in time");
         }
         if (!answered) {
             return error(bench_.name(successor_) + " does not answer");
@@ -189,13 +191,13 @@ class Switchover {
     }
 
     // Whoever leads now sees what there is, and makes the best of it.
-    static Status others_decide() { return error("this pgbalancer leads the others no longer"); }
+    static Status others_decide() { return error("this pgbalancer is no longer the leader"); }
 
     int go_back(const std::string &why) {
         if (!bench_.leads()) {
-            return bench_.reporter.fail(why + "; another pgbalancer decides who is the primary");
+            return bench_.reporter.fail(why + "; another pgbalancer decides which node is the primary");
         }
-        bench_.reporter.progress(50, "going back to " + bench_.name(primary_));
+        bench_.reporter.progress(50, "undoing the switchover: returning to " + bench_.name(primary_));
         const Status resumed = demotion_.resume();
         bench_.reporter.release();
         // Its standbys may sleep until they try again, and commits wait for them where replication is synchronous.
@@ -203,8 +205,8 @@ class Switchover {
             (void)bench_.execute(node, "SELECT pg_catalog.pg_reload_conf()");
         }
         tidy_slots(bench_, primary_);
-        return bench_.reporter.fail(why + (resumed ? "; " + bench_.name(primary_) + " goes on as the primary"
-                                                   : "; " + resumed.error().message));
+        return bench_.reporter.fail(
+            why + (resumed ? "; " + bench_.name(primary_) + " remains the primary" : "; " + resumed.error().message));
     }
 
     int finish() {

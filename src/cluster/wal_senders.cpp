@@ -74,10 +74,10 @@ void limit_senders_at_shutdown(Workbench &bench, int primary) {
     const Status started =
         bench.execute(primary, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(sender_script(row->front())));
     if (started) {
-        log_at(LogLevel::info, "%s: receivers of WAL that delay the shutdown will be disconnected",
+        log_at(LogLevel::info, "%s: WAL receivers that delay the shutdown will be disconnected",
                bench.name(primary).c_str());
     } else {
-        log_at(LogLevel::warning, "receivers of WAL may delay the shutdown of %s", started.error().message.c_str());
+        log_at(LogLevel::warning, "WAL receivers may delay the shutdown of %s", started.error().message.c_str());
     }
 }
 

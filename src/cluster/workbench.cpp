@@ -102,8 +102,9 @@ Result<ServerAddress> Workbench::address_for(int node, int source) const {
     const bool here = names_own_machine(host) || is_own_address(std::string(snapshot(node).where()));
     const BackendConfig &server = backend(source);
     if (!here && server.replication_hostname.empty() && names_own_machine(server.hostname)) {
-        return Error{.message = "\"" + server.hostname + "\" leads " + name(node) + " to itself and not to node " +
-                                std::to_string(server.id) + ": set backend_replication_hostname" +
+        return Error{.message = name(node) + " cannot reach node " + std::to_string(server.id) + " at \"" +
+                                server.hostname +
+                                "\", because that address is local to each machine: set backend_replication_hostname" +
                                 std::to_string(server.id),
                      .sqlstate = {}};
     }
@@ -148,7 +149,7 @@ Result<std::vector<std::string>> Workbench::ask_row(int node, const std::string 
         return Error{.message = name(node) + ": " + answer.error().message, .sqlstate = answer.error().sqlstate};
     }
     if (answer->size() != 1 || answer->front().size() != columns) {
-        return Error{.message = name(node) + ": an answer that makes no sense", .sqlstate = {}};
+        return Error{.message = name(node) + ": the server sent an unexpected query result", .sqlstate = {}};
     }
     return std::move(answer->front());
 }

@@ -28,7 +28,7 @@ std::string certificate_date_problem(const std::string &path) {
     }
     const int64_t now_s = time(nullptr);
     if (const int64_t ends_s = timegm(&ends); ends_s <= now_s) {
-        return path + ": the certificate has expired on " + utc_time(ends_s * 1000000);
+        return path + ": the certificate expired on " + utc_time(ends_s * 1000000);
     }
     return timegm(&begins) > now_s ? path + ": the certificate is not valid yet" : std::string();
 }

@@ -34,7 +34,7 @@ bool write_all(const UniqueFd &fd, std::string_view text) {
 Result<std::optional<std::string>> read_file_text(const std::string &path) {
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
     if (!fd) {
-        return errno == ENOENT ? Result(std::optional<std::string>()) : system_error("cannot open", path);
+        return errno == ENOENT ? Result(std::optional<std::string>()) : system_error("could not open", path);
     }
     std::string text;
     char chunk[16384];
@@ -44,7 +44,7 @@ Result<std::optional<std::string>> read_file_text(const std::string &path) {
             return std::optional(std::move(text));
         }
         if (n < 0 && errno != EINTR) {
-            return system_error("cannot read", path);
+            return system_error("could not read", path);
         }
         text.append(chunk, n < 0 ? 0 : static_cast<size_t>(n));
     }
@@ -57,7 +57,7 @@ Status replace_file(const std::string &path, std::string_view text, mode_t mode)
     unlink(fresh.c_str());
     const UniqueFd fd(open(fresh.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode));
     if (!fd || !write_all(fd, text) || rename(fresh.c_str(), path.c_str()) != 0) {
-        const Error error = system_error("cannot write", path);
+        const Error error = system_error("could not write", path);
         unlink(fresh.c_str());
         return error;
     }

@@ -33,7 +33,7 @@ bool call_with_address(int (*call)(int, const sockaddr *, socklen_t), const Uniq
 
 Result<UniqueFd> listen_privately(const std::string &path, int most_waiting) {
     if (unlink(path.c_str()) != 0 && errno != ENOENT) {
-        return system_error("cannot remove", path);
+        return system_error("could not remove", path);
     }
     UniqueFd fd = new_socket();
     // Nobody else may connect at any moment: the file is made with the rights it is to have.
@@ -43,7 +43,7 @@ Result<UniqueFd> listen_privately(const std::string &path, int most_waiting) {
     umask(before);
     errno = error;
     if (!bound || listen(fd.get(), most_waiting) != 0) {
-        return system_error("cannot listen on", path);
+        return system_error("could not listen on", path);
     }
     return fd;
 }
@@ -51,7 +51,7 @@ Result<UniqueFd> listen_privately(const std::string &path, int most_waiting) {
 Result<UniqueFd> connect_privately(const std::string &path) {
     UniqueFd fd = new_socket();
     if (!fd || !call_with_address(connect, fd, path)) {
-        return system_error("cannot connect to", path);
+        return system_error("could not connect to", path);
     }
     return fd;
 }

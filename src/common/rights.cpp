@@ -50,7 +50,7 @@ void give_up_file_rights() {
 
 Status become_account(uid_t user, gid_t group, bool network) {
     if (capng_get_caps_process() != 0) {
-        return system_error("cannot look at the rights of this process");
+        return system_error("could not read the capabilities of this process");
     }
     // A container's root has not all of them.
     const bool reads = is_permitted(CAP_DAC_READ_SEARCH);
@@ -67,7 +67,7 @@ Status become_account(uid_t user, gid_t group, bool network) {
         change(CAPNG_ADD, kHandedDown, kNetwork);
     }
     if (capng_change_id(static_cast<int>(user), static_cast<int>(group), CAPNG_INIT_SUPP_GRP) != 0) {
-        return system_error("cannot become another account");
+        return system_error("could not switch to another account");
     }
     if (network && capng_get_caps_process() == 0) {
         change(CAPNG_ADD, CAPNG_AMBIENT, kNetwork);

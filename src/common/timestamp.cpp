@@ -41,7 +41,7 @@ bool is_offset(std::string_view text) {
 std::string explain(TimestampFault fault, std::string_view text) {
     return "\"" + printable(text) + "\" " +
            (fault == TimestampFault::no_zone ? "has no time zone: end it with Z or an offset such as +01:00"
-                                             : "is no time such as 2026-12-24T03:00:00+01:00");
+                                             : "is not a valid time; write it like 2026-12-24T03:00:00+01:00");
 }
 
 Result<int64_t, TimestampFault> parse_timestamp(std::string_view text) {

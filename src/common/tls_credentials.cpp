@@ -76,7 +76,7 @@ Status use_chain(SSL_CTX &context, const std::string &path) {
     const Bio reader = reader_of(*file);
     const Certificate own(PEM_read_bio_X509_AUX(reader.get(), nullptr, nullptr, nullptr));
     if (!own || SSL_CTX_use_certificate(&context, own.get()) != 1) {
-        return file_error(path, "no certificate to use (" + tls_problem() + ")");
+        return file_error(path, "could not load the certificate (" + tls_problem() + ")");
     }
     SSL_CTX_clear_chain_certs(&context);
     for (;;) {
@@ -85,11 +85,11 @@ Status use_chain(SSL_CTX &context, const std::string &path) {
             break;
         }
         if (SSL_CTX_add1_chain_cert(&context, next.get()) != 1) {
-            return file_error(path, "its chain is of no use (" + tls_problem() + ")");
+            return file_error(path, "could not load the certificate chain (" + tls_problem() + ")");
         }
     }
     if (!at_end()) {
-        return file_error(path, "its chain is of no use (" + tls_problem() + ")");
+        return file_error(path, "could not load the certificate chain (" + tls_problem() + ")");
     }
     ERR_clear_error();
     return Ok{};
@@ -111,15 +111,15 @@ Status use_key(SSL_CTX &context, const TlsIdentity &identity) {
     if (!key && passphrase.wanted) {
         const std::string why = tls_problem();
         return file_error(identity.key, identity.passphrase.empty()
-                                            ? "it is encrypted, and there is no passphrase for it"
-                                            : "the passphrase does not fit (" + why + ")");
+                                            ? "the private key is encrypted, but no passphrase was given"
+                                            : "the passphrase is wrong (" + why + ")");
     }
     if (!key) {
-        return file_error(identity.key, "no private key to use (" + tls_problem() + ")");
+        return file_error(identity.key, "could not load the private key (" + tls_problem() + ")");
     }
     if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1 || SSL_CTX_check_private_key(&context) != 1) {
-        return file_error(identity.key,
-                          "no key of this certificate: " + identity.certificate + " (" + tls_problem() + ")");
+        return file_error(identity.key, "the private key does not match the certificate " + identity.certificate +
+                                            " (" + tls_problem() + ")");
     }
     return Ok{};
 }
@@ -138,7 +138,7 @@ Result<std::vector<Handle>> read_all(const std::string &path, Read read, const s
         all.push_back(std::move(next));
     }
     if (all.empty() || !at_end()) {
-        return file_error(path, "no " + kind + " to use (" + tls_problem() + ")");
+        return file_error(path, "could not load " + kind + " (" + tls_problem() + ")");
     }
     ERR_clear_error();
     return all;
@@ -195,7 +195,7 @@ Result<TlsContext> make_tls_context() {
     ERR_clear_error();
     TlsContext context(SSL_CTX_new(TLS_method()));
     if (!context || SSL_CTX_set_min_proto_version(context.get(), TLS1_2_VERSION) != 1) {
-        return Error{.message = "no TLS (" + tls_problem() + ")", .sqlstate = {}};
+        return Error{.message = "could not set up TLS (" + tls_problem() + ")", .sqlstate = {}};
     }
     SSL_CTX_set_options(context.get(), SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
     return context;

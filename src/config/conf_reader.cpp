@@ -126,25 +126,25 @@ void read_line(std::string_view line, int number, std::vector<Setting> &settings
         Setting{.name = std::string(name), .value = {}, .line = number, .shape = ValueShape::unreadable});
     reader.skip_equals_sign();
     if (reader.at_end()) {
-        problems.error(number, "parameter \"" + printable(name) + "\" has no value; an empty one is written ''");
+        problems.error(number, "parameter \"" + printable(name) + "\" has no value; write '' for an empty value");
         return;
     }
     if (begins_with_typographic_quote(reader.rest())) {
         problems.error(number, "the value of \"" + printable(name) +
-                                   "\" is in typographic quotes, as word processors make them: write ' instead");
+                                   "\" is in typographic quotes: use plain single quotes (')");
         return;
     }
     std::optional<std::string> value = reader.value(setting.verbatim);
     setting.bare = !setting.verbatim;
     setting.meets_comment = setting.bare && reader.rest().starts_with('#');
     if (!value) {
-        problems.error(number, "the quoted value of \"" + printable(name) + "\" does not end on this line");
+        problems.error(number, "the quoted value of \"" + printable(name) + "\" has no closing quote on this line");
         return;
     }
     // What is left may be the tail of a secret, so it is not shown.
     if (!reader.at_end()) {
         problems.error(number, "unexpected text after the value of \"" + printable(name) +
-                                   "\"; a value with spaces, quotes or # is written in single quotes");
+                                   "\"; put a value with spaces, quotes or # in single quotes");
         return;
     }
     setting.value = std::move(*value);

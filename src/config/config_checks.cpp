@@ -74,12 +74,13 @@ class ConsistencyCheck : SettingCheck {
             check_same_server(backend);
             if (backend.always_primary && primary != nullptr) {
                 problems_.error(line_of(name_of("backend_flag", backend)),
-                                "node " + std::to_string(primary->id) + " is ALWAYS_PRIMARY already");
+                                "node " + std::to_string(primary->id) +
+                                    " already has the flag ALWAYS_PRIMARY, which only one node can have");
             }
             primary = backend.always_primary ? &backend : primary;
         }
         if (!any && complete_ && !discovers()) {
-            problems_.error(0, "there is no backend: set backend_hostname0");
+            problems_.error(0, "no node is configured: set backend_hostname0");
         }
     }
 
@@ -136,8 +137,9 @@ class ConsistencyCheck : SettingCheck {
             const bool set =
                 name == "delay_threshold" ? config_.delay_threshold > 0 : config_.delay_threshold_by_time.count() > 0;
             if (set) {
-                problems_.warning(line_of(name), "no standby gets reads: " + std::string(name) +
-                                                     " is set, but with sr_check_period = 0 no delay is known");
+                problems_.warning(line_of(name),
+                                  "no standby will receive reads: " + std::string(name) +
+                                      " is set, but sr_check_period = 0 disables the measurement of lag");
             }
         }
     }
@@ -145,7 +147,7 @@ class ConsistencyCheck : SettingCheck {
     void check_listeners() const {
         if (config_.listen_addresses.empty() && config_.unix_socket_directories.empty()) { // neither is by default
             problems_.error(line_of("unix_socket_directories"),
-                            "nobody could connect: listen_addresses and unix_socket_directories are both empty");
+                            "no client can connect: listen_addresses and unix_socket_directories are both empty");
         }
     }
 
@@ -158,8 +160,8 @@ class ConsistencyCheck : SettingCheck {
             });
             if (wider != entry) {
                 problems_.warning(line_of("server_user_map"), "server_user_map: " + server_user_text(*entry) +
-                                                                  " is never used, since " + server_user_text(*wider) +
-                                                                  " stands before it");
+                                                                  " is never used, because the earlier entry " +
+                                                                  server_user_text(*wider) + " matches first");
             }
         }
     }
@@ -181,13 +183,12 @@ class ConsistencyCheck : SettingCheck {
             return;
         }
         if (config_.auth_query.find("$1") == std::string::npos) {
-            problems_.error(line_of("auth_query"),
-                            "auth_query does not say where the user's name belongs: it lacks $1");
+            problems_.error(line_of("auth_query"), "auth_query must contain $1, which stands for the user name");
         }
         const std::string &password = config_.auth_password;
         if (password.starts_with("SCRAM-SHA-256$") || (password.starts_with("md5") && password.size() == 35)) {
             problems_.warning(line_of("auth_password"),
-                              "auth_password looks like a hash: servers take the password itself");
+                              "auth_password looks like a hash: set it to the plain password");
         }
     }
 
@@ -201,8 +202,8 @@ class ConsistencyCheck : SettingCheck {
         const int line = line_of("client_auth_method");
         if (config_.client_auth_method != ClientAuthMethod::trust) {
             if (config_.auth_user.empty() && is_missing("pool_passwd", config_.pool_passwd)) {
-                problems_.warning(line, "no client can log in: client_auth_method needs the secrets in pool_passwd, "
-                                        "which is not set");
+                problems_.warning(line, "no client can log in: client_auth_method needs passwords, but neither "
+                                        "pool_passwd nor auth_user is set");
             }
             return;
         }
@@ -210,8 +211,8 @@ class ConsistencyCheck : SettingCheck {
             return;
         }
         problems_.warning(line, config_.allow_trust_remote
-                                    ? "anyone who reaches listen_addresses can be any user: client_auth_method is "
-                                      "trust and allow_trust_remote is on"
+                                    ? "any client that can reach listen_addresses can log in as any user: "
+                                      "client_auth_method is trust and allow_trust_remote is on"
                                     : "client_auth_method is trust, so clients from other machines are refused "
                                       "unless allow_trust_remote is on");
     }
@@ -245,29 +246,29 @@ class ConsistencyCheck : SettingCheck {
         const std::string number = std::to_string(backend.id);
         if (verifies && backend.ssl_ca_cert.empty()) {
             problems_.error(line_for("backend_sslmode", backend),
-                            "server " + number + " cannot be verified: backend_ssl_ca_cert is not set");
+                            "node " + number +
+                                " cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set");
         }
         // As libpq: anybody can get a certificate from a public authority, so only the name in it proves something.
         if (backend.ssl_ca_cert == kSystemAuthorities && backend.sslmode != SslMode::verify_full &&
             backend.sslmode != SslMode::disable) {
             problems_.error(line_for("backend_ssl_ca_cert", backend),
-                            "server " + number + ": backend_ssl_ca_cert = system needs backend_sslmode = verify-full");
+                            "node " + number + ": backend_ssl_ca_cert = system needs backend_sslmode = verify-full");
         }
         if (backend.ssl_cert.empty() != backend.ssl_key.empty()) {
             const int line = std::max(line_for("backend_ssl_cert", backend), line_for("backend_ssl_key", backend));
-            problems_.error(line,
-                            "server " + number + ": backend_ssl_cert and backend_ssl_key are only of use together");
+            problems_.error(line, "node " + number + ": backend_ssl_cert and backend_ssl_key must be set together");
         }
         if (!backend.ssl_crl_file.empty() && backend.ssl_ca_cert.empty()) {
             problems_.warning(line_for("backend_ssl_crl_file", backend),
-                              "server " + number + ": backend_ssl_crl_file is not used without backend_ssl_ca_cert");
+                              "node " + number + ": backend_ssl_crl_file is not used without backend_ssl_ca_cert");
         }
     }
 
     void check_health() const {
         if (is_missing("health_check_user", config_.health_check_user)) {
-            problems_.warning(0, "health_check_user is not set: the servers are checked as the operating system user "
-                                 "pgbalancer runs as");
+            problems_.warning(0, "health_check_user is not set: health checks log in with the name of pgbalancer's "
+                                 "operating system account");
         }
         if (is_missing("sr_check_user", config_.sr_check_user) && !config_.sr_check_password.empty()) {
             problems_.warning(line_of("sr_check_password"), "sr_check_password is not used without sr_check_user");
@@ -282,9 +283,9 @@ class ConsistencyCheck : SettingCheck {
                               std::ranges::count_if(config_.backends, may_lead) > 1 &&
                               std::ranges::none_of(config_.backends, &BackendConfig::always_primary);
         if (promotes && is_missing("cluster_admin_user", config_.cluster_admin_user)) {
-            problems_.warning(0,
-                              "cluster_admin_user is not set: when the primary is lost, health_check_user promotes a "
-                              "standby, which takes a superuser");
+            problems_.warning(
+                0,
+                "cluster_admin_user is not set: a failover will use health_check_user, which must then be a superuser");
         }
         const auto local = std::ranges::find_if(config_.backends, [&may_lead](const BackendConfig &backend) {
             return may_lead(backend) && backend.replication_hostname.empty() && names_own_machine(backend.hostname);
@@ -294,8 +295,8 @@ class ConsistencyCheck : SettingCheck {
         });
         if (local != config_.backends.end() && others) {
             const std::string name = name_of(kBackendHostname, *local);
-            problems_.warning(line_of(name), "servers on other machines cannot follow node " +
-                                                 std::to_string(local->id) + " by the name \"" + local->hostname +
+            problems_.warning(line_of(name), "servers on other machines cannot replicate from node " +
+                                                 std::to_string(local->id) + " at the address \"" + local->hostname +
                                                  "\": set backend_replication_hostname" + std::to_string(local->id));
         }
     }
@@ -307,7 +308,7 @@ class ConsistencyCheck : SettingCheck {
         if (is_missing("rest_api_ssl_cert", config_.rest_api_ssl_cert) !=
             is_missing("rest_api_ssl_key", config_.rest_api_ssl_key)) {
             problems_.error(std::max(line_of("rest_api_ssl_cert"), line_of("rest_api_ssl_key")),
-                            "rest_api_ssl_cert and rest_api_ssl_key are only of use together");
+                            "rest_api_ssl_cert and rest_api_ssl_key must be set together");
         }
         if (config_.rest_api_ssl_cert.empty() && !config_.rest_api_ssl_ca_cert.empty()) {
             problems_.warning(line_of("rest_api_ssl_ca_cert"),
@@ -317,9 +318,10 @@ class ConsistencyCheck : SettingCheck {
             check_rest_secret();
         } else if (config_.rest_api_allow_unauthenticated_changes) {
             problems_.warning(line_of("rest_api_allow_unauthenticated_changes"),
-                              "anyone who reaches the REST API can change everything: rest_api_auth is off" +
+                              "any client that can reach the REST API can make changes: "
+                              "rest_api_allow_unauthenticated_changes is on and rest_api_auth is off" +
                                   std::string(config_.rest_api_local_changes == LocalChanges::owner
-                                                  ? ", and rest_api_local_changes means nothing"
+                                                  ? "; rest_api_local_changes is ignored"
                                                   : ""));
         }
     }
@@ -327,11 +329,11 @@ class ConsistencyCheck : SettingCheck {
     void check_rest_secret() const {
         const std::string &key = config_.rest_api_secret_key;
         if (is_missing("rest_api_secret_key", key)) {
-            problems_.warning(line_of("rest_api_auth"), config_.rest_api_keys_file.empty()
-                                                            ? "nobody can use the REST API: rest_api_auth needs "
-                                                              "rest_api_secret_key or rest_api_keys_file"
-                                                            : "nobody can log in to the REST API without "
-                                                              "rest_api_secret_key, only API keys work");
+            problems_.warning(
+                line_of("rest_api_auth"),
+                config_.rest_api_keys_file.empty()
+                    ? "no client can use the REST API: rest_api_auth needs rest_api_secret_key or rest_api_keys_file"
+                    : "users cannot log in to the REST API because rest_api_secret_key is not set; only API keys work");
         }
         check_secret("rest_api_secret_key", key, places_, problems_);
     }
@@ -384,7 +386,7 @@ void check_secret(std::string_view name, std::string_view secret, const SettingP
     if (!secret.empty() && secret.size() < kLeastBytes) {
         problems.error(line, shorter + std::to_string(kLeastBytes) + " bytes");
     } else if (!secret.empty() && secret.size() < kGoodBytes) {
-        problems.warning(line, shorter + std::to_string(kGoodBytes) + " bytes, which is little for HMAC-SHA256");
+        problems.warning(line, shorter + std::to_string(kGoodBytes) + " bytes, which is weak for HMAC-SHA256");
     }
 }
 
@@ -396,8 +398,8 @@ void check_files(const Config &config, const SettingPlaces &places, ProblemList 
     if (config.use_watchdog && PGBALANCER_HAS_WATCHDOG == 0) {
         const auto place = places.find("use_watchdog");
         problems.error(place == places.end() ? 0 : place->second.line,
-                       "use_watchdog: this pgbalancer was built without it (--without-watchdog), or without "
-                       "libraft-dev 0.22.1 or newer");
+                       "use_watchdog is on, but this build has no watchdog: build with libraft-dev 0.22.1 or newer, "
+                       "and omit --without-watchdog");
     }
     check_readable(config.backend_discovery_ca_file, "backend_discovery_ca_file", places, problems);
     check_readable(config.pool_passwd, "pool_passwd", places, problems);
@@ -416,7 +418,7 @@ void check_files(const Config &config, const SettingPlaces &places, ProblemList 
                !parameter_text(row, {.config = config}, Secrets::masked).empty();
     });
     if (has_secret && stat(config.source_path.c_str(), &status) == 0 && (status.st_mode & S_IROTH) != 0) {
-        problems.warning(0, "this file holds a password and can be read by everyone");
+        problems.warning(0, "this file contains a password and is readable by all users: restrict its permissions");
     }
 }
 

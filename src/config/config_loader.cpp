@@ -115,7 +115,7 @@ class ConfigBuilder {
             const auto ref = find_parameter(variable.parameter);
             const auto before = ref ? variables_.find(ref->name()) : variables_.end();
             if (before != variables_.end()) {
-                problems.error(0, before->second + " sets the same");
+                problems.error(0, before->second + " already sets this parameter");
             } else {
                 apply({.name = lower_case(variable.parameter),
                        .value = variable.value,
@@ -141,10 +141,10 @@ class ConfigBuilder {
                 apply(setting, problems);
             }
             if (config_.work_dir != work_dir) { // it says where this very text is kept
-                problems.error(0, "work_dir can be changed in the main file only");
+                problems.error(0, "work_dir can only be changed in the configuration file");
             }
             if (config_.pgbalancer_node_id != own_number) { // what is changed by request holds on all machines
-                problems.error(0, "pgbalancer_node_id can be changed in the main file only");
+                problems.error(0, "pgbalancer_node_id can only be changed in the configuration file");
             }
             for (const auto &[name, place] : places_) {
                 variables_.erase(name);
@@ -243,8 +243,8 @@ class ConfigBuilder {
 
   private:
     static std::string made_for(ForeignProgram program) {
-        return "this looks like a file of " + std::string(name_of(program)) +
-               ": \"pgbalancer import FILE\" makes a configuration of it";
+        return "this looks like a configuration file of " + std::string(name_of(program)) +
+               ": convert it with \"pgbalancer import FILE\"";
     }
 
     static bool is_pgpool_only(const Setting &setting) {
@@ -408,7 +408,7 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
     ConfigBuilder builder(path);
     Result<std::string> text = read_file(path);
     if (!text || text->find('\0') != std::string::npos) {
-        builder.problems().error(0, text ? "the file holds a zero byte" : text.error().message);
+        builder.problems().error(0, text ? "the file contains a zero byte" : text.error().message);
         return builder.finish({});
     }
     builder.read(*text);
@@ -420,7 +420,7 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
                                   : exists(second)     ? read_file(second)
                                                        : Result<std::string>(std::string());
     if (!changed) {
-        builder.problems().warning(0, "what was changed by request is not known: \"" + second +
+        builder.problems().warning(0, "ignoring the parameters that were set at run time: \"" + second +
                                           "\": " + changed.error().message);
     } else if (!changed->empty()) {
         builder.read_overrides(*changed);

@@ -63,7 +63,7 @@ std::vector<ConfigVariable> find_config_variables(const char *const *environment
             variable.value = *read;
         }
         if (has_control_character(variable.value)) {
-            complain("the value has a control character, or more than one line");
+            complain("the value contains a control character or more than one line");
             continue;
         }
         found.push_back(std::move(variable));

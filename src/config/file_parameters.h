@@ -26,34 +26,35 @@ inline constexpr Word kLogLevels[] = {
 inline constexpr Parameter kFiles[] = {
     // --- Files and log ---
     {"pid_file_name", files_and_log, TextType{&Config::pid_file_name, TextKind::path}, "/var/run/pgbalancer/pgbalancer.pid", kGuardedRestart,
-     "File that holds the daemon's process id.",
-     "Its directory must exist and be writable."},
+     "File that holds the process ID of pgbalancer.",
+     "The file's directory must exist and be writable."},
     {"pgbalancer_user", files_and_log, TextType{&Config::pgbalancer_user, TextKind::plain}, "", kGuardedRestart,
-     "Account that pgbalancer becomes when root has started it.",
-     "Before that it makes work_dir and the directory of pid_file_name, if they are missing; after it, it listens, on any port, and "
-     "still reads private keys that are for root alone. All other files must be for that account. Empty: it stays who has started it."},
+     "Account that pgbalancer switches to when root starts it.",
+     "Before the switch, pgbalancer creates work_dir and the directory of pid_file_name. pgbalancer can still listen on any port "
+     "and read private keys that root owns. All other files must be accessible to this account. If empty, pgbalancer keeps running "
+     "as the account that started it."},
     {"work_dir", files_and_log, TextType{&Config::work_dir, TextKind::path}, "/var/lib/pgbalancer", kGuardedRestart,
-     "Directory for what has to survive a restart."},
+     "Directory for the state that must survive a restart."},
     {"log_destination", files_and_log, choice<&Config::log_destination>(kLogDestinations), "stderr", kGuardedReload,
-     "Where messages go.",
-     "A daemon's standard error is pgbalancer.log in work_dir, opened again on SIGUSR1 as log_file is. With -n they always go to "
-     "standard error."},
+     "Where log messages go.",
+     "When pgbalancer runs in the background, standard error goes to pgbalancer.log in work_dir. With the option -n, messages "
+     "always go to standard error."},
     {"log_file", files_and_log, TextType{&Config::log_file, TextKind::path}, "", kGuardedReload,
-     "File to append messages to with log_destination = file.",
-     "Opened again on SIGUSR1, so that it can be rotated."},
+     "Log file to use when log_destination is file.",
+     "For log rotation, SIGUSR1 reopens this file or pgbalancer.log."},
     {"log_min_messages", files_and_log, choice<&Config::log_min_messages>(kLogLevels), "notice", kReload,
-     "The least important messages to write.",
-     "In PostgreSQL's order: what log_connections and the like ask for has the level log. debug1 to debug5 mean debug, panic "
-     "means fatal."},
+     "Lowest severity that is logged.",
+     "The severities have the same order as in PostgreSQL. Messages from log_connections and similar parameters have the severity "
+     "log. The values debug1 to debug5 mean debug, and panic means fatal."},
     {"log_per_node_statement", files_and_log, BoolType{&Config::log_per_node_statement}, "off", kReload,
-     "Write a message for each statement that is sent, with the node and the reason.",
-     "A statement that mentions a password, a secret or encryption is masked from its first string constant on."},
+     "Logs each statement with the node that receives it and the reason for that choice.",
+     "If a statement mentions a password, a secret or encryption, the log hides everything from its first string constant onward."},
     {"notice_per_node_statement", files_and_log, BoolType{&Config::notice_per_node_statement}, "off", kReload,
-     "Send the client a NOTICE for each statement, with the node and the reason."},
+     "Sends the client a NOTICE for each statement, with the node that receives it and the reason for that choice."},
     {"log_connections", files_and_log, BoolType{&Config::log_connections}, "off", kReload,
-     "Write a message for each client that has logged in."},
+     "Logs each successful client login."},
     {"log_disconnections", files_and_log, BoolType{&Config::log_disconnections}, "off", kReload,
-     "Write a message for each client that leaves."},
+     "Logs each client disconnection."},
 };
 // clang-format on
 

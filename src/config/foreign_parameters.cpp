@@ -12,33 +12,35 @@ namespace {
 using enum Fate;
 using enum ForeignProgram;
 
-constexpr std::string_view kAlwaysWritten = "it is always written";
-constexpr std::string_view kFixedForm = "the form of a line of the log is fixed";
-constexpr std::string_view kRotation = "logrotate and SIGUSR1 do it";
-constexpr std::string_view kWorkers = "workers serve any number of clients and are not replaced";
+constexpr std::string_view kAlwaysWritten = "this information is always logged";
+constexpr std::string_view kFixedForm = "the format of log lines is fixed";
+constexpr std::string_view kRotation = "use logrotate and SIGUSR1 to rotate the log";
+constexpr std::string_view kWorkers = "each worker serves many clients and runs permanently";
 constexpr std::string_view kAtOnce = "clients are accepted at once, up to max_client_conn";
-constexpr std::string_view kParsed = "statements are parsed";
-constexpr std::string_view kSizedByItself = "it is sized by itself";
-constexpr std::string_view kReplication = "it belongs to replication_mode";
-constexpr std::string_view kParallel = "it belongs to parallel_mode";
-constexpr std::string_view kQueryCache = "there is no query cache";
-constexpr std::string_view kPcp = "the REST API and bctl do what PCP did";
-constexpr std::string_view kLostConnection = "a lost connection is checked at once, and failover_confirm_time decides";
-constexpr std::string_view kRecovery = "recovery_command and cluster_admin_user do it";
-constexpr std::string_view kWatchdog = "the pgbalancers watch each other by themselves";
-constexpr std::string_view kAddress = "pgbalancer sets the virtual address by itself";
-constexpr std::string_view kItself = "it settles itself";
-constexpr std::string_view kOneFile = "all parameters stand in one file";
-constexpr std::string_view kNoStandbys = "servers that are no standbys would stop getting writes";
-constexpr std::string_view kDatabaseSetting = "ALTER ROLE or ALTER DATABASE ... SET does it";
+constexpr std::string_view kParsed = "pgbalancer parses statements, so white space and comments need no setting";
+constexpr std::string_view kSizedByItself = "pgbalancer manages its catalog cache automatically";
+constexpr std::string_view kReplication = "this parameter is for replication_mode, which is not supported";
+constexpr std::string_view kParallel = "this parameter is for parallel_mode, which is not supported";
+constexpr std::string_view kQueryCache = "pgbalancer has no query cache";
+constexpr std::string_view kPcp = "the REST API and bctl replace PCP";
+constexpr std::string_view kLostConnection =
+    "a lost connection triggers a health check, and failover starts after failover_confirm_time";
+constexpr std::string_view kRecovery = "recovery uses recovery_command and cluster_admin_user instead";
+constexpr std::string_view kWatchdog = "the pgbalancers monitor each other automatically";
+constexpr std::string_view kAddress = "pgbalancer sets the virtual IP address without external programs";
+constexpr std::string_view kItself = "pgbalancer does not need this setting";
+constexpr std::string_view kOneFile = "include directives are not supported: put all parameters in one file";
+constexpr std::string_view kNoStandbys =
+    "pgbalancer sends writes only to the primary, so servers that are not standbys would miss them";
+constexpr std::string_view kDatabaseSetting = "use ALTER ROLE ... SET or ALTER DATABASE ... SET instead";
 
 // clang-format off
 constexpr ForeignParameter kForeign[] = {
     // --- pgpool-II: connections and processes ---
     {"socket_dir", pgpool, translated, "unix_socket_directories", ""},
-    {"backend_socket_dir", pgpool, obsolete, "", "a backend_hostnameN that begins with / says it"},
-    {"allow_inet_domain_socket", pgpool, translated, "", "off is listen_addresses = ''"},
-    {"reserved_connections", pgpool, translated, "", "max_client_conn is the limit of clients", "0"},
+    {"backend_socket_dir", pgpool, obsolete, "", "set backend_hostnameN to the socket directory instead"},
+    {"allow_inet_domain_socket", pgpool, translated, "", "to disable TCP, set listen_addresses = ''"},
+    {"reserved_connections", pgpool, translated, "", "use max_client_conn to limit the number of clients", "0"},
     {"child_life_time", pgpool, obsolete, "", kWorkers},
     {"child_max_connections", pgpool, obsolete, "", kWorkers},
     {"process_management_mode", pgpool, obsolete, "", kWorkers},
@@ -47,8 +49,8 @@ constexpr ForeignParameter kForeign[] = {
     {"max_spare_children", pgpool, obsolete, "", kWorkers},
     {"listen_backlog_multiplier", pgpool, obsolete, "", kAtOnce},
     {"serialize_accept", pgpool, obsolete, "", kAtOnce},
-    {"connection_cache", pgpool, missing, "", "connections are always kept; pool_mode = session comes nearest to off", "on"},
-    {"reset_query_list", pgpool, obsolete, "", "pgbalancer puts a session's state back by itself"},
+    {"connection_cache", pgpool, missing, "", "server connections are always pooled; the closest alternative is pool_mode = session", "on"},
+    {"reset_query_list", pgpool, obsolete, "", "pgbalancer resets session state automatically"},
     {"include", postgresql, translated, "", kOneFile},
     {"include_if_exists", postgresql, translated, "", kOneFile},
     {"include_dir", postgresql, translated, "", kOneFile},
@@ -59,20 +61,20 @@ constexpr ForeignParameter kForeign[] = {
     {"black_query_pattern_list", pgpool, translated, "primary_routing_query_pattern_list", "", ""},
     {"ignore_leading_white_space", pgpool, obsolete, "", kParsed},
     {"allow_sql_comments", pgpool, obsolete, "", kParsed},
-    {"check_temp_table", pgpool, obsolete, "", "it is always known"},
-    {"check_unlogged_table", pgpool, obsolete, "", "it is always known"},
+    {"check_temp_table", pgpool, obsolete, "", "pgbalancer always detects temporary and unlogged tables"},
+    {"check_unlogged_table", pgpool, obsolete, "", "pgbalancer always detects temporary and unlogged tables"},
     {"relcache_size", pgpool, obsolete, "", kSizedByItself},
     {"enable_shared_relcache", pgpool, obsolete, "", kSizedByItself},
-    {"relcache_query_target", pgpool, obsolete, "", "the catalog is read where it is current"},
-    {"dml_adaptive_object_relationship_list", pgpool, missing, "", "see disable_load_balance_on_write", ""},
+    {"relcache_query_target", pgpool, obsolete, "", "pgbalancer chooses the node for catalog queries automatically"},
+    {"dml_adaptive_object_relationship_list", pgpool, missing, "", "use read_your_writes or disable_load_balance_on_write instead", ""},
 
     // --- pgpool-II: modes ---
     {"replication_mode", pgpool, refused, "", kNoStandbys, "off"},
     {"replicate_select", pgpool, refused, "", kNoStandbys, "off"},
-    {"backend_clustering_mode", pgpool, refused, "", "streaming replication is what there is: in other modes writes would be lost", "streaming_replication"},
-    {"master_slave_mode", pgpool, refused, "", "off without replication_mode uses node 0 alone", "on"},
-    {"master_slave_sub_mode", pgpool, refused, "", "streaming replication is what there is", "stream"},
-    {"parallel_mode", pgpool, refused, "", "pgpool-II has none either since 3.4", "off"},
+    {"backend_clustering_mode", pgpool, refused, "", "only streaming replication is supported; with other modes, writes would be lost", "streaming_replication"},
+    {"master_slave_mode", pgpool, refused, "", "when this parameter and replication_mode are off, pgpool-II uses only node 0; pgbalancer uses all nodes", "on"},
+    {"master_slave_sub_mode", pgpool, refused, "", "only streaming replication is supported", "stream"},
+    {"parallel_mode", pgpool, refused, "", "parallel mode is not supported; pgpool-II also removed it in 3.4", "off"},
     {"insert_lock", pgpool, obsolete, "", kReplication},
     {"lobj_lock_table", pgpool, obsolete, "", kReplication},
     {"replication_stop_on_mismatch", pgpool, obsolete, "", kReplication},
@@ -82,7 +84,7 @@ constexpr ForeignParameter kForeign[] = {
     {"system_db_*", pgpool, obsolete, "", kParallel},
     {"pgpool2_hostname", pgpool, obsolete, "", kParallel},
     {"enable_query_cache", pgpool, missing, "", kQueryCache, "off"},
-    {"memory_cache_enabled", pgpool, missing, "", "there is no query cache: the servers have more to do", "off"},
+    {"memory_cache_enabled", pgpool, missing, "", "pgbalancer has no query cache, so the load on the servers may rise", "off"},
     {"memqcache_*", pgpool, obsolete, "", kQueryCache},
     {"white_memqcache_table_list", pgpool, obsolete, "", kQueryCache},
     {"black_memqcache_table_list", pgpool, obsolete, "", kQueryCache},
@@ -91,29 +93,29 @@ constexpr ForeignParameter kForeign[] = {
     {"clear_memqcache_on_escalation", pgpool, obsolete, "", kQueryCache},
 
     // --- pgpool-II: logins ---
-    {"allow_clear_text_frontend_auth", pgpool, translated, "", "who has no line in pool_passwd needs auth_user: see 'Passwords from the servers' in LOGINS.md", "off"},
-    {"ssl_ca_cert_dir", pgpool, missing, "", "ssl_ca_cert takes one file with all of them", ""},
+    {"allow_clear_text_frontend_auth", pgpool, translated, "", "set auth_user for users who are not in pool_passwd; see 'Passwords from the servers' in SECURITY.md", "off"},
+    {"ssl_ca_cert_dir", pgpool, missing, "", "put all certificate authorities in one file and set ssl_ca_cert", ""},
 
     // --- pgpool-II: PCP ---
-    {"pcp_listen_addresses", pgpool, translated, "", "the REST API and bctl do what PCP did: rest_api_hostname is where they listen", "localhost"},
+    {"pcp_listen_addresses", pgpool, translated, "", "the REST API and bctl replace PCP: set rest_api_hostname instead", "localhost"},
     {"pcp_port", pgpool, obsolete, "", kPcp},
     {"pcp_socket_dir", pgpool, obsolete, "", kPcp},
     {"pcp_timeout", pgpool, obsolete, "", kPcp},
 
     // --- pgpool-II: health and failover ---
     {"follow_master_command", pgpool, translated, "follow_primary_command", ""},
-    {"failback_command", pgpool, missing, "", "no command is run for a node that comes back: the REST API tells it as an event", ""},
+    {"failback_command", pgpool, missing, "", "pgbalancer runs no command when a node comes back; the REST API reports an event instead", ""},
     {"fail_over_on_backend_error", pgpool, obsolete, "", kLostConnection},
     {"failover_on_backend_error", pgpool, obsolete, "", kLostConnection},
     {"failover_on_backend_shutdown", pgpool, obsolete, "", kLostConnection},
-    {"detach_false_primary", pgpool, obsolete, "", "a second primary is never used"},
-    {"search_primary_node_timeout", pgpool, obsolete, "", "the primary is looked for without end; clients wait for failover_hold_timeout"},
-    {"recovery_1st_stage_command", pgpool, missing, "", "it names a script in the primary's data directory, and recovery_command is a command line on this machine: see recovery_command.sample", ""},
+    {"detach_false_primary", pgpool, obsolete, "", "pgbalancer never uses a second primary"},
+    {"search_primary_node_timeout", pgpool, obsolete, "", "pgbalancer never stops looking for the primary; clients wait for up to failover_hold_timeout"},
+    {"recovery_1st_stage_command", pgpool, missing, "", "set recovery_command instead, which runs on pgbalancer's machine; see 'Recovery' in FAILOVER.md", ""},
     {"recovery_user", pgpool, obsolete, "", kRecovery},
     {"recovery_password", pgpool, obsolete, "", kRecovery},
     {"recovery_database", pgpool, obsolete, "", kRecovery},
-    {"recovery_timeout", pgpool, obsolete, "", "pgpool-II limits two short waits with it, and here it would end the whole recovery_command"},
-    {"client_idle_limit_in_recovery", pgpool, obsolete, "", "nobody is disconnected for a recovery"},
+    {"recovery_timeout", pgpool, obsolete, "", "the meaning differs: pgpool-II limits only two short waits during a recovery, but pgbalancer would limit the whole recovery_command"},
+    {"client_idle_limit_in_recovery", pgpool, obsolete, "", "a recovery does not disconnect clients"},
 
     // --- pgpool-II: watchdog ---
     {"pgpool_node_id", pgpool, translated, "pgbalancer_node_id", ""},
@@ -122,13 +124,13 @@ constexpr ForeignParameter kForeign[] = {
     {"other_pgpool_hostname", pgpool, translated, "hostname", ""},
     {"other_pgpool_port", pgpool, translated, "pgbalancer_port", ""},
     {"other_wd_port", pgpool, translated, "wd_port", ""},
-    {"ping_path", pgpool, obsolete, "", "trusted_servers are asked without a program"},
-    {"trusted_server_command", pgpool, obsolete, "", "trusted_servers are asked without a program"},
+    {"ping_path", pgpool, obsolete, "", "pgbalancer pings trusted_servers without an external program"},
+    {"trusted_server_command", pgpool, obsolete, "", "pgbalancer pings trusted_servers without an external program"},
     {"if_cmd_path", pgpool, obsolete, "", kAddress},
     {"ifconfig_path", pgpool, obsolete, "", kAddress},
     {"arping_path", pgpool, obsolete, "", kAddress},
     {"allow_multiple_failover_requests_from_node", pgpool, obsolete, "", "each pgbalancer has one vote"},
-    {"enable_consensus_with_half_votes", pgpool, missing, "", "half of the votes are no majority: add a pgbalancer, if only as a witness (wd_witnessN)", "off"},
+    {"enable_consensus_with_half_votes", pgpool, missing, "", "a quorum needs more than half of the votes: add another pgbalancer or a witness (wd_witnessN)", "off"},
     {"wd_monitoring_interfaces_list", pgpool, obsolete, "", kWatchdog},
     {"wd_ipc_socket_dir", pgpool, obsolete, "", kWatchdog},
     {"wd_lifecheck_method", pgpool, obsolete, "", kWatchdog},
@@ -147,26 +149,26 @@ constexpr ForeignParameter kForeign[] = {
     {"heartbeat_*", pgpool, obsolete, "", kWatchdog},
 
     // --- pgpool-II: log ---
-    {"pid_file_name", pgpool, obsolete, "", "a pgpool-II that still runs would lose its file"},
-    {"work_dir", pgpool, obsolete, "", "it is pgpool-II's, and often /tmp"},
-    {"logdir", pgpool, obsolete, "", "work_dir keeps what survives a restart"},
+    {"pid_file_name", pgpool, obsolete, "", "pgbalancer uses its own PID file, so that pgpool-II can keep running"},
+    {"work_dir", pgpool, obsolete, "", "pgbalancer uses its own working directory"},
+    {"logdir", pgpool, obsolete, "", "pgbalancer keeps its state in work_dir"},
     {"log_statement", pgpool, translated, "log_per_node_statement", "", "off"},
     {"print_timestamp", pgpool, obsolete, "", kAlwaysWritten},
     {"print_user", pgpool, obsolete, "", kAlwaysWritten},
     {"log_line_prefix", pgpool, obsolete, "", kFixedForm},
     {"log_error_verbosity", pgpool, obsolete, "", kFixedForm},
-    {"log_hostname", pgpool, obsolete, "", "addresses are logged", "off"},
-    {"log_standby_delay", pgpool, obsolete, "", "SHOW POOL_NODES and the metrics tell it"},
-    {"log_client_messages", pgpool, missing, "", "messages of the protocol are not logged", "off"},
-    {"log_backend_messages", pgpool, missing, "", "messages of the protocol are not logged", "none"},
+    {"log_hostname", pgpool, obsolete, "", "pgbalancer logs client addresses, not host names", "off"},
+    {"log_standby_delay", pgpool, obsolete, "", "SHOW POOL_NODES and the metrics report replication lag"},
+    {"log_client_messages", pgpool, missing, "", "pgbalancer does not log protocol messages", "off"},
+    {"log_backend_messages", pgpool, missing, "", "pgbalancer does not log protocol messages", "none"},
     {"log_pcp_processes", pgpool, obsolete, "", kPcp},
-    {"client_min_messages", pgpool, obsolete, "", "the client sets it at the server"},
-    {"debug_level", pgpool, translated, "", "log_min_messages = debug is more than 0", "0"},
-    {"syslog_facility", pgpool, missing, "", "the facility is fixed", "LOCAL0"},
-    {"syslog_ident", pgpool, missing, "", "the name in syslog is fixed", "pgpool"},
-    {"logging_collector", pgpool, translated, "", "log_destination = file and log_file do it", "off"},
-    {"log_directory", pgpool, translated, "", "log_file has the whole path"},
-    {"log_filename", pgpool, translated, "", "log_file has the whole path"},
+    {"client_min_messages", pgpool, obsolete, "", "clients can set client_min_messages in their own sessions"},
+    {"debug_level", pgpool, translated, "", "set log_min_messages = debug for more detail", "0"},
+    {"syslog_facility", pgpool, missing, "", "the syslog facility cannot be changed", "LOCAL0"},
+    {"syslog_ident", pgpool, missing, "", "the program name in syslog cannot be changed", "pgpool"},
+    {"logging_collector", pgpool, translated, "", "set log_destination = file and log_file instead", "off"},
+    {"log_directory", pgpool, translated, "", "set log_file to the full path instead"},
+    {"log_filename", pgpool, translated, "", "set log_file to the full path instead"},
     {"log_file_mode", pgpool, obsolete, "", kRotation},
     {"log_rotation_age", pgpool, obsolete, "", kRotation},
     {"log_rotation_size", pgpool, obsolete, "", kRotation},
@@ -177,15 +179,15 @@ constexpr ForeignParameter kForeign[] = {
     {"listen_port", pgbouncer, translated, "port", ""},
     {"unix_socket_dir", pgbouncer, translated, "unix_socket_directories", ""},
     {"unix_socket_mode", pgbouncer, translated, "unix_socket_permissions", ""},
-    {"user", pgbouncer, obsolete, "", "pgbalancer_user, or User= of the service, says it"},
+    {"user", pgbouncer, obsolete, "", "set pgbalancer_user, or User= in the systemd unit, instead"},
     {"logfile", pgbouncer, translated, "log_file", ""},
     {"pidfile", pgbouncer, translated, "pid_file_name", ""},
     {"default_pool_size", pgbouncer, translated, "max_pool", ""},
-    {"min_pool_size", pgbouncer, obsolete, "", "connections are opened when they are needed"},
-    {"reserve_pool_size", pgbouncer, obsolete, "", "connections are opened when they are needed"},
-    {"reserve_pool_timeout", pgbouncer, obsolete, "", "connections are opened when they are needed"},
-    {"max_db_connections", pgbouncer, missing, "", "only num_init_children x max_pool limits server connections", "0"},
-    {"max_user_connections", pgbouncer, missing, "", "only num_init_children x max_pool limits server connections", "0"},
+    {"min_pool_size", pgbouncer, obsolete, "", "pgbalancer opens server connections on demand"},
+    {"reserve_pool_size", pgbouncer, obsolete, "", "pgbalancer opens server connections on demand"},
+    {"reserve_pool_timeout", pgbouncer, obsolete, "", "pgbalancer opens server connections on demand"},
+    {"max_db_connections", pgbouncer, missing, "", "the only limit on server connections is num_init_children x max_pool", "0"},
+    {"max_user_connections", pgbouncer, missing, "", "the only limit on server connections is num_init_children x max_pool", "0"},
 
     // --- pgbouncer: logins ---
     {"auth_type", pgbouncer, translated, "client_auth_method", ""},
@@ -193,9 +195,9 @@ constexpr ForeignParameter kForeign[] = {
     {"auth_hba_file", pgbouncer, translated, "pool_hba_file", ""},
     {"auth_ident_file", pgbouncer, translated, "pool_ident_file", ""},
     {"auth_dbname", pgbouncer, translated, "auth_database", ""},
-    {"auth_ldap_options", pgbouncer, translated, "", "a rule of pool_hba_file has them behind its method ldap"},
-    {"admin_users", pgbouncer, missing, "", "SHOW POOL_* is answered to everyone, and changes are made with bctl"},
-    {"stats_users", pgbouncer, missing, "", "SHOW POOL_* is answered to everyone, and changes are made with bctl"},
+    {"auth_ldap_options", pgbouncer, translated, "", "write the options after the method ldap in pool_hba_file"},
+    {"admin_users", pgbouncer, missing, "", "every user can run the SHOW POOL_* commands; use bctl to make changes"},
+    {"stats_users", pgbouncer, missing, "", "every user can run the SHOW POOL_* commands; use bctl to make changes"},
 
     // --- pgbouncer: TLS ---
     {"client_tls_sslmode", pgbouncer, translated, "ssl", "", "disable"},
@@ -211,35 +213,35 @@ constexpr ForeignParameter kForeign[] = {
     {"server_tls_ca_file", pgbouncer, translated, "backend_ssl_ca_cert", ""},
     {"server_tls_cert_file", pgbouncer, translated, "backend_ssl_cert", ""},
     {"server_tls_key_file", pgbouncer, translated, "backend_ssl_key", ""},
-    {"server_tls_protocols", pgbouncer, obsolete, "", "openssl.cnf says it for connections to servers"},
-    {"server_tls_ciphers", pgbouncer, obsolete, "", "openssl.cnf says it for connections to servers"},
-    {"server_tls13_ciphers", pgbouncer, obsolete, "", "openssl.cnf says it for connections to servers"},
+    {"server_tls_protocols", pgbouncer, obsolete, "", "server connections use the settings in openssl.cnf"},
+    {"server_tls_ciphers", pgbouncer, obsolete, "", "server connections use the settings in openssl.cnf"},
+    {"server_tls13_ciphers", pgbouncer, obsolete, "", "server connections use the settings in openssl.cnf"},
 
     // --- pgbouncer: sessions and servers ---
-    {"ignore_startup_parameters", pgbouncer, obsolete, "", "a session's settings are carried along"},
-    {"track_extra_parameters", pgbouncer, obsolete, "", "a session's settings are carried along"},
-    {"server_reset_query", pgbouncer, obsolete, "", "pgbalancer puts a session's state back by itself"},
-    {"server_reset_query_always", pgbouncer, obsolete, "", "pgbalancer puts a session's state back by itself"},
-    {"server_check_query", pgbouncer, obsolete, "", "the health check does it"},
-    {"server_check_delay", pgbouncer, obsolete, "", "the health check does it"},
+    {"ignore_startup_parameters", pgbouncer, obsolete, "", "pgbalancer tracks the settings of each session automatically"},
+    {"track_extra_parameters", pgbouncer, obsolete, "", "pgbalancer tracks the settings of each session automatically"},
+    {"server_reset_query", pgbouncer, obsolete, "", "pgbalancer resets session state automatically"},
+    {"server_reset_query_always", pgbouncer, obsolete, "", "pgbalancer resets session state automatically"},
+    {"server_check_query", pgbouncer, obsolete, "", "health checks monitor the servers instead"},
+    {"server_check_delay", pgbouncer, obsolete, "", "health checks monitor the servers instead"},
     {"server_lifetime", pgbouncer, translated, "connection_max_age", ""},
     {"server_idle_timeout", pgbouncer, translated, "connection_life_time", ""},
     {"server_connect_timeout", pgbouncer, translated, "connect_timeout", ""},
     {"client_login_timeout", pgbouncer, translated, "authentication_timeout", ""},
     {"client_idle_timeout", pgbouncer, translated, "client_idle_limit", ""},
-    {"query_timeout", pgbouncer, missing, "", "statement_timeout of PostgreSQL does it", "0"},
-    {"transaction_timeout", pgbouncer, missing, "", "transaction_timeout of PostgreSQL does it", "0"},
-    {"disable_pqexec", pgbouncer, refused, "", "several statements in one query could not be forbidden", "0"},
+    {"query_timeout", pgbouncer, missing, "", "use PostgreSQL's statement_timeout instead", "0"},
+    {"transaction_timeout", pgbouncer, missing, "", "use PostgreSQL's transaction_timeout instead", "0"},
+    {"disable_pqexec", pgbouncer, refused, "", "pgbalancer cannot forbid multiple statements in one query", "0"},
     {"max_prepared_statements", pgbouncer, translated, "prepared_statement_cache_size", "", "0"},
     {"connect_query", pgbouncer, missing, "", kDatabaseSetting},
     {"client_encoding", pgbouncer, missing, "", kDatabaseSetting},
     {"datestyle", pgbouncer, missing, "", kDatabaseSetting},
     {"timezone", pgbouncer, missing, "", kDatabaseSetting},
-    {"verbose", pgbouncer, translated, "", "log_min_messages = debug is more than 0", "0"},
-    {"syslog", pgbouncer, translated, "", "log_destination = syslog does it", "0"},
+    {"verbose", pgbouncer, translated, "", "set log_min_messages = debug for more detail", "0"},
+    {"syslog", pgbouncer, translated, "", "set log_destination = syslog instead", "0"},
     {"log_pooler_errors", pgbouncer, obsolete, "", "errors are always logged"},
-    {"log_stats", pgbouncer, obsolete, "", "the metrics tell it"},
-    {"stats_period", pgbouncer, obsolete, "", "the metrics tell it"},
+    {"log_stats", pgbouncer, obsolete, "", "statistics are available as metrics instead"},
+    {"stats_period", pgbouncer, obsolete, "", "statistics are available as metrics instead"},
     {"tcp_*", pgbouncer, obsolete, "", kItself},
     {"dns_*", pgbouncer, obsolete, "", kItself},
     {"server_login_retry", pgbouncer, obsolete, "", kItself},

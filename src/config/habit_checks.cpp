@@ -34,17 +34,19 @@ class HabitCheck : SettingCheck {
     void check_login(const std::string &prefix, const std::string &user, const std::string &password,
                      const std::string &database) const {
         if (is_emptied(prefix + "database", database)) {
-            warn(prefix + "database",
-                 " is empty: that is the database named as the user. pgpool-II takes postgres then, as "
-                 "pgbalancer does without this line");
+            warn(prefix + "database", " is empty, which selects the database with the user's name; remove this line to "
+                                      "use postgres, as pgpool-II does");
         }
         if (!user.empty() && is_emptied(prefix + "password", password)) {
-            warn(prefix + "password", " is empty: servers get no password. pgpool-II looks it up in pool_passwd then");
+            warn(prefix + "password",
+                 " is empty, so no password is sent; unlike pgpool-II, pgbalancer does not look it up in pool_passwd");
         }
         for (const char *mark : {"TEXT", "AES"}) {
             if (password.starts_with(mark)) {
-                warn(prefix + "password", std::string(": ") + mark +
-                                              " belongs to the password here; in pgpool-II it says how it is written");
+                warn(
+                    prefix + "password",
+                    std::string(": ") + mark +
+                        " at the start counts as part of the password; unlike in pgpool-II, it is not a format prefix");
             }
         }
     }
@@ -58,18 +60,19 @@ class HabitCheck : SettingCheck {
                               std::ranges::none_of(config_.backends, &BackendConfig::always_primary);
         if (promotes && is_emptied("failover_command", config_.failover_command)) {
             warn("failover_command",
-                 " is empty: pgbalancer promotes a standby by itself when the primary is lost. In pgpool-II "
-                 "nobody does then. Where something else does, set backend_flagN = DISALLOW_TO_FAILOVER");
+                 " is empty, so pgbalancer itself promotes a standby when the primary is lost, unlike pgpool-II; if "
+                 "another tool handles failover, set backend_flagN = DISALLOW_TO_FAILOVER");
         }
     }
 
     void check_times() const {
         using namespace std::chrono_literals;
         if (!config_.recovery_command.empty() && config_.recovery_timeout > 0ms && config_.recovery_timeout < 10min) {
-            warn("recovery_timeout", " ends the whole recovery_command, copying included. In pgpool-II it does not");
+            warn("recovery_timeout", " may be too short: unlike in pgpool-II, it limits the whole recovery_command, "
+                                     "including the copying of data");
         }
         if (config_.sr_check_period >= 5s && config_.read_your_writes != ReadYourWrites::off) {
-            warn("sr_check_period", " is also how long reads after a write may stay on the primary");
+            warn("sr_check_period", " is long: after a write, reads can stay on the primary for this time");
         }
     }
 };

@@ -39,10 +39,10 @@ std::optional<std::string> host_complaint(std::string_view host) {
     const bool has_port = colon != std::string_view::npos && colon > 0 && colon + 1 < host.size() &&
                           host.find_first_not_of(kDigits, colon + 1) == std::string_view::npos;
     if (has_port) {
-        return "ends in a port, which has a parameter of its own";
+        return "includes a port: set the port in its own parameter";
     }
     if (host.starts_with('[') && host.ends_with(']')) {
-        return "is an address in brackets: write it without";
+        return "is an address in brackets: remove the brackets";
     }
     const bool is_name = !host.empty() && host.size() <= kLongestHostName && std::ranges::all_of(host, is_of_names);
     return is_name && !is_wrong_ipv4(host) ? std::nullopt

@@ -44,7 +44,7 @@ std::string NodeTag::value_text() const {
 Result<NodeTags, std::string> NodeTags::parse(std::string_view text) {
     const auto items = parse_list(text);
     if (!items) {
-        return std::string("is not of the form name, name=value");
+        return std::string("is not a list of tags, each written as name or name=value");
     }
     NodeTags tags;
     for (const std::string_view item : *items) {
@@ -63,7 +63,8 @@ Result<NodeTags, std::string> NodeTags::parse(std::string_view text) {
 
 Result<Ok, std::string> NodeTags::add(NodeTag tag) {
     if (!is_tag_name(tag.name)) {
-        return "has a name that is not made of letters, digits, '_', '-' and '.': \"" + printable(tag.name) + "\"";
+        return "has a tag name with characters other than letters, digits, '_', '-' and '.': \"" + printable(tag.name) +
+               "\"";
     }
     const auto *const flag = std::ranges::find_if(kFlags, [&tag](auto known) { return same_word(known, tag.name); });
     if (flag != std::end(kFlags)) {

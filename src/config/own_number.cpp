@@ -26,7 +26,7 @@ Result<std::optional<int>> read_own_number(const std::string &path) {
     const std::string_view text = file->text.view();
     const auto number = parse_number_of(Numbered::peer, text.substr(0, text.find_last_not_of(" \t\r\n") + 1));
     return number ? Result(number)
-                  : Error{.message = "\"" + path + "\" is to have a number from 0 to " +
+                  : Error{.message = "\"" + path + "\" must contain a number from 0 to " +
                                      std::to_string(highest_number(Numbered::peer)) + " and nothing else",
                           .sqlstate = {}};
 }

@@ -176,7 +176,7 @@ struct Assign {
     Complaint operator()(const BytesType &type) const {
         const auto value = parse_bytes(text);
         if (!value) {
-            return "is not a size: a number of bytes, or with a unit of kB, MB, GB or TB";
+            return "is not a size: write a number of bytes, or a number with kB, MB, GB or TB";
         }
         if (*value > kMostBytes) {
             return outside();
@@ -188,7 +188,7 @@ struct Assign {
     Complaint operator()(const DurationType &type) const {
         const auto value = parse_duration(text, type.unit);
         if (!value) {
-            return "is not a duration: a number and a unit of ms, s, min, h or d";
+            return "is not a duration: write a number with ms, s, min, h or d";
         }
         if (*value < type.min || *value > type.max) {
             return outside();
@@ -233,7 +233,7 @@ struct Assign {
     Complaint operator()(const ChoiceType &type) const {
         const Word *word = find_word(type.words, text);
         if (word == nullptr) {
-            return "is none of " + range_text(parameter);
+            return "is not one of " + range_text(parameter);
         }
         type.set(part, word->value);
         return std::nullopt;
@@ -248,7 +248,7 @@ struct Assign {
         for (const auto &[name, mode] : *pairs) {
             const Word *word = find_word(type.words, mode);
             if (word == nullptr) {
-                return "has a mode that is none of " + range_text(parameter);
+                return "has a mode that is not one of " + range_text(parameter);
             }
             if (std::ranges::find(modes, name, &std::pair<std::string, PoolMode>::first) != modes.end()) {
                 return "names \"" + printable(name) + "\" twice";
@@ -297,7 +297,7 @@ struct Assign {
             const auto flag =
                 std::ranges::find_if(type.words, [&](const FlagWord &f) { return same_word(f.text, word); });
             if (flag == type.words.end()) {
-                return "is not made of " + range_text(parameter) + ", joined by '|'";
+                return "must consist of the flags " + range_text(parameter) + ", joined by '|'";
             }
             const bool contradicts = std::ranges::any_of(
                 seen, [&](const FlagWord *f) { return f->member == flag->member && f->value != flag->value; });

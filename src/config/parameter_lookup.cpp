@@ -176,9 +176,10 @@ std::string unknown_parameter_message(std::string_view name) {
     const auto [stem, digits] = split_number(name);
     if (const Parameter *row = find_row(stem, true)) {
         const bool of_node = row->numbered() == Numbered::node;
-        message += digits.empty() ? (of_node ? ": it takes a node number" : ": it takes the number of a pgbalancer")
-                                  : std::string(of_node ? ": node numbers" : ": numbers of pgbalancers") +
-                                        " go from 0 to " + std::to_string(highest_number(row->numbered()));
+        message += digits.empty() ? (of_node ? ": the name must end in a node number"
+                                             : ": the name must end in the number of a pgbalancer")
+                                  : std::string(of_node ? ": node numbers" : ": pgbalancer numbers") +
+                                        " range from 0 to " + std::to_string(highest_number(row->numbered()));
         return message + ", as in " + ParameterRef{row, 0}.name();
     }
     if (const std::string nearest = nearest_name(name); !nearest.empty()) {

@@ -201,7 +201,7 @@ std::string type_text(const Parameter &parameter) {
             },
             [](const RedirectsType &) { return "list of pattern:node"; },
             [](const TagsType &) { return "list of name or name=value"; },
-            [](const ServerUsersType &) { return "list of user:server user or database:user:server user"; },
+            [](const ServerUsersType &) { return "list of user:server_user or database:user:server_user"; },
         },
         parameter.type);
 }

@@ -31,7 +31,7 @@ std::optional<std::string> refusal(const std::string &expression, Pattern::Case 
     if (pattern) {
         return std::nullopt;
     }
-    return "has \"" + printable(expression) + "\", which is no regular expression: " + pattern.error().message;
+    return "has \"" + printable(expression) + "\", which is not a valid regular expression: " + pattern.error().message;
 }
 
 std::string ratio_text(double ratio) {
@@ -139,7 +139,7 @@ TextResult<std::vector<RedirectEntry>> parse_redirects(std::string_view text) {
             return "has a ratio that is not a number from 0 to 1";
         }
         if (!take_target(target, entry)) {
-            return "has a node that is neither primary nor standby nor the number of one";
+            return "has a node that is not primary, standby or a node number";
         }
         if (auto complaint = refusal(name, Pattern::Case::matters)) {
             return std::move(*complaint);

@@ -58,292 +58,292 @@ inline constexpr FlagWord kBackendFlags[] = {
 inline constexpr Parameter kPooler[] = {
     // --- Connections ---
     {"listen_addresses", connections, ListType{&Config::listen_addresses, ListKind::addresses}, "localhost", kGuardedRestart,
-     "Host names or addresses to accept TCP connections on.",
-     "'*' stands for every IPv4 and IPv6 address, an empty list for no TCP at all."},
+     "Host names or addresses on which pgbalancer accepts TCP connections.",
+     "'*' means all IPv4 and IPv6 addresses. An empty list disables TCP."},
     {"port", connections, PortType{&Config::port}, "9999", kGuardedRestart,
-     "Port to accept connections on; also part of the Unix-domain socket's name."},
+     "Port on which pgbalancer accepts clients, also through Unix-domain sockets."},
     {"unix_socket_directories", connections, ListType{&Config::unix_socket_directories, ListKind::directories}, "/tmp", kGuardedRestart,
-     "Directories to make a Unix-domain socket in.",
-     "An empty list means no Unix-domain sockets. A directory that is missing is done without if there is another."},
+     "Directories in which pgbalancer creates a Unix-domain socket.",
+     "An empty list disables these sockets. A missing directory is skipped if another directory exists."},
     {"unix_socket_permissions", connections, PermissionsType{&Config::unix_socket_permissions}, "0777", kGuardedRestart,
      "Access permissions of the Unix-domain sockets.",
-     "Always read as an octal number. Connecting takes write permission."},
+     "A client needs write permission to connect."},
     {"unix_socket_group", connections, TextType{&Config::unix_socket_group, TextKind::plain}, "", kGuardedRestart,
      "Group that owns the Unix-domain sockets.",
-     "Empty leaves them with the group pgbalancer runs as."},
+     "Empty means pgbalancer's own group."},
     {"max_client_conn", connections, IntType{&Config::max_client_conn, 1, 1000000}, "10000", kRestart,
-     "Clients that may be connected at a time, over all workers.",
-     "Further ones are refused with SQLSTATE 53300. The limit on open files is raised to fit and checked at start."},
+     "Maximum number of client connections, across all workers.",
+     "Further clients are refused with SQLSTATE 53300. At startup, pgbalancer raises its open-file limit to allow this many "
+     "clients."},
     {"max_user_client_connections", connections, IntType{&Config::max_user_client_connections, 0, 1000000}, "0", kReload,
-     "Clients that may be connected at a time as the same user.",
-     "0 means no limit but max_client_conn."},
+     "Maximum number of client connections per user.",
+     "0 means no separate limit."},
     {"max_db_client_connections", connections, IntType{&Config::max_db_client_connections, 0, 1000000}, "0", kReload,
-     "Clients that may be connected at a time to the same database.",
-     "0 means no limit but max_client_conn."},
+     "Maximum number of client connections per database.",
+     "0 means no separate limit."},
     {"max_login_connections", connections, IntType{&Config::max_login_connections, 0, 1000000}, "0", kReload,
-     "Clients that may be connected at a time without having logged in, over all workers.",
-     "One more takes the place of one that has been there for a second; if there is none, it is refused with SQLSTATE 53300. 0 "
-     "means as many as max_client_conn."},
+     "Maximum number of clients that are still logging in, across all workers.",
+     "At the limit, a new client replaces a client that has been logging in for at least a second. If no login has taken that long, "
+     "the new client is refused with SQLSTATE 53300. 0 means the value of max_client_conn."},
     {"max_login_connections_per_address", connections, IntType{&Config::max_login_connections_per_address, 0, 1000000}, "0", kReload,
-     "Those of them that may come from the same address, or the same /64 network of IPv6.",
-     "0 means no limit of its own. To others, all who are behind a proxy or a NAT have one address: it has to do for all of them when "
-     "they come back at once. Nobody gives way to another here: a place is free when its client has logged in or gone, or after "
-     "authentication_timeout."},
+     "Maximum number of clients that are still logging in, per IPv4 address or IPv6 /64 network.",
+     "Further clients are refused until a login ends or reaches authentication_timeout. Clients behind a NAT or proxy share one "
+     "address, so set the limit high enough for all of them to reconnect at once. 0 means no separate limit."},
     {"proxy_protocol_networks", connections, ListType{&Config::proxy_protocol_networks, ListKind::networks}, "", kGuardedReload,
-     "Addresses and networks of the proxies that say whose connection they pass on, such as '10.0.0.5, 10.1.0.0/24'.",
-     "Whoever connects from there has to begin with a PROXY protocol header, version 1 or 2, and is then a client from the address in it. "
-     "See 'Behind a proxy' in CLIENT_RULES.md."},
+     "Addresses and networks of trusted proxies, such as '10.0.0.5, 10.1.0.0/24'.",
+     "Connections from these proxies must begin with a PROXY protocol header (version 1 or 2), which gives the client's address. "
+     "See 'Behind a proxy' in SECURITY.md."},
 
     // --- Pooling ---
     {"num_init_children", pooling, IntType{&Config::num_init_children, 1, 1024, available_cpus}, "auto", kRestart,
-     "Worker processes.",
-     "A worker serves any number of clients, unlike one of pgpool-II's, so this is about processor cores: 'auto' is one per "
-     "core pgbalancer may use. "
-     "All workers together hold at most num_init_children x max_pool server connections."},
+     "Number of worker processes.",
+     "Unlike in pgpool-II, each worker serves many clients. 'auto' starts one worker per available CPU core."},
     {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, "32", kRestart,
-     "Server connections one worker may hold, over all nodes together.",
-     "Keep num_init_children x max_pool below the servers' max_connections."},
+     "Maximum number of server connections per worker, for all nodes together.",
+     "All workers together hold at most num_init_children x max_pool connections. Keep that total below the servers' "
+     "max_connections."},
     {"io_uring", pooling, choice<&Config::io_uring>(kUseOfRing), "auto", kReload,
-     "Whether a worker reads from many clients and servers in one system call, and sends to them in one.",
-     "With auto it does where the kernel allows that, which many containers forbid; the log says at the start which it is. It saves "
-     "processor time and changes nothing else."},
+     "Whether workers use io_uring, which saves CPU time by batching reads and writes.",
+     "With auto, workers use io_uring if the kernel allows it; many containers do not. At startup, the log shows whether io_uring "
+     "is in use."},
     {"pool_mode", pooling, choice<&Config::pool_mode>(kPoolModes), "transaction", kReload,
-     "When a client's server connection goes back to the pool: after each transaction, or when the client leaves.",
-     "In transaction mode, what would tie a client to its server connection (LISTEN, temporary tables, advisory locks...) is "
-     "noticed and keeps the connection with that client for as long as needed. A change applies to new clients."},
+     "When a server connection returns to the pool: after each transaction, or at the end of the session.",
+     "In transaction mode, a session stays pinned to its connection while it uses LISTEN, temporary tables, advisory locks or "
+     "similar state. A change applies only to clients that connect afterwards."},
     {"database_pool_mode", pooling, PoolModesType{&Config::database_pool_mode, kPoolModes}, "", kReload,
-     "Pool mode of single databases, such as 'reports:session, shop:transaction'.",
-     "Names are compared exactly. One that holds a comma or a double quote is written in double quotes."},
+     "Pool mode for individual databases, such as 'reports:session, shop:transaction'.",
+     "Database names must match exactly; patterns are not supported."},
     {"user_pool_mode", pooling, PoolModesType{&Config::user_pool_mode, kPoolModes}, "", kReload,
-     "Pool mode of single users, such as 'batch:session'.",
-     "Takes precedence over database_pool_mode."},
+     "Pool mode for individual users, such as 'batch:session'.",
+     "This list overrides database_pool_mode."},
 
     // --- Backends ---
     {kBackendHostname, backends, TextType{&BackendConfig::hostname, TextKind::host}, "", kGuardedReload,
-     "Host name or address of PostgreSQL server N.",
-     "A value that starts with '/' is the directory of the server's Unix-domain socket, the cheapest way to a server on this "
-     "machine: it saves a tenth of pgbalancer's processor time. The rules for \"local\" in pg_hba.conf apply there. A node exists when this is set. A reload can add, remove and move nodes: 16 more than at the start."},
+     "Host name or address of the PostgreSQL server that is node N.",
+     "Setting this parameter creates the node. A value that starts with '/' is the directory of the server's Unix-domain socket. A "
+     "socket uses less CPU time than TCP, and the server applies its local rules from pg_hba.conf. A reload can remove nodes, move "
+     "nodes, and add up to 16 nodes beyond the number at startup."},
     {kBackendPort, backends, PortType{&BackendConfig::port}, "5432", kGuardedReload,
-     "Port of server N."},
+     "Port of node N."},
     {"backend_replication_hostname", backends, TextType{&BackendConfig::replication_hostname, TextKind::host}, "", kGuardedReload,
-     "Host name or address of server N for the other servers, where backend_hostnameN leads there from this machine only.",
-     "Standbys receive from it, and follow_primary_command and recovery_command get it as %H. Empty: backend_hostnameN."},
+     "Host name or address at which the other servers reach node N.",
+     "Set this parameter if backend_hostnameN works only on this machine. Standbys replicate from this address; "
+     "follow_primary_command and recovery_command receive it as %H. Empty means backend_hostnameN."},
     {"backend_replication_port", backends, IntType{&BackendConfig::replication_port, 0, 65535}, "0", kGuardedReload,
-     "Port of server N for the other servers.",
+     "Port at which the other servers reach node N.",
      "0 means backend_portN."},
     {"backend_weight", backends, RealType{&BackendConfig::weight, 0, 1000000}, "1", kReload,
-     "Share of the reads that server N gets, relative to the other servers' weights.",
-     "0 means none."},
+     "Share of reads that node N receives, relative to the weights of the other nodes.",
+     "0 means no reads."},
     {"backend_data_directory", backends, TextType{&BackendConfig::data_directory, TextKind::plain}, "", kGuardedReload,
-     "Data directory of server N, on that server's machine.",
-     "Only needed by what works on the server's files."},
+     "Data directory of node N, on that node's machine.",
+     "Only commands that work on the server's files, such as recovery_command, need this path."},
     {"backend_flag", backends, BackendFlagsType{kBackendFlags}, "ALLOW_TO_FAILOVER", kReload,
-     "What may be done with server N: ALLOW_TO_FAILOVER or DISALLOW_TO_FAILOVER, and ALWAYS_PRIMARY, joined by '|'.",
-     "ALWAYS_PRIMARY names the primary whatever the server says about itself; only one node may have it."},
+     "Failover flags of node N, joined by '|'.",
+     "A node with DISALLOW_TO_FAILOVER is promoted only on request, and is not replaced when it is the primary. "
+     "ALWAYS_PRIMARY treats the node as the primary, whatever the server reports. Only one node can be ALWAYS_PRIMARY."},
     {"backend_application_name", backends, TextType{&BackendConfig::application_name, TextKind::plain}, "", kGuardedReload,
-     "Name server N uses in its primary_conninfo when it is a standby.",
+     "The application_name in the primary_conninfo of node N.",
      "Empty means 'serverN'."},
     {"backend_tags", backends, TagsType{&BackendConfig::tags}, "", kReload,
-     "Notes on server N, as in 'nofailover, region=eu': a name alone means true.",
-     "nofailover: it is not promoted, unless by name and force. noloadbalance: reads go to others, as with a weight of 0. "
-     "nosync: it is not to be a synchronous standby; while commits wait for it all the same, none of them is given up for this. "
-     "These and clonefrom are true or false; they and all others are shown to who asks."},
+     "Tags of node N, such as 'nofailover, region=eu'.",
+     "A tag written without a value has the value true. A node with nofailover is promoted only with --force. The tag noloadbalance "
+     "acts like a weight of 0. The tag nosync marks a node that should not be a synchronous standby; also leave that node out of "
+     "synchronous_standby_names. The tags nofailover, noloadbalance, nosync and clonefrom must be true or false. Other tags are "
+     "only displayed."},
     {"backend_sslmode", backends, choice<&BackendConfig::sslmode>(kSslModes), "allow", kGuardedReload,
-     "How connections to server N are encrypted.",
-     "This and the next four are as the parameters without a number say, unless set."},
+     "Overrides backend_sslmode for node N."},
     {"backend_ssl_ca_cert", backends, TextType{&BackendConfig::ssl_ca_cert, TextKind::authorities}, "", kGuardedReload,
-     "File with the certificates that vouch for server N's."},
+     "Overrides backend_ssl_ca_cert for node N."},
     {"backend_ssl_crl_file", backends, TextType{&BackendConfig::ssl_crl_file, TextKind::path}, "", kGuardedReload,
-     "File with certificates that are revoked, one of which server N may have."},
+     "Overrides backend_ssl_crl_file for node N."},
     {"backend_ssl_cert", backends, TextType{&BackendConfig::ssl_cert, TextKind::path}, "", kGuardedReload,
-     "File with the certificate that is shown to server N."},
+     "Overrides backend_ssl_cert for node N."},
     {"backend_ssl_key", backends, TextType{&BackendConfig::ssl_key, TextKind::path}, "", kGuardedReload,
-     "File with the key of backend_ssl_certN."},
+     "Overrides backend_ssl_key for node N."},
     {"health_check_period", backends, seconds(&BackendConfig::health_check_period, 100ms, 1h), "2s", kReload,
-     "Pause between two checks of server N.",
-     "This and the next six are as the parameters without a number say, unless set."},
+     "Overrides health_check_period for node N."},
     {"health_check_timeout", backends, seconds(&BackendConfig::health_check_timeout, 100ms, 1h), "5s", kReload,
-     "A check of server N that takes longer has failed."},
+     "Overrides health_check_timeout for node N."},
     {"health_check_max_retries", backends, IntType{&BackendConfig::health_check_max_retries, 0, 1000}, "0", kReload,
-     "Failed checks that are repeated before server N is considered down."},
+     "Overrides health_check_max_retries for node N."},
     {"health_check_retry_delay", backends, seconds(&BackendConfig::health_check_retry_delay, 0ms, 1h), "1s", kReload,
-     "Pause before a failed check of server N is repeated for the first time."},
+     "Overrides health_check_retry_delay for node N."},
     {"health_check_user", backends, TextType{&BackendConfig::health_check_user, TextKind::plain}, "", kGuardedReload,
-     "User the checks of server N log in as."},
+     "Overrides health_check_user for node N."},
     {"health_check_password", backends, TextType{&BackendConfig::health_check_password, TextKind::secret}, "", kGuardedReload,
-     "Password of health_check_userN."},
+     "Overrides health_check_password for node N."},
     {"health_check_database", backends, TextType{&BackendConfig::health_check_database, TextKind::plain}, "postgres", kGuardedReload,
-     "Database the checks of server N connect to."},
+     "Overrides health_check_database for node N."},
 
     // --- Load balancing ---
     {"load_balance_mode", load_balancing, BoolType{&Config::load_balance_mode}, "on", kReload,
-     "Send reads to standbys too.",
-     "A read is a statement that is proven to change nothing and to be answered alike by every node. Off sends everything to "
-     "the primary, hints in statements aside. Clients in session mode are not balanced."},
+     "Sends reads to the standbys as well as to the primary.",
+     "When off, all statements without a routing hint go to the primary. Clients in session mode are not load balanced. See "
+     "ROUTING.md."},
     {"load_balance_policy", load_balancing, choice<&Config::load_balance_policy>(kLoadBalancePolicies), "random", kReload,
-     "How a node is chosen among those that may serve a read: by chance, or the one with the fewest connections in use.",
-     "Both go by backend_weightN. Connections in use are counted per worker."},
+     "How pgbalancer chooses the node for a read: at random, or by the fewest connections in use.",
+     "Both policies respect backend_weightN. With least-connections, each worker counts only its own server connections."},
     {"statement_level_load_balance", load_balancing, BoolType{&Config::statement_level_load_balance}, "off", kReload,
-     "Choose a node for every statement instead of once per session.",
-     "A transaction's reads stay on one node either way."},
+     "Chooses the node for reads for each statement, instead of once per session.",
+     "The reads of a transaction always stay on one node."},
     {"disable_load_balance_on_write", load_balancing, choice<&Config::disable_load_balance_on_write>(kDisableOnWrite), "transaction", kReload,
-     "Which reads of a session that has written go to the primary: those in the same transaction, those in all further "
-     "transactions it begins (trans_transaction), or all (always).",
-     "off is the same as transaction: what is not committed yet is on no standby."},
+     "Which reads go to the primary after a session has written.",
+     "With transaction or off, the remaining reads of the writing transaction go to the primary. With trans_transaction, reads in "
+     "later explicit transactions also go to the primary. With always, all later reads of the session go to the primary."},
     {"read_your_writes", load_balancing, choice<&Config::read_your_writes>(kReadYourWrites), "table", kReload,
-     "What a standby must show before it serves a read: the last commit of each table that the read uses, by any session of this "
-     "pgbalancer (table); every commit of this session (session); every commit of any session (global); or nothing (off).",
-     "A standby is used when it is known to have replayed that much, else the primary is. That takes sr_check_period and "
-     "sr_check_user; without them a session that has written reads from the primary. Writes that bypass pgbalancer are not seen."},
+     "Which commits a standby must have replayed before it serves a read.",
+     "With table, the standby needs all commits that changed the tables being read. With session, the standby needs the commits of "
+     "the reading session. With global, the standby needs the commits of all sessions. With off, reads can be stale. If no standby "
+     "qualifies, the read goes to the primary. Writes that bypass pgbalancer are not tracked. Without replication checks "
+     "(sr_check_period, sr_check_user), all reads of a session go to the primary after its first write."},
     {"read_only_function_list", load_balancing, PatternsType{&Config::read_only_function_list, PatternKind::names}, "", kReload,
-     "Functions that write nothing, whatever the catalog says: a statement that calls no others of the users' own may go to a standby.",
-     "Names as statements write them, with or without schema. Once it is set, statements that call other users' functions go "
-     "to the primary. Of PostgreSQL's own functions it is known what they do."},
+     "Functions that pgbalancer treats as read-only, whatever the catalog says.",
+     "Write each name as it appears in your statements, with or without a schema. If this list is set, calls of other user-defined "
+     "functions go to the primary."},
     {"write_function_list", load_balancing, PatternsType{&Config::write_function_list, PatternKind::names}, "", kReload,
-     "Functions that write: what calls them goes to the primary.",
-     "Volatile functions need not be listed; the catalog tells. This list is stronger than read_only_function_list."},
+     "Functions whose calls always go to the primary.",
+     "Calls of volatile functions go to the primary without being listed. This list overrides read_only_function_list."},
     {"primary_routing_query_pattern_list", load_balancing, PatternsType{&Config::primary_routing_query_pattern_list, PatternKind::queries}, "", kReload,
-     "Queries that go to the primary.",
-     "Without regard to case. A semicolon inside a pattern is written '\\;'; whether a query ends in one does not matter. Costs "
-     "time for every read."},
+     "Queries that always go to the primary.",
+     "Matching ignores case and a final semicolon. Write a semicolon inside a pattern as '\\;'. Each read is compared with these "
+     "patterns, which costs CPU time."},
     {"user_redirect_preference_list", load_balancing, RedirectsType{&Config::user_redirect_preference_list}, "", kReload,
-     "Where the reads of some users go, such as 'postgres:primary, report.*:standby, batch:1(0.5)'.",
-     "The ratio says how many of the choices are made so, the rest falls to the other nodes. The first that matches counts. "
-     "A change applies to new clients."},
+     "Preferred nodes for the reads of certain users, such as 'report.*:standby, batch:1(0.5)'.",
+     "The first matching entry applies. A ratio such as 0.5 is the share of reads for the preferred node; the other nodes get the "
+     "rest. A change applies only to clients that connect afterwards."},
     {"database_redirect_preference_list", load_balancing, RedirectsType{&Config::database_redirect_preference_list}, "", kReload,
-     "Where reads in some databases go.",
-     "Takes precedence over user_redirect_preference_list. A change applies to new clients."},
+     "Preferred nodes for the reads in certain databases.",
+     "This list overrides user_redirect_preference_list. A change applies only to clients that connect afterwards."},
     {"app_name_redirect_preference_list", load_balancing, RedirectsType{&Config::app_name_redirect_preference_list}, "", kReload,
-     "Where the reads of some applications go, by the application_name they connect with.",
-     "Takes precedence over database_redirect_preference_list. A name that is set later does not count. A change applies to new "
-     "clients."},
+     "Preferred nodes for reads, by the application_name that the client sends at login.",
+     "This list overrides database_redirect_preference_list. A change applies only to clients that connect afterwards."},
     {"delay_threshold", load_balancing, BytesType{&Config::delay_threshold}, "0", kReload,
-     "A standby that is further behind the primary gets no reads.",
-     "In bytes of write-ahead log, or with a unit of kB, MB, GB or TB. 0 means any distance will do."},
+     "Maximum replication lag, in bytes of WAL, at which a standby still receives reads.",
+     "0 means no limit."},
     {"delay_threshold_by_time", load_balancing, milliseconds(&Config::delay_threshold_by_time, 0ms, kLongest), "0", kReload,
-     "A standby that is further behind the primary gets no reads.",
-     "0 means any delay will do."},
+     "Maximum replication lag, as a time, at which a standby still receives reads.",
+     "0 means no limit."},
     {"prefer_lower_delay_standby", load_balancing, BoolType{&Config::prefer_lower_delay_standby}, "off", kReload,
-     "Where the chosen standby is behind by more than a delay_threshold, take the one that is least behind instead of the "
-     "primary."},
+     "Prefers the standby with the least lag when the chosen standby lags too much.",
+     "The lag limits are delay_threshold and delay_threshold_by_time. When off, the reads for a lagging standby go to the primary."},
 
     // --- Time-outs ---
     {"connect_timeout", timeouts, milliseconds(&Config::connect_timeout, 0ms, kLongest), "10s", kReload,
-     "How long connecting to a server may take, login included.",
+     "Maximum time to connect and log in to a server.",
      "0 means no limit."},
     {"child_response_timeout", timeouts, seconds(&Config::child_response_timeout, 0ms, 24h), "10s", kReload,
-     "How long a process of pgbalancer may stand still before the supervisor kills and replaces it.",
-     "The clients of a worker that is killed lose their connections. Less than 3 s counts as 3 s. 0 means never, for a "
-     "debugger; the log and health still name the process."},
+     "Maximum time that a pgbalancer process may be unresponsive before it is killed and replaced.",
+     "The clients of a killed worker lose their connections. Values below 3s count as 3s. With 0, an unresponsive process is "
+     "reported but not killed, which is useful for debugging."},
     {"authentication_timeout", timeouts, seconds(&Config::authentication_timeout, 0ms, kLongest), "1min", kReload,
-     "How long a client may take to log in.",
+     "Maximum time for a client to log in.",
      "0 means no limit."},
     {"query_wait_timeout", timeouts, seconds(&Config::query_wait_timeout, 0ms, kLongest), "2min", kReload,
-     "How long a client waits for a server connection to become free before it gets an error.",
+     "Maximum time that a client waits for a free server connection before it gets an error.",
      "0 means no limit."},
     {"client_idle_limit", timeouts, seconds(&Config::client_idle_limit, 0ms, kLongest), "0", kReload,
-     "A client that is idle outside a transaction for longer is disconnected.",
-     "0 means never."},
+     "Disconnects a client that is idle outside a transaction for longer than this time.",
+     "0 means no limit."},
     {"idle_transaction_timeout", timeouts, seconds(&Config::idle_transaction_timeout, 0ms, kLongest), "0", kReload,
-     "A client that is idle inside a transaction for longer is disconnected and the transaction rolled back.",
-     "0 means never. A transaction counts from its BEGIN, even when no server has been asked yet. So does a COPY, a batch without "
-     "its Sync, or a message of which only the beginning has come."},
+     "Disconnects a client that is idle inside a transaction for longer than this time.",
+     "The transaction is rolled back. The limit applies from BEGIN on, even if the transaction has no server connection yet. The "
+     "limit also covers an unfinished COPY, batch or protocol message. 0 means no limit."},
     {"connection_life_time", timeouts, seconds(&Config::connection_life_time, 0ms, kLongest), "0", kReload,
-     "A server connection that no client has used for longer is closed.",
-     "0 means never."},
+     "Closes a server connection that has been unused for longer than this time.",
+     "0 means no limit."},
     {"connection_max_age", timeouts, seconds(&Config::connection_max_age, 0ms, kLongest), "0", kReload,
-     "A server connection that was opened longer ago is closed as soon as no client uses it.",
-     "0 means never. Each has an age of its own, between three quarters of this and all of it, so that those that were opened "
-     "together do not end together. While the primary refuses new connections for a role, those that its open sessions need stay."},
+     "Closes a server connection that is older than this time, once no client uses it.",
+     "Connections expire at 75% to 100% of this age, so they do not all close together. If the primary refuses new logins for a "
+     "role, that role's open sessions keep their server connections. 0 means no limit."},
 
     // --- Authentication ---
     {"enable_pool_hba", authentication, BoolType{&Config::enable_pool_hba}, "off", kGuardedReload,
-     "Decide by the rules of pool_hba_file who may connect and how.",
-     "When off, client_auth_method holds for everyone."},
+     "Uses the rules in pool_hba_file to decide which clients may connect and how they authenticate."},
     {"pool_hba_file", authentication, TextType{&Config::pool_hba_file, TextKind::path}, "", kGuardedReload,
-     "File with the rules for clients, in the format of pg_hba.conf.",
-     "Required with enable_pool_hba."},
+     "File with the client rules, in the format of pg_hba.conf.",
+     "This file is required if enable_pool_hba is on."},
     {"pool_ident_file", authentication, TextType{&Config::pool_ident_file, TextKind::path}, "", kGuardedReload,
-     "File with the maps that rules name by map=, in the format of pg_ident.conf.",
-     "When empty, pool_ident.conf beside pool_hba_file."},
+     "File with the user name maps for client rules, in the format of pg_ident.conf.",
+     "Empty means pool_ident.conf in the directory of pool_hba_file."},
     {"pool_passwd", authentication, TextType{&Config::pool_passwd, TextKind::path}, "", kGuardedReload,
-     "File with the users' secrets, one 'user:secret' per line.",
-     "A secret is a password written TEXTpassword, an md5 hash, or a SCRAM-SHA-256 verifier as in pg_authid. Nobody without a "
-     "line gets in, except by trust and by auth_query. A user's name ends at the first colon."},
+     "File with the passwords of users, one 'user:secret' per line.",
+     "A secret is a SCRAM-SHA-256 verifier, an md5 hash, or TEXT followed by the password. The user name ends at the first colon. "
+     "For users that this file does not list, auth_query can supply the password. See 'Authentication' in SECURITY.md."},
     {"auth_user", authentication, TextType{&Config::auth_user, TextKind::plain}, "", kGuardedReload,
-     "User that asks the servers for the passwords of clients whose users have no line in pool_passwd.",
-     "Empty: nobody asks. See 'Passwords from the servers' in LOGINS.md for what it needs to be allowed."},
+     "User that runs auth_query to look up passwords that are not in pool_passwd.",
+     "If empty, pgbalancer does not run auth_query. See 'Passwords from the servers' in SECURITY.md."},
     {"auth_password", authentication, TextType{&Config::auth_password, TextKind::secret}, "", kGuardedReload,
      "Password of auth_user."},
     {"auth_database", authentication, TextType{&Config::auth_database, TextKind::plain}, "postgres", kGuardedReload,
-     "Database that auth_user connects to.",
-     "Empty: the one that the client wants to connect to, which may then have users of its own."},
+     "Database in which auth_query runs.",
+     "Empty means the database that the client requests."},
     {"auth_query", authentication, TextType{&Config::auth_query, TextKind::plain},
      "SELECT rolname, CASE WHEN rolvaliduntil < pg_catalog.now() THEN NULL ELSE rolpassword END, rolcanlogin "
      "FROM pg_catalog.pg_authid WHERE rolname = $1", kGuardedReload,
-     "What auth_user asks; $1 is the client's user.",
-     "The answer is one row: the user's name, its password as in pg_authid (null: there is none, or it has expired), and, if "
-     "there is a third column, whether it may log in. Names outside pg_catalog must be written with their schema."},
+     "Query that looks up the password of the user $1.",
+     "The query returns one row with the user name and the password as stored in pg_authid. A null password means that the user has "
+     "no password or that it has expired. An optional third column says whether the user may log in. In the query, tables and "
+     "functions outside pg_catalog must be written with their schema."},
     {"login_failure_delay", authentication, milliseconds(&Config::login_failure_delay, 0ms, 60s), "2s", kReload,
-     "How late a client may be told that its password is wrong.",
-     "Up to ten such failures in a minute from one address are told at once, each further one 100 ms later. Who has the right "
-     "password does not wait. 0 means always at once."},
+     "Maximum delay before pgbalancer reports a wrong password to a client.",
+     "The first ten failures per minute from an address are reported at once. Each further failure adds 100 ms to the delay. "
+     "Correct passwords are never delayed. 0 disables the delay."},
     {"client_auth_method", authentication, choice<&Config::client_auth_method>(kClientAuthMethods), "scram-sha-256", kGuardedReload,
-     "How clients prove who they are when enable_pool_hba is off.",
-     "With trust, clients are believed if they come from this machine (loopback or Unix-domain socket); others only if "
-     "allow_trust_remote is on."},
+     "How clients authenticate when enable_pool_hba is off.",
+     "The method trust accepts only clients on this machine, unless allow_trust_remote is on."},
     {"allow_trust_remote", authentication, BoolType{&Config::allow_trust_remote}, "off", kGuardedReload,
-     "Let client_auth_method = trust also believe clients from other machines."},
+     "Lets clients on other machines log in when client_auth_method is trust."},
     {"server_user_map", authentication, ServerUsersType{&Config::server_user_map}, "", kGuardedReload,
-     "Whom clients are at the servers, where that is not the user they log in as: 'alice:reports, shop:all:shop_app' is "
-     "alice as reports, and everybody else in the database shop as shop_app.",
-     "Each is user:server_user or database:user:server_user; the first that fits counts. A name that holds a comma, a colon or a "
-     "double quote, or is 'all', is written in double quotes. The server user's password is the one in pool_passwd. A change "
-     "applies to new clients. See 'Another user at the servers' in LOGINS.md."},
+     "Maps the user of a client to a different user on the servers.",
+     "With 'alice:reports, shop:all:shop_app', alice becomes reports, and all other users of database shop become shop_app. The "
+     "first matching entry applies. Double-quote a name that contains a colon or is 'all'. The server user's password comes from "
+     "pool_passwd. A change applies only to clients that connect afterwards. See 'Another user at the servers' in SECURITY.md."},
 
     {"password_command", authentication, TextType{&Config::password_command, TextKind::command}, "", kGuardedReload,
-     "Command that prints the password for logins at the servers, such as a token of a cloud's identity service.",
-     "%u, %h, %p and %d stand for the user, the server's host and port, and the database; write %% for a percent sign. It may take "
-     "as long as connect_timeout. Empty: none is run. See 'Passwords that expire' in LOGINS.md."},
+     "Command that prints the password for a server login, such as a cloud access token.",
+     "%u, %h, %p and %d are the user, host, port and database; %% is a percent sign. The command must finish within "
+     "connect_timeout. See 'Passwords that expire' in SECURITY.md."},
     {"password_command_users", authentication, ListType{&Config::password_command_users, ListKind::names}, "", kGuardedReload,
-     "Server users whose passwords password_command prints; those of others are in pool_passwd.",
-     "Empty: all, except pgbalancer's own where a parameter such as health_check_password is set."},
+     "Server users whose passwords come from password_command.",
+     "Empty means all users, except users whose password is set in a parameter such as health_check_password."},
     {"password_command_lifetime", authentication, seconds(&Config::password_command_lifetime, 0ms, kLongest), "10min", kReload,
-     "How long new server connections use what password_command has printed before it is run again.",
-     "Less than the password is valid. 0: it is run for each login."},
+     "How long pgbalancer reuses a password from password_command.",
+     "Choose a time shorter than the password's validity. 0 runs the command for every login."},
 
     // --- Behaviour ---
     {"application_name_add_host", behaviour, BoolType{&Config::application_name_add_host}, "off", kReload,
-     "Put the client's address and port behind the application_name that it logs in with, as in 'psql - 192.0.2.7:50123'.",
-     "So that pg_stat_activity and the server's log tell who it is. What SET makes of it later stays as it is. Costs a short query "
-     "whenever a server connection goes to another client, and in session mode one connection for each login. See 'Who is seen at "
-     "the server' in DIFFERENCES.md. A change applies to new clients."},
+     "Appends the client's address and port to its application_name at login, as in 'psql - 192.0.2.7:50123'.",
+     "The address then appears in pg_stat_activity and the server log. pgbalancer does not append the address to a name that the "
+     "client sets later with SET. When on, pgbalancer runs a short extra query whenever a server connection passes to another "
+     "client. In session mode, each login then needs a new server connection. A change applies only to clients that connect "
+     "afterwards."},
     {"lazy_begin", behaviour, BoolType{&Config::lazy_begin}, "on", kReload,
-     "Answer BEGIN at once and send it with the transaction's first statement.",
-     "A client that thinks after BEGIN then occupies no server connection. The one difference: now() in that transaction is "
-     "the time of its first statement."},
+     "Answers BEGIN at once, and sends it to the server with the transaction's first statement.",
+     "A client that pauses after BEGIN then holds no server connection. When on, now() returns the time of the first statement, not "
+     "the time of BEGIN."},
     {"sequence_pin", behaviour, BoolType{&Config::sequence_pin}, "on", kReload,
-     "Keep the server connection with a client that has moved a sequence, once its application has asked for currval or "
-     "lastval.",
-     "An application is who starts with the same settings, such as application_name. If others wait, the connection is given "
-     "up, and pgbalancer remembers the numbers. Turn it off if none asks for them in a later transaction than the one that "
-     "moved the sequence."},
+     "Pins a session that has advanced a sequence, if its application uses currval or lastval.",
+     "Applications are recognized by their startup settings, such as application_name. If other clients wait for a server "
+     "connection, pgbalancer saves the session's sequence values and unpins the session. Turn this parameter off if clients call "
+     "currval and lastval only in the transaction that advanced the sequence."},
     {"stateless_function_list", behaviour, PatternsType{&Config::stateless_function_list, PatternKind::names}, "", kReload,
-     "Functions that leave nothing in a session, although their texts do not show it. No probe follows their calls.",
-     "Names with or without schema. This is for functions with dynamic SQL, or in other languages than SQL and PL/pgSQL; SHOW "
-     "POOL_PROBES names them. If a listed function does change a setting, take a session lock or create a temporary table, other "
-     "sessions meet that. Clients must not ask currval() or lastval() for the values that a listed function draws."},
+     "Functions that you declare to leave no session state, so that no probe follows their calls.",
+     "A probe is an extra query that checks for session state. SHOW POOL_PROBES lists the functions that cause probes, such as "
+     "functions with dynamic SQL. Write names with or without a schema. If a listed function does leave a setting, lock or "
+     "temporary table, that state leaks to other sessions. Do not use currval or lastval for sequences that a listed function "
+     "advances."},
     {"prepared_statement_cache_size", behaviour, IntType{&Config::prepared_statement_cache_size, 1, 65536}, "256", kReload,
-     "Prepared statements kept on one server connection; the least recently used goes first.",
-     "Clients may prepare any number: what is not on the connection they get is prepared again there. A change applies to "
-     "new server connections."},
+     "Maximum number of prepared statements kept on each server connection.",
+     "The least recently used statement is dropped first, and is prepared again when needed. A change applies only to new server "
+     "connections."},
     {"statement_cache_size", behaviour, IntType{&Config::statement_cache_size, 16, 10000000}, "10000", kRestart,
-     "Statements a worker remembers the analysis of."},
+     "Number of analyzed statements that each worker caches."},
     {"relcache_expire", behaviour, seconds(&Config::relcache_expire, 0ms, kLongest), "60s", kReload,
-     "What was read from the system catalogs is read again after this time, if the database is in use.",
-     "After DDL through pgbalancer, that database's catalog is read again without waiting for this time. This parameter is for DDL that "
-     "bypasses pgbalancer, or that a function runs without its text showing it. 0 means never. A changed function, trigger, view or policy is "
-     "noticed within ten seconds, whatever this value is."},
+     "How long pgbalancer caches system catalog information.",
+     "DDL that bypasses pgbalancer or runs inside a function is noticed when the cache expires. All other DDL refreshes the cache "
+     "without this wait. Changed functions, triggers, views and policies are always noticed within ten seconds. 0 disables the "
+     "expiry."},
 };
 // clang-format on
 

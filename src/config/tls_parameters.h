@@ -33,59 +33,61 @@ inline constexpr Word kTlsVersions[] = {
 inline constexpr Parameter kTls[] = {
     // --- TLS ---
     {"ssl", encryption, choice<&Config::ssl>(kClientEncryption), "off", kGuardedReload,
-     "TLS towards clients: off, on (each client decides), require, or verify-ca (clients need a certificate of ssl_ca_cert).",
-     "On Unix-domain sockets there is none, nor is it required there. Requests to cancel a statement are taken either way. "
-     "doc/TLS.md has more."},
+     "Whether clients use TLS.",
+     "With on, each client chooses. With require, clients must use TLS. With verify-ca, clients also need a certificate signed by "
+     "ssl_ca_cert. Unix-domain sockets and cancel requests never need TLS. See 'TLS' in SECURITY.md."},
     {"ssl_cert", encryption, TextType{&Config::ssl_cert, TextKind::path}, "", kGuardedReload,
-     "Certificate that clients are shown, followed by its chain (PEM).",
-     "This and the next files are read again on each reload. A file that cannot be used keeps what it had before, and the "
-     "others are taken over."},
+     "Certificate that pgbalancer presents to clients, followed by its chain (PEM).",
+     "A reload rereads all TLS files. If a file is unusable, its previous contents stay in effect."},
     {"ssl_key", encryption, TextType{&Config::ssl_key, TextKind::path}, "", kGuardedReload,
-     "Private key of ssl_cert (PEM).",
-     "Only its owner may have access, or root's group if it is root's, as with PostgreSQL."},
+     "Private key for ssl_cert (PEM).",
+     "Only the file's owner may have access. If root owns the file, its group may also read it."},
     {"ssl_passphrase_command", encryption, TextType{&Config::ssl_passphrase_command, TextKind::command}, "", kGuardedRestart,
-     "Command that writes the passphrase of ssl_key to its standard output.",
-     "It is run once, at the start, and only if the key is encrypted. %p stands for a question to whoever is asked."},
+     "Command that prints the passphrase of ssl_key.",
+     "The command runs once at startup, if the key is encrypted. %p is replaced by a prompt."},
     {"ssl_ca_cert", encryption, TextType{&Config::ssl_ca_cert, TextKind::path}, "", kGuardedReload,
-     "Certificate authorities (PEM) whose certificates clients can identify themselves with.",
-     "Empty means that clients are not asked for one. Others than these are good for nothing, but no obstacle unless ssl is verify-ca."},
+     "Certificate authorities that verify client certificates (PEM).",
+     "If empty, pgbalancer does not request client certificates. A certificate from another authority is ignored, or refused if ssl "
+     "is verify-ca."},
     {"ssl_crl_file", encryption, TextType{&Config::ssl_crl_file, TextKind::path}, "", kGuardedReload,
-     "Lists of client certificates that are revoked (PEM), one for each authority of ssl_ca_cert."},
+     "Revocation lists for client certificates (PEM), one for each authority in ssl_ca_cert."},
     {"ssl_min_protocol_version", encryption, choice<&Config::ssl_min_protocol_version>(kTlsVersions), "TLSv1.2", kGuardedReload,
-     "The lowest version of TLS that clients may use."},
+     "Oldest TLS version that clients may use."},
     {"ssl_ciphers", encryption, TextType{&Config::ssl_ciphers, TextKind::plain}, "HIGH:!aNULL:!kRSA", kGuardedReload,
-     "Ciphers for TLS 1.2, as in ciphers(1).",
-     "Empty leaves it to the system's openssl.cnf, in this and the next three."},
+     "Ciphers for TLS 1.2, in OpenSSL's syntax.",
+     "Empty means the system default."},
     {"ssl_tls13_ciphers", encryption, TextType{&Config::ssl_tls13_ciphers, TextKind::plain}, "", kGuardedReload,
-     "Cipher suites for TLS 1.3, separated by colons."},
+     "Cipher suites for TLS 1.3, separated by colons.",
+     "Empty means the system default."},
     {"ssl_ecdh_curve", encryption, TextType{&Config::ssl_ecdh_curve, TextKind::plain}, "X25519:prime256v1", kGuardedReload,
-     "Groups for the key exchange, separated by colons, the best first.",
-     "These two take a tenth of the time that P-384 takes."},
+     "Key exchange groups in order of preference, separated by colons.",
+     "The default groups are much faster than P-384. Empty means the system default."},
     {"ssl_dh_params_file", encryption, TextType{&Config::ssl_dh_params_file, TextKind::path}, "", kGuardedReload,
-     "Parameters (PEM) for clients with TLS 1.2 that know no elliptic curves.",
-     "Empty means that such clients are refused."},
+     "Diffie-Hellman parameters (PEM) for TLS 1.2 clients that do not support elliptic curves.",
+     "If empty, clients without elliptic curves are refused."},
     {"ssl_prefer_server_ciphers", encryption, BoolType{&Config::ssl_prefer_server_ciphers}, "on", kGuardedReload,
-     "Choose by the order given here, not by the client's."},
+     "Uses pgbalancer's order of cipher preference instead of the client's."},
     {"ssl_ktls", encryption, BoolType{&Config::ssl_ktls}, "off", kGuardedReload,
-     "Leave encryption to the kernel once a client has connected, so that it needs no more memory than a plain one, and can change workers.",
-     "Takes OpenSSL 3.5.7 and the kernel's module tls. Without them, and for ciphers that the kernel does not have, OpenSSL goes on. "
-     "doc/TLS.md has more."},
+     "Lets the kernel encrypt client connections.",
+     "Kernel TLS saves memory and lets TLS clients move between workers. Kernel TLS needs OpenSSL 3.5.7 or later, the kernel module "
+     "tls, and a cipher that the kernel supports. If a requirement is not met, OpenSSL encrypts the connection."},
     {"backend_sslmode", encryption, choice<&Config::backend_sslmode>(kSslModes), "allow", kGuardedReload,
-     "How connections to servers are encrypted, with the meaning of libpq's sslmode.",
-     "allow: only where the server insists on it. prefer: where it can. require: always, without looking whom the certificate "
-     "names. verify-ca: only if backend_ssl_ca_cert vouches for the certificate; verify-full: and if it names backend_hostnameN. "
-     "Sessions, health checks and operations all connect like this; a Unix-domain socket is never encrypted."},
+     "Whether connections to the servers use TLS, like sslmode in libpq.",
+     "With allow, pgbalancer uses TLS only if the server demands it. With prefer, pgbalancer uses TLS if the server offers it. With "
+     "require, TLS is mandatory. The mode verify-ca also checks the certificate against backend_ssl_ca_cert. The mode verify-full "
+     "also checks that the certificate names backend_hostnameN. The mode applies to sessions, health checks and operations. "
+     "Unix-domain sockets are never encrypted."},
     {"backend_ssl_ca_cert", encryption, TextType{&Config::backend_ssl_ca_cert, TextKind::authorities}, "", kGuardedReload,
-     "File with the certificates that vouch for the servers', in PEM format.",
-     "If set, a certificate is also looked at with sslmode require, as libpq does. The word system stands for the "
-     "authorities that the operating system trusts, and takes verify-full."},
+     "Certificate authorities that verify the servers' certificates (PEM).",
+     "If this file is set, the mode require also verifies certificates. The value system selects the operating system's authorities "
+     "and needs verify-full."},
     {"backend_ssl_crl_file", encryption, TextType{&Config::backend_ssl_crl_file, TextKind::path}, "", kGuardedReload,
-     "File with certificates that are revoked, in PEM format."},
+     "Revocation lists for the servers' certificates (PEM)."},
     {"backend_ssl_cert", encryption, TextType{&Config::backend_ssl_cert, TextKind::path}, "", kGuardedReload,
-     "File with the certificate that servers are shown if they ask for one, in PEM format."},
+     "Client certificate that pgbalancer presents to the servers (PEM)."},
     {"backend_ssl_key", encryption, TextType{&Config::backend_ssl_key, TextKind::path}, "", kGuardedReload,
-     "File with the key of backend_ssl_cert, in PEM format.",
-     "Only its owner may have access to it; to one of root's, also its group may."},
+     "Private key for backend_ssl_cert (PEM).",
+     "The file needs the same permissions as ssl_key."},
 };
 // clang-format on
 

@@ -66,10 +66,10 @@ class WatchdogCheck : SettingCheck {
         }
         if (std::ranges::all_of(config_.peers, [](const PeerConfig &peer) { return peer.hostname.empty(); })) {
             fail("use_watchdog",
-                 "use_watchdog needs to know the pgbalancers: set hostname0 and so on, also for this one");
+                 "use_watchdog needs the list of pgbalancers, including this one: set hostname0, hostname1 and so on");
         } else if (number < 0) {
-            fail("use_watchdog",
-                 "which hostnameN is this machine? Write the number into \"" + own_number_path(config_) + "\"");
+            fail("use_watchdog", "could not determine which hostnameN is this machine: write the number into \"" +
+                                     own_number_path(config_) + "\"");
         } else if (is_missing("hostname" + std::to_string(number), "")) {
             fail("pgbalancer_node_id", "this machine is pgbalancer " + std::to_string(number) +
                                            ", but there is no hostname" + std::to_string(number));
@@ -91,7 +91,7 @@ class WatchdogCheck : SettingCheck {
         if (own() != nullptr && !own()->witness && own()->pgbalancer_port != config_.port) {
             const std::string name = name_of("pgbalancer_port", *own());
             warn(name, name + " is " + std::to_string(own()->pgbalancer_port) +
-                           ", but this one serves clients at port " + std::to_string(config_.port));
+                           ", but this pgbalancer serves clients on port " + std::to_string(config_.port));
         }
     }
 
@@ -105,7 +105,7 @@ class WatchdogCheck : SettingCheck {
             warn("pgbalancer_node_id", "this machine is pgbalancer " + std::to_string(own()->id) + " (" +
                                            own()->hostname + "), but it has the address of pgbalancer " +
                                            std::to_string(other->id) + " (" + other->hostname +
-                                           "): is pgbalancer_node_id right?");
+                                           "): check pgbalancer_node_id");
         }
     }
 
@@ -117,8 +117,8 @@ class WatchdogCheck : SettingCheck {
         for (const BackendConfig &backend : config_.backends) {
             const std::string name = std::string(kBackendHostname) + std::to_string(backend.id);
             if (!backend.hostname.empty() && names_own_machine(backend.hostname)) {
-                warn(name,
-                     name + " is another server on each machine: the pgbalancers must know it by the same address");
+                warn(name, name + " is a local address, so it means a different server on each machine: use an address "
+                                  "that all pgbalancers can reach");
             }
         }
     }
@@ -127,10 +127,9 @@ class WatchdogCheck : SettingCheck {
         const auto count =
             std::ranges::count_if(config_.peers, [](const PeerConfig &p) { return !p.hostname.empty(); });
         if (count > 0 && count % 2 == 0) {
-            warn("use_watchdog", "of " + std::to_string(count) + " pgbalancers the loss of " +
-                                     std::to_string(count / 2) +
-                                     " leaves no majority, and then nobody leads: one more helps, if only as a witness "
-                                     "(wd_witnessN)");
+            warn("use_watchdog",
+                 "with " + std::to_string(count) + " pgbalancers, the loss of " + std::to_string(count / 2) +
+                     " leaves no majority and no leader: add another pgbalancer or a witness (wd_witnessN)");
         }
         if (!config_.failover_when_quorum_exists) {
             warn("failover_when_quorum_exists",
@@ -141,7 +140,7 @@ class WatchdogCheck : SettingCheck {
     void check_credentials() const {
         if (!config_.wd_ssl) {
             if (is_missing("wd_authkey", config_.wd_authkey)) {
-                fail("use_watchdog", "use_watchdog needs wd_authkey, the same on all machines, or wd_ssl");
+                fail("use_watchdog", "use_watchdog needs wd_authkey (the same on all machines) or wd_ssl");
             }
             check_secret("wd_authkey", config_.wd_authkey, places_, problems_);
         }
@@ -161,7 +160,7 @@ class WatchdogCheck : SettingCheck {
     void check_address() const {
         if (config_.if_up_cmd.empty() != config_.if_down_cmd.empty()) {
             fail(config_.if_up_cmd.empty() ? "if_down_cmd" : "if_up_cmd",
-                 "if_up_cmd and if_down_cmd are only of use together");
+                 "if_up_cmd and if_down_cmd must be set together");
         }
         if (config_.delegate_ip.empty()) {
             return;
@@ -169,7 +168,7 @@ class WatchdogCheck : SettingCheck {
         for (const PeerConfig &peer : config_.peers) {
             if (peer.hostname == config_.delegate_ip) {
                 fail("delegate_ip",
-                     "delegate_ip moves from machine to machine, so it cannot be " + name_of(kPeerHostname, peer));
+                     "delegate_ip moves between machines, so it must differ from " + name_of(kPeerHostname, peer));
             }
         }
         const bool is_ipv6 = config_.delegate_ip.find(':') != std::string::npos;

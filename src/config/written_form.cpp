@@ -24,28 +24,29 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
     const auto warning = [](const char *message) { return FormProblem{message, ConfigSeverity::warning}; };
     const std::string_view value = setting.value;
     if (!is_utf8(value)) {
-        return warning("the value is not in UTF-8: save the file in this encoding");
+        return warning("the value is not valid UTF-8: save the file as UTF-8");
     }
     // A password may have been chosen like that.
     if (setting.bare && is_enclosed_otherwise(value) && !takes_double_quotes(parameter)) {
-        return FormProblem{"a text is enclosed in single quotes; these belong to the value",
+        return FormProblem{"only single quotes can enclose a value; other quotes count as part of the value",
                            is_secret(parameter) ? ConfigSeverity::warning : ConfigSeverity::error};
     }
     if (text_type(parameter) == nullptr) {
         return std::nullopt;
     }
     if (setting.bare && value.ends_with(';')) {
-        return warning("the semicolon belongs to the value: nothing ends a line");
+        return warning("the final semicolon counts as part of the value; lines need no semicolon");
     }
     if ((value.starts_with("${") && value.ends_with('}')) || (value.starts_with("{{") && value.ends_with("}}"))) {
-        return warning("no variable is filled in: this is the value itself");
+        return warning("variables are not expanded: the value is used as written");
     }
     if (setting.meets_comment) {
-        return warning("the value ends at the #: write it in single quotes if the rest belongs to it");
+        return warning(
+            "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
     }
     const bool is_one_word = trimmed(value).find(' ') == std::string_view::npos; // not a command, say
     if (is_one_word && without_outer_blanks(value) != value) {
-        return warning("the space at an end of the value belongs to it");
+        return warning("the value begins or ends with a space, which counts as part of the value");
     }
     return std::nullopt;
 }

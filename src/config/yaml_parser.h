@@ -87,9 +87,10 @@ class YamlParser {
         const std::string_view first = take_until(rest, '\n');
         const std::string_view second = take_until(rest, '\n');
         return is_encoding_problem()                                     ? ": save the file in UTF-8"
-               : is_indented_by_tab(first) || is_indented_by_tab(second) ? ": there is a tab; indent with spaces"
-               : has_other_space(first) || has_other_space(second)       ? ": there is a no-break space, or one like it"
-                                                                         : "";
+               : is_indented_by_tab(first) || is_indented_by_tab(second) ? ": indent with spaces, not tabs"
+               : has_other_space(first) || has_other_space(second)
+                   ? ": replace the no-break space or other special space with a plain space"
+                   : "";
     }
 
   private:

@@ -98,7 +98,7 @@ class YamlReader {
             skip_node();
         }
         if (advance() && advance() && !event_.is(YAML_STREAM_END_EVENT)) { // document end
-            problems_.error(event_.line(), "only one document is read");
+            problems_.error(event_.line(), "the file must contain only one YAML document");
         }
     }
 
@@ -163,7 +163,7 @@ class YamlReader {
         }
         if (is_null(event_)) {
             problems_.error(event_.line(),
-                            "parameter \"" + printable(name) + "\" has no value; an empty one is written ''");
+                            "parameter \"" + printable(name) + "\" has no value; write '' for an empty value");
             return false;
         }
         value = event_.text();
@@ -171,7 +171,8 @@ class YamlReader {
             value.erase(value.find_last_not_of('\n') + 1); // YAML keeps the end of the last line
         } else if (event_.is_plain()) {
             if (begins_with_typographic_quote(value)) {
-                problems_.error(event_.line(), "the value of \"" + printable(name) + "\" is in typographic quotes");
+                problems_.error(event_.line(), "the value of \"" + printable(name) +
+                                                   "\" is in typographic quotes: use plain single quotes (')");
                 return false;
             }
             value = trimmed(with_plain_spaces(value, '\0'));
@@ -206,7 +207,7 @@ class YamlReader {
     }
 
     void read_group(const Group &group) {
-        const std::string shape = std::string(group.key) + " is a sequence of mappings";
+        const std::string shape = std::string(group.key) + " must be a sequence of mappings";
         if (!event_.is(YAML_SEQUENCE_START_EVENT)) {
             problems_.error(event_.line(), shape);
             skip_node();
@@ -229,7 +230,7 @@ class YamlReader {
         std::optional<int> number = place;
         read_mapping([&](std::string key, int key_line) {
             if (!key.empty() && key.back() >= '0' && key.back() <= '9') { // would be taken for another one's
-                problems_.error(key_line, "in " + std::string(group.key) + ", names are written without a number");
+                problems_.error(key_line, "in " + std::string(group.key) + ", names must not end in a number");
                 skip_node();
             } else if (same_word(key, "id")) {
                 std::string text;
@@ -242,7 +243,7 @@ class YamlReader {
             return;
         }
         if (!number || *number > highest_number(group.kind)) {
-            problems_.error(line, "the id of " + std::string(group.one) + " is a number from 0 to " +
+            problems_.error(line, "the id of " + std::string(group.one) + " must be a number from 0 to " +
                                       std::to_string(highest_number(group.kind)));
             return;
         }

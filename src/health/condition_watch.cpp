@@ -77,7 +77,7 @@ void ConditionWatch::on_connection_answer(const PGresult &answer) {
     connection_.close();
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK || PQnfields(&answer) != 2) {
         if (!std::exchange(failure_logged_, true)) {
-            log_at(LogLevel::warning, "node %d does not answer the question about its settings: %s",
+            log_at(LogLevel::warning, "could not read the settings of node %d: %s",
                    config_.backends[static_cast<size_t>(index_)].id,
                    tidy_message(PQresultErrorMessage(&answer)).c_str());
         }
@@ -117,7 +117,7 @@ void ConditionWatch::log_changes() {
     }
     for (const auto &[condition, message] : logged_) {
         if (!now.contains(condition)) {
-            log_at(LogLevel::notice, "node %d: no longer true: %s", id, message.c_str());
+            log_at(LogLevel::notice, "node %d: problem resolved: %s", id, message.c_str());
         }
     }
     logged_ = std::move(now);

@@ -141,7 +141,7 @@ void DefaultsWatch::on_connection_answer(const PGresult &answer) {
         }
     }
     const std::string why = tidy_message(PQresultErrorMessage(&answer));
-    complain(why.empty() ? "the answer makes no sense" : why);
+    complain(why.empty() ? "unexpected query result" : why);
     connection_.close();
 }
 
@@ -175,7 +175,7 @@ void DefaultsWatch::take(DefaultsByName now) {
             changed = {{.name = {}, .other_role = true}};
         }
         for (const ChangedDefaults &one : changed) {
-            log_at(LogLevel::info, "%s%s: what sessions begin with was changed at the server",
+            log_at(LogLevel::info, "%s%s: the default session settings were changed on the server",
                    one.name.empty() ? "all roles" : "role or database ", one.name.c_str());
             shared_.renew(one.other_role ? Renewal::role : Renewal::defaults,
                           one.name.empty() ? SharedState::kEverybody : SharedState::name_key(one.name));
@@ -212,8 +212,7 @@ void DefaultsWatch::on_connection_failed(const NodeConnection::Failure &failure)
 void DefaultsWatch::complain(const std::string &why) {
     not_before_ = monotonic_now() + kWatchRefusedSpacing;
     if (why != complaint_) {
-        log_at(LogLevel::warning, "changes of role and database settings at the server are not noticed: %s",
-               why.c_str());
+        log_at(LogLevel::warning, "cannot detect changes to role and database settings on the server: %s", why.c_str());
         complaint_ = why;
     }
 }

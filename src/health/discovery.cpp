@@ -110,13 +110,13 @@ void Discovery::conclude() {
     asking_ = false;
     if (best_ && best_->timeline != 0 && best_->timeline < timeline_ && !all) {
         best_.reset();
-        complaint_ = "who answers tells of the past";
+        complaint_ = "the Patroni members that answered report an outdated timeline";
     }
     if (best_) {
         timeline_ = best_->timeline != 0 ? best_->timeline : timeline_;
         answered_at_ = monotonic_now();
         if (std::exchange(silent_, false)) {
-            log_at(LogLevel::notice, "backend_discovery: there are answers again");
+            log_at(LogLevel::notice, "backend_discovery: Patroni answers again");
         }
         tell(body_of(*best_));
     } else {
@@ -127,7 +127,8 @@ void Discovery::conclude() {
 
 void Discovery::on_silence(const std::string &why) {
     if (!std::exchange(silent_, true)) {
-        log_at(LogLevel::warning, "backend_discovery: no answer, nodes stay as they are: %s", why.c_str());
+        log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: %s",
+               why.c_str());
     }
     if (monotonic_now() - answered_at_ >= kTrust) {
         tell({.complete = 0, .leader = -1, .count = 0, .members = {}});

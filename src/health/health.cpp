@@ -91,12 +91,12 @@ class Health final : public NodeChecker::Owner,
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor is gone", received.error().message.c_str());
+                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
                 exit_code_ = 1;
             } else if (!*received) {
                 return;
             } else if (!handle(**received)) {
-                log_at(LogLevel::error, "message %d makes no sense here", static_cast<int>((*received)->type));
+                log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>((*received)->type));
                 exit_code_ = 1;
             }
         }
@@ -108,7 +108,7 @@ class Health final : public NodeChecker::Owner,
         case ControlType::reload: reload(message.fd); return message.body.empty();
         case ControlType::reopen_logs:
             if (!log_reopen()) {
-                log_at(LogLevel::error, "cannot reopen the log file");
+                log_at(LogLevel::error, "could not reopen the log file");
             }
             return message.body.empty();
         case ControlType::node_suspect: {
@@ -187,7 +187,7 @@ class Health final : public NodeChecker::Owner,
         const std::vector<int> places = places_of(config_);
         config_ = reloadable_part(config_, *load->config);
         if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: cannot open the log file");
+            log_at(LogLevel::error, "reload: could not open the log file");
         }
         discovery_.configure(config_);
         check_nodes();
@@ -216,7 +216,7 @@ class Health final : public NodeChecker::Owner,
         for (; reloads_ > 0; reloads_--) {
             if (!control_.send(ControlType::reload_done,
                                std::as_bytes(std::span(problems.data(), reloads_ == 1 ? problems.size() : 0)))) {
-                log_at(LogLevel::warning, "reload: done, but the supervisor cannot be told");
+                log_at(LogLevel::warning, "reload: finished, but could not notify the supervisor");
             }
         }
     }
@@ -231,8 +231,9 @@ class Health final : public NodeChecker::Owner,
                 reason = reason.empty() ? problem : reason;
             }
         }
-        return nodes.empty() ? nodes
-                             : std::string(shortened("no login works on " + nodes + ": " + reason, kMostReloadBytes));
+        return nodes.empty()
+                   ? nodes
+                   : std::string(shortened("pgbalancer cannot log in to " + nodes + ": " + reason, kMostReloadBytes));
     }
 
     Config config_;

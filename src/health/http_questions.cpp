@@ -68,7 +68,7 @@ struct HttpQuestions::Impl {
                 return failure(error[0] != '\0' ? error : curl_easy_strerror(code));
             }
             return status == 200 ? Result<std::string>(std::move(body))
-                                 : failure("the answer has status " + std::to_string(status));
+                                 : failure("the answer has HTTP status " + std::to_string(status));
         }
 
         size_t server;

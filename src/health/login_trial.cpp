@@ -16,7 +16,7 @@ void LoginTrial::stop() {
     running_ = false;
 }
 
-void LoginTrial::on_timeout() { finish("no answer to a login in time"); }
+void LoginTrial::on_timeout() { finish("a test login timed out"); }
 
 void LoginTrial::on_connection_open() { finish({}); }
 

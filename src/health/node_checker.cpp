@@ -171,7 +171,7 @@ void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
     observation_.refuses_logins = refuses_logins({.failures = failed_logins_}, settings_.max_retries);
     if (!refusal.empty()) {
         observation_.last_error.set(
-            shortened("it takes no new connections: " + refusal, observation_.last_error.kMost));
+            shortened("the server accepts no new connections: " + refusal, observation_.last_error.kMost));
     }
     if (before != observation_.refuses_logins || was_full != is_full) {
         publish();
@@ -199,7 +199,7 @@ NodeProbeResult NodeChecker::weigh(NodeProbeResult result) {
         observation_.is_full = result.is_full || (refused_ && refused_->is_full);
     }
     if (observation_.refuses_logins && !result.error.empty()) {
-        result.error = "it takes no new connections: " + result.error;
+        result.error = "the server accepts no new connections: " + result.error;
     }
     return result;
 }
@@ -220,8 +220,8 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
         retries_++;
         observation_.retries++;
         observation_.max_retries = std::max(observation_.max_retries, static_cast<uint32_t>(retries_));
-        log_at(LogLevel::info, "node %d: %s; retry %d of %d follows", index_, result.error.c_str(), retries_,
-               settings_.max_retries);
+        log_at(LogLevel::info, "node %d: %s; retrying the health check (%d of %d)", index_, result.error.c_str(),
+               retries_, settings_.max_retries);
         next_.arm<&NodeChecker::begin_probe>(loop_, plan.next_in, this);
         return;
     }

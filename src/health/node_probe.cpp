@@ -163,8 +163,7 @@ void NodeProbe::on_connection_failed(const NodeConnection::Failure &failure) {
 void NodeProbe::on_timeout() {
     const bool asked = connection_.stage() == NodeConnection::Stage::asking;
     connection_.close();
-    NodeProbeResult result =
-        failure_of(asked ? "no answer to the health check's query in time" : "no answer to the login in time");
+    NodeProbeResult result = failure_of(asked ? "the health check's query timed out" : "the login timed out");
     result.login_unanswered = !asked;
     finish(std::move(result));
 }

@@ -118,7 +118,7 @@ void PositionLink::on_connection_answer(const PGresult &answer) {
     const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
     if (sqlstate == nullptr || classify_refusal(sqlstate) == ProbeOutcome::alive) {
         const std::string why = tidy_message(PQresultErrorMessage(&answer));
-        complain(why.empty() ? "the answer makes no sense" : why);
+        complain(why.empty() ? "unexpected query result" : why);
     }
     connection_.close();
     owner_.on_position_lost(node_);
@@ -136,7 +136,7 @@ void PositionLink::complain(std::string why) {
     if (why == complaint_) {
         not_before_ = monotonic_now() + kRefusedSpacing;
     } else {
-        log_at(LogLevel::warning, "node %d: its replication position is not known: %s", id_, why.c_str());
+        log_at(LogLevel::warning, "node %d: could not read the replication position: %s", id_, why.c_str());
         complaint_ = std::move(why);
     }
 }

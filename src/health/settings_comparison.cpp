@@ -203,9 +203,9 @@ void SettingsComparison::report(int index, const std::vector<std::string> &names
             if (std::ranges::find(node.logged_hidden, name) == node.logged_hidden.end()) {
                 node.logged_hidden.push_back(name);
                 log_at(LogLevel::warning,
-                       "node %d: %s is not compared with the primary's: a setting of sr_check_user or "
-                       "sr_check_database hides the server's value (reset it or choose another user or database, "
-                       "then reload pgbalancer)",
+                       "node %d: cannot compare %s with the primary's value: a setting of sr_check_user or "
+                       "sr_check_database hides the server's value (reset that setting or choose another user or "
+                       "database, then reload pgbalancer)",
                        node.id, name.c_str());
             }
         }

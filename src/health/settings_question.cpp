@@ -22,7 +22,7 @@ ServerSettings read_settings_answer(const PGresult &answer) {
     ServerSettings settings;
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK || PQnfields(&answer) != 3) {
         const std::string why = tidy_message(PQresultErrorMessage(&answer));
-        settings.refusal = why.empty() ? "the answer makes no sense" : why;
+        settings.refusal = why.empty() ? "unexpected query result" : why;
         return settings;
     }
     for (int row = 0; row < PQntuples(&answer); row++) {

@@ -75,7 +75,7 @@ class Authenticator {
         spec.body = [&socket] { return answer_login(socket.get()); };
         const Result<pid_t> pid = fork_child(title_, spec);
         if (!pid) {
-            log_at(LogLevel::error, "a password cannot be checked: %s", pid.error().message.c_str());
+            log_at(LogLevel::error, "could not start a process to check a password: %s", pid.error().message.c_str());
             return;
         }
         inquiries_.emplace_back(loop_, *pid, std::move(socket));
@@ -96,7 +96,7 @@ class Authenticator {
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor is gone", received.error().message.c_str());
+                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
                 exit_code_ = 1;
             } else if (!*received) {
                 return;
@@ -112,11 +112,11 @@ class Authenticator {
         case ControlType::reload: reload(message.fd); break;
         case ControlType::reopen_logs:
             if (!log_reopen()) {
-                log_at(LogLevel::error, "cannot reopen the log file");
+                log_at(LogLevel::error, "could not reopen the log file");
             }
             break;
         default:
-            log_at(LogLevel::error, "message %d makes no sense here", static_cast<int>(message.type));
+            log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>(message.type));
             exit_code_ = 1;
         }
     }
@@ -128,7 +128,7 @@ class Authenticator {
         }
         config_ = reloadable_part(config_, *load->config);
         if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: cannot open the log file");
+            log_at(LogLevel::error, "reload: could not open the log file");
         }
         (void)control_.send(ControlType::reload_done);
     }

@@ -127,7 +127,7 @@ void ClusterSeat::read_parameters() {
 void ClusterSeat::tell_gap() {
     std::string gap = parameters_.refusal();
     if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
-        gap += (gap.empty() ? "" : "; ") + ("the former configuration stays in force in " + outdated);
+        gap += (gap.empty() ? "" : "; ") + ("the previous configuration is still in use in " + outdated);
     }
     if (!misnumbered_.empty()) {
         gap += (gap.empty() ? "" : "; ") + misnumbered_;
@@ -173,7 +173,7 @@ std::string ClusterSeat::gaps() const {
         if (peer.alive() && peer.number != self() && !peer.view.gap.view().empty()) {
             text += (text.empty() ? "" : "; ") + ("pgbalancer " + std::to_string(peer.number) + " (") +
                     std::string(peer.view.hostname.view()) +
-                    ") does not go by it: " + std::string(peer.view.gap.view());
+                    ") has not applied the change: " + std::string(peer.view.gap.view());
         }
     }
     return text;

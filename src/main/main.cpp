@@ -95,9 +95,10 @@ int check(const Config &config, bool online) {
     if (!works) {
         return kExitDoNotRestart;
     }
-    printf("%s: %s\n", config.source_path.c_str(), shortcomings.empty() ? "no errors" : "can be read, but see above");
+    printf("%s: %s\n", config.source_path.c_str(),
+           shortcomings.empty() ? "no errors" : "the syntax is valid, but there are problems (see above)");
     if (!online) {
-        printf("The servers were not asked whom they let in: pgbalancer check --online\n");
+        printf("The servers were not checked. To check them, run: pgbalancer check --online\n");
     }
     return 0;
 }
@@ -129,17 +130,17 @@ int serve(ConfigLoad load, ProcessTitle &title, bool foreground) {
         return run_service(std::move(load), title, nobody).exit_code;
     }
     for (const std::string &problem : check_rest_api_files(*load.config)) {
-        fprintf(stderr, "%s; the REST API does without until it is corrected\n", problem.c_str());
+        fprintf(stderr, "%s; the REST API runs without this file until you correct it", problem.c_str());
     }
     auto notice = become_daemon();
     if (!notice) {
-        fprintf(stderr, "pgbalancer: cannot become a daemon: %s\n", notice.error().message.c_str());
+        fprintf(stderr, "pgbalancer: could not start as a daemon: %s\n", notice.error().message.c_str());
         return 1;
     }
     const ServiceEnd end = run_service(std::move(load), title, *notice);
     // Heard only if it never served.
     notice->tell(end.exit_code != 0 ? end.exit_code : 1,
-                 end.failure.empty() ? "stopped before it could serve" : end.failure);
+                 end.failure.empty() ? "stopped before startup was complete" : end.failure);
     return end.exit_code;
 }
 

@@ -65,7 +65,7 @@ std::string change_text(const ParameterChange &change) {
     const auto shown = [](const std::string &value) { return value.empty() ? std::string("''") : value; };
     const bool is_secret = change.from == change.to;
     return change.name + (is_secret ? " changed" : " " + shown(change.from) + " -> " + shown(change.to)) +
-           (change.reloadable ? "" : " (with a restart)");
+           (change.reloadable ? "" : " (needs a restart)");
 }
 
 } // namespace
@@ -84,7 +84,7 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
                to_string(problem).c_str());
     }
     if (!load.config) {
-        log_at(LogLevel::error, "reload: the configuration has errors and stays as it was");
+        log_at(LogLevel::error, "reload: the configuration has errors; the previous configuration stays in use");
         return first_error(load);
     }
     load.config->ssl_passphrase = running.ssl_passphrase;
@@ -114,16 +114,17 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
         return error;
     }
     if (const LogOptions log = log_options(reloaded->config); !log_configure(log)) {
-        log_at(LogLevel::error, "reload: cannot open the log file \"%s\"; messages stay where they were",
+        log_at(LogLevel::error,
+               "reload: could not open the log file \"%s\"; logging continues to the previous destination",
                log.file.c_str());
     }
     for (const ParameterChange &change : changed_parameters(running, *load.config)) {
         log_at(change.reloadable ? LogLevel::notice : LogLevel::warning, "reload: %s changes from \"%s\" to \"%s\"%s",
                change.name.c_str(), change.from.c_str(), change.to.c_str(),
-               change.reloadable ? "" : " only with a restart");
+               change.reloadable ? "" : " only after a restart");
         reloaded->changes += (reloaded->changes.empty() ? "" : ", ") + change_text(change);
     }
-    log_at(LogLevel::notice, "reload: the configuration is read, and handed to every process");
+    log_at(LogLevel::notice, "reload: the configuration was read and sent to every process");
     reloaded->unusable = unusable_text(files);
     return reloaded;
 }
@@ -141,7 +142,7 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
     if (reloaded) {
         for (const std::string &name : reloaded->pending) {
             if (name.starts_with("backend_hostname")) {
-                log_at(LogLevel::error, "there is no place left for another node: %s waits for a restart",
+                log_at(LogLevel::error, "cannot add another node while running: %s takes effect after a restart",
                        name.c_str());
             }
         }
@@ -152,7 +153,8 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
 
 void store_members(const Config &config) {
     if (const Status kept = replace_file(members_path(config.work_dir), members_text(config.members), 0600); !kept) {
-        log_at(LogLevel::warning, "after a restart these nodes are not known at once: %s",
+        log_at(LogLevel::warning,
+               "could not save the list of discovered nodes, so a restart must discover them again: %s",
                kept.error().message.c_str());
     }
 }

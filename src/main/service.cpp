@@ -46,7 +46,7 @@ void hold_signals() {
 
 Status make_directory(const std::string &path) {
     if (mkdir(path.c_str(), 0750) != 0 && errno != EEXIST) {
-        return Error{.message = "cannot create work_dir \"" + path + "\": " + strerror(errno), .sqlstate = {}};
+        return Error{.message = "could not create work_dir \"" + path + "\": " + strerror(errno), .sqlstate = {}};
     }
     return Ok{};
 }
@@ -66,7 +66,7 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
         return made;
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {
-        return Error{.message = "cannot open the log file \"" + log.file + "\": " + strerror(errno), .sqlstate = {}};
+        return Error{.message = "could not open the log file \"" + log.file + "\": " + strerror(errno), .sqlstate = {}};
     }
     for (const ConfigProblem &warning : warnings) {
         log_at(LogLevel::warning, "%s", to_string(warning).c_str());
@@ -75,9 +75,8 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
         log_at(LogLevel::warning, "%s", open.c_str());
     }
     if (config.enable_rest_api && !config.rest_api_auth && config.rest_api_local_changes == LocalChanges::anyone) {
-        log_at(LogLevel::warning,
-               "every account on this machine can stop pgbalancer and change what it does, over the REST API: "
-               "rest_api_local_changes = owner, or rest_api_auth = on, prevents it");
+        log_at(LogLevel::warning, "every account on this machine can stop and reconfigure pgbalancer through the REST "
+                                  "API; to prevent this, set rest_api_local_changes = owner or rest_api_auth = on");
     }
     // With rights over the network the question has the kernel load what it takes.
     if (const std::string obstacle = kernel_tls_obstacle(config); !obstacle.empty()) {

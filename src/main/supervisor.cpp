@@ -136,11 +136,11 @@ Status Supervisor::reopen_logs() {
     const int error = errno;
     for (const auto &child : children_.all()) {
         if (child->running() && !child->link()->send(ControlType::reopen_logs)) {
-            log_at(LogLevel::warning, "%s could not be told to reopen its log", child->name().c_str());
+            log_at(LogLevel::warning, "could not ask %s to reopen its log", child->name().c_str());
         }
     }
     if (!reopened) {
-        const std::string why = std::string("cannot reopen the log file: ") + strerror(error);
+        const std::string why = std::string("could not reopen the log file: ") + strerror(error);
         log_at(LogLevel::error, "%s", why.c_str());
         return Error{.message = why, .sqlstate = {}};
     }
@@ -282,7 +282,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         return true;
     case ControlType::reload_refused: on_reload_answer(child, false); return message.body.empty();
     case ControlType::drained:
-        log_at(LogLevel::info, "%s: its last session has gone", child.name().c_str());
+        log_at(LogLevel::info, "%s: the last session has ended", child.name().c_str());
         return message.body.empty();
     case ControlType::facts_changed: return message.body.empty();
     case ControlType::node_suspect: return pass_on_suspicion(message);
@@ -372,7 +372,8 @@ void Supervisor::suspect(int node) {
     // Nothing is lost when health is not there, since it probes every node when it comes back.
     ChildRecord &health = children_.health();
     if (health.running() && !health.link()->send_body(ControlType::node_suspect, NodeBody{.node = node})) {
-        log_at(LogLevel::warning, "health has not read its channel for long");
+        log_at(LogLevel::warning, "could not request an immediate health check of a node: the health process is not "
+                                  "reading its control channel");
     }
 }
 
@@ -387,7 +388,8 @@ bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &m
     // cancel.
     if (owner.running() && generation == body->worker_generation &&
         !owner.link()->send_body(ControlType::cancel, *body)) {
-        log_at(LogLevel::warning, "a cancel request from %s for %s is lost: it has not read its channel for long",
+        log_at(LogLevel::warning,
+               "a cancel request from %s for %s was dropped: that worker is not reading its control channel",
                from.name().c_str(), owner.name().c_str());
     }
     return true;
@@ -432,7 +434,7 @@ void Supervisor::tell_of_reload() {
             shared_.append_event(event);
         }
     } else {
-        log_at(LogLevel::error, "reload: the former configuration stays in force in %s", outdated.c_str());
+        log_at(LogLevel::error, "reload: the previous configuration is still in use in %s", outdated.c_str());
     }
     requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
 }

@@ -36,7 +36,7 @@ void Supervisor::make_inboxes() {
     for (int i = 0; config_.num_init_children > 1 && i < config_.num_init_children; i++) {
         auto ends = ControlChannel::make_pair();
         if (!ends) {
-            log_at(LogLevel::warning, "%s: clients stay with the worker they connect to", ends.error().message.c_str());
+            log_at(LogLevel::warning, "%s: clients cannot be moved between workers", ends.error().message.c_str());
             inboxes_.clear();
             return;
         }
@@ -54,7 +54,7 @@ void Supervisor::make_bells() {
 void Supervisor::make_questions() {
     auto ends = ControlChannel::make_pair();
     if (!ends) {
-        log_at(LogLevel::error, "%s: nobody gets in by rules of methods ldap and pam", ends.error().message.c_str());
+        log_at(LogLevel::error, "%s: logins by ldap and pam will fail", ends.error().message.c_str());
         return;
     }
     questions_ = std::move(*ends);
@@ -172,11 +172,12 @@ void Supervisor::replace(ChildRecord &child, const SpawnDecision &decision) {
         if (Inbox *inbox = inbox_of(child)) {
             inbox->turn_away(loop_);
         }
-        log_at(LogLevel::error, "%s asked not to be restarted; the service goes on without it", child.name().c_str());
+        log_at(LogLevel::error, "%s cannot be restarted; pgbalancer continues without this process",
+               child.name().c_str());
         return;
     }
     if (decision.delay > 0ms) {
-        log_at(LogLevel::warning, "%s died %d times in a row soon after its start; the next one starts in %lld ms",
+        log_at(LogLevel::warning, "%s exited %d times in a row soon after starting; the next start is in %lld ms",
                child.name().c_str(), child.quick_deaths, static_cast<long long>(decision.delay.count()));
         child.arm_timer(loop_, decision.delay);
         return;
@@ -196,7 +197,7 @@ void Supervisor::give_another_chance() {
 
 void Supervisor::kill_child(const ChildRecord &child) {
     if (child.running() && kill(child.pid(), SIGKILL) != 0) {
-        log_at(LogLevel::error, "cannot kill %s: %s", child.name().c_str(), strerror(errno));
+        log_at(LogLevel::error, "could not kill %s: %s", child.name().c_str(), strerror(errno));
     }
 }
 
@@ -222,7 +223,7 @@ void Supervisor::publish_silence() {
 
 void Supervisor::on_child_message(ChildRecord &child, ControlMessage message) {
     if (!handle(child, message)) {
-        log_at(LogLevel::error, "%s sent message %d with a body of %zu bytes, which makes no sense: it is killed",
+        log_at(LogLevel::error, "%s sent an invalid control message (type %d, %zu bytes); killing the process",
                child.name().c_str(), static_cast<int>(message.type), message.body.size());
         kill_child(child);
     }
@@ -237,7 +238,7 @@ void Supervisor::on_child_lost(ChildRecord &child, const Error &why) {
 
 void Supervisor::on_child_timer(ChildRecord &child) {
     if (child.running()) {
-        log_at(LogLevel::error, "%s has closed its control channel but does not end: it is killed",
+        log_at(LogLevel::error, "%s closed its control channel but did not exit; killing the process",
                child.name().c_str());
         kill_child(child);
     } else if (!stopping_) {

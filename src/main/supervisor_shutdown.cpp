@@ -10,7 +10,7 @@ namespace pgbalancer {
 using namespace std::chrono_literals;
 
 void Supervisor::stop_service(int exit_code, const std::string &why) {
-    failure_ = "cannot go on: " + why + "; its log says why";
+    failure_ = "pgbalancer cannot continue: " + why + "; see the earlier log messages of that process";
     exit_code_ = exit_code;
     log_at(LogLevel::fatal, "%s", failure_.c_str());
     begin_shutdown(ShutDownMode::fast);
@@ -21,7 +21,7 @@ void Supervisor::begin_shutdown(ShutDownMode mode) {
         return;
     }
     static constexpr const char *kNames[] = {"smart", "fast", "immediate"};
-    log_at(LogLevel::notice, "%s shutdown", kNames[static_cast<size_t>(mode)]);
+    log_at(LogLevel::notice, "%s shutdown started", kNames[static_cast<size_t>(mode)]);
     const bool first = !stopping_;
     stopping_ = mode;
     operations_.stop();
@@ -78,7 +78,7 @@ void Supervisor::continue_shutdown() {
     case ShutdownStep::kill_all:
         for (const auto &child : children_.all()) {
             if (child->running()) {
-                log_at(*stopping_ == ShutDownMode::immediate ? LogLevel::info : LogLevel::warning, "%s is killed",
+                log_at(*stopping_ == ShutDownMode::immediate ? LogLevel::info : LogLevel::warning, "killing %s",
                        child->name().c_str());
                 kill_child(*child);
             }
@@ -91,7 +91,7 @@ void Supervisor::continue_shutdown() {
         break;
     case ShutdownStep::finish:
         finished_ = true;
-        log_at(LogLevel::notice, "shut down");
+        log_at(LogLevel::notice, "pgbalancer has shut down");
         break;
     }
 }
@@ -116,7 +116,7 @@ void Supervisor::tell_others(ShutDownMode mode) {
 
 void Supervisor::tell(ChildRecord &child, ShutDownMode mode) {
     if (!child.link()->send_body(ControlType::shut_down, ShutDownBody{.mode = mode})) {
-        log_at(LogLevel::warning, "%s could not be told to shut down", child.name().c_str());
+        log_at(LogLevel::warning, "could not ask %s to shut down", child.name().c_str());
     }
 }
 

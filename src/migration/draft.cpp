@@ -25,7 +25,7 @@ void Draft::set(std::string name, std::string value, std::string why, const Fore
 }
 
 void Draft::rename(std::string name, std::string value, const ForeignSetting &setting) {
-    set(std::move(name), std::move(value), "was " + setting.name, &setting);
+    set(std::move(name), std::move(value), "renamed from " + setting.name, &setting);
     lines_.back().is_renamed = true;
 }
 
@@ -40,7 +40,7 @@ bool Draft::refuse(std::string_view name, std::string subject, std::string text)
         remark(RemarkKind::lost, std::move(subject), std::move(text));
     } else {
         remark(RemarkKind::refused, std::move(subject),
-               std::move(text) + " (--accept=" + std::string(name) + " does without)");
+               std::move(text) + " (--accept=" + std::string(name) + " continues anyway)");
     }
     return accepted;
 }

@@ -51,7 +51,7 @@ Result<ImportedConfiguration> import_configuration(const ImportRequest &request)
     }
     const std::string_view text = file->text.view();
     if (is_userlist(text)) {
-        return Error{.message = request.path + ": this is a list of passwords: import the pgbouncer.ini that names it",
+        return Error{.message = request.path + ": this is a password file: import the pgbouncer.ini that refers to it",
                      .sqlstate = {}};
     }
     const bool of_pgbouncer = is_pgbouncer_text(text);
@@ -67,7 +67,7 @@ Result<ImportedConfiguration> import_configuration(const ImportRequest &request)
     } else {
         read_pgpool(translation, text);
         if (translation.in.list().empty() && !translation.out.is_refused()) {
-            return Error{.message = request.path + ": there is nothing in it", .sqlstate = {}};
+            return Error{.message = request.path + ": the file contains no settings", .sqlstate = {}};
         }
         translate_pgpool(translation);
     }

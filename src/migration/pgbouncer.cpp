@@ -32,8 +32,8 @@ void log_disconnections(Translation &translation) {
 void pool_mode(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("pool_mode");
     if (setting != nullptr && same_word(setting->value, "statement")) {
-        translation.out.set("pool_mode", "transaction", "there is no mode statement: transactions are allowed",
-                            setting);
+        translation.out.set("pool_mode", "transaction",
+                            "statement mode is not supported; transaction mode is the closest", setting);
     } else {
         set_usual(translation, "pool_mode", "pool_mode", "session");
     }
@@ -55,7 +55,8 @@ void log(Translation &translation) {
 
 void pid_file(Translation &translation) {
     if (translation.in.find("pidfile") != nullptr) {
-        translation.out.remark(RemarkKind::dropped, "pidfile", "a pgbouncer that still runs would lose its file");
+        translation.out.remark(RemarkKind::dropped, "pidfile",
+                               "pgbalancer uses its own PID file, so that pgbouncer can keep running");
     }
 }
 

@@ -24,13 +24,14 @@ constexpr RuleFor kRules[] = {
 
 void rules_for(Translation &translation, const ForeignSetting &type, const RuleFor &rule) {
     if (translation.request.directory.empty()) {
-        translation.out.refuse(type, "it takes a rule in pool_hba.conf: --output-directory=DIR makes one");
+        translation.out.refuse(
+            type, "this method needs a rule in pool_hba.conf: use --output-directory=DIR to create that file");
         return;
     }
     const std::string options = translation.in.value("auth_ldap_options");
     translation.pool_hba = std::string(rule.rules) + (options.empty() ? "" : " " + options) + "\n";
     translation.out.set("enable_pool_hba", "on", "auth_type was " + type.value, &type);
-    translation.out.set("pool_hba_file", "pool_hba.conf", "made for it", &type);
+    translation.out.set("pool_hba_file", "pool_hba.conf", "created for the method in auth_type", &type);
 }
 
 void rules_of(Translation &translation, const ForeignSetting &type) {
@@ -42,7 +43,8 @@ void rules_of(Translation &translation, const ForeignSetting &type) {
     }
     translation.out.set("enable_pool_hba", "on", "auth_type was hba", &type);
     if (const ForeignSetting *maps = in.find("auth_ident_file"); maps != nullptr && !maps->value.empty()) {
-        translation.out.set("pool_ident_file", translation.absolute(maps->value), "it is read where it is", maps);
+        translation.out.set("pool_ident_file", translation.absolute(maps->value),
+                            "pgbalancer reads the original file, not a copy", maps);
     }
 }
 
@@ -82,10 +84,11 @@ void learn_passwords(Translation &translation) {
     if (const auto text = path.empty() ? std::nullopt : read_beside(path)) {
         translation.passwords = PasswordList::parse(text->view());
     } else if (!path.empty()) {
-        translation.out.remark(RemarkKind::to_do, path, "it cannot be read: nobody in it can log in");
+        translation.out.remark(RemarkKind::to_do, path, "could not read this file, so its users cannot log in");
     }
     for (const std::string &user : translation.passwords.users_without_secret()) {
-        translation.out.remark(RemarkKind::lost, printable(user), "without a password in auth_file he cannot log in");
+        translation.out.remark(RemarkKind::lost, printable(user),
+                               "this user has no password in auth_file and cannot log in");
     }
 }
 
@@ -103,7 +106,8 @@ void health_checks(Translation &translation, const PgbouncerFile &file) {
     for (const std::string &user : users) {
         if (const auto password = translation.passwords.password_of(user)) {
             translation.out.set("health_check_user", user,
-                                "pgbouncer has no health checks. Better a user made for them", nullptr);
+                                "pgbalancer needs a user for health checks; consider creating a dedicated user",
+                                nullptr);
             translation.out.copy(
                 {.name = "health_check_password", .value = std::string(password->view()), .place = {}});
             if (!database.empty()) {
@@ -112,8 +116,9 @@ void health_checks(Translation &translation, const PgbouncerFile &file) {
             return;
         }
     }
-    translation.out.remark(RemarkKind::to_do, "health_check_user",
-                           "set it, and health_check_password: as long as no server lets it in, no client gets in");
+    translation.out.remark(
+        RemarkKind::to_do, "health_check_user",
+        "set health_check_user and health_check_password: clients cannot log in until a health check succeeds");
 }
 
 void client_logins(Translation &translation) {
@@ -127,13 +132,13 @@ void client_logins(Translation &translation) {
     } else if (type.value == "hba") {
         rules_of(translation, type);
     } else if (type.value == "any") {
-        translation.out.refuse(type, "everybody could log in as anybody");
+        translation.out.refuse(type, "this method is not supported, because any client could log in as any user");
     } else {
         const std::string method = type.value == "plain" ? "password" : type.value;
-        translation.out.set("client_auth_method", method, "was auth_type", &type);
+        translation.out.set("client_auth_method", method, "renamed from auth_type", &type);
         if (method == "trust" && !names_own_machine(translation.in.value("listen_addr", "localhost"))) {
             translation.out.remark(RemarkKind::to_do, type.shown(),
-                                   "clients from other machines are believed only with allow_trust_remote = on");
+                                   "to trust clients on other machines, set allow_trust_remote = on");
         }
     }
 }
@@ -146,16 +151,16 @@ void asked_passwords(Translation &translation) {
     }
     translation.out.copy(*user);
     if (const auto password = translation.passwords.password_of(user->value)) {
-        translation.out.set("auth_password", std::string(password->view()), "it was in auth_file", user);
+        translation.out.set("auth_password", std::string(password->view()), "taken from auth_file", user);
     }
     translation.out.set("auth_database", in.value("auth_dbname"),
-                        in.find("auth_dbname") != nullptr ? "was auth_dbname"
-                                                          : "pgbouncer asks in the client's database",
+                        in.find("auth_dbname") != nullptr ? "renamed from auth_dbname"
+                                                          : "pgbouncer runs auth_query in the client's database",
                         in.find("auth_dbname"));
     if (const ForeignSetting *query = in.find("auth_query"); query != nullptr && !query->value.empty()) {
         translation.out.copy(*query);
         if (lacks_schema(query->value)) {
-            translation.out.remark(RemarkKind::to_do, "auth_query", "write the schema before the name behind FROM");
+            translation.out.remark(RemarkKind::to_do, "auth_query", "add the schema to the name after FROM");
         }
     }
 }
@@ -169,7 +174,9 @@ void password_file(Translation &translation) {
     }
     const std::string path = translation.absolute(translation.in.value("auth_file"));
     if (!path.empty() && read_beside(path)) {
-        translation.out.set("pool_passwd", path, "it is read where it is, until pgbouncer is removed", setting);
+        translation.out.set("pool_passwd", path,
+                            "pgbalancer reads the original file, not a copy; keep it when you remove pgbouncer",
+                            setting);
     }
 }
 
@@ -190,7 +197,7 @@ void client_encryption(Translation &translation) {
     copy_path(translation, "client_tls_ca_file", "ssl_ca_cert");
     const std::string protocols = lower_case(translation.in.value("client_tls_protocols"));
     if (protocols == "tlsv1.3") {
-        translation.out.set("ssl_min_protocol_version", "TLSv1.3", "the only one of client_tls_protocols",
+        translation.out.set("ssl_min_protocol_version", "TLSv1.3", "client_tls_protocols allowed only this version",
                             translation.in.find("client_tls_protocols"));
     }
     for (const char *name :
@@ -201,8 +208,9 @@ void client_encryption(Translation &translation) {
 
 void server_encryption(Translation &translation) {
     const ForeignSetting *mode = translation.in.find("server_tls_sslmode");
-    translation.out.set("backend_sslmode", mode == nullptr ? "prefer" : lower_case(mode->value),
-                        mode == nullptr ? "the default of newer pgbouncers" : "was server_tls_sslmode", mode);
+    translation.out.set(
+        "backend_sslmode", mode == nullptr ? "prefer" : lower_case(mode->value),
+        mode == nullptr ? "the default of recent pgbouncer versions" : "renamed from server_tls_sslmode", mode);
     copy_path(translation, "server_tls_ca_file", "backend_ssl_ca_cert");
     copy_path(translation, "server_tls_cert_file", "backend_ssl_cert");
     copy_path(translation, "server_tls_key_file", "backend_ssl_key");

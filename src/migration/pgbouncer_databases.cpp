@@ -68,7 +68,8 @@ class EntryTranslator {
     void servers() {
         std::vector<Server> servers = servers_named();
         if (servers.empty()) {
-            out_.remark(RemarkKind::to_do, "backend_hostname0", "say where the server is: no database was named");
+            out_.remark(RemarkKind::to_do, "backend_hostname0",
+                        "set the address of the server: the file lists no database");
             servers.emplace_back("localhost", "5432");
         }
         bool one_cluster = servers.size() == 1;
@@ -78,8 +79,8 @@ class EntryTranslator {
                 names += (names.empty() ? "" : ", ") + host + ":" + port;
             }
             one_cluster = out_.refuse("host", "[databases]",
-                                      "a pgbalancer serves one cluster, a primary and its standbys. If that is what " +
-                                          names + " are, accept it; else each needs a pgbalancer of its own");
+                                      "pgbalancer serves only one primary and its standbys. Continue only if " + names +
+                                          " form one cluster; otherwise run a separate pgbalancer for each");
         }
         for (size_t i = 0; i < servers.size(); i++) {
             const std::string number = std::to_string(i);
@@ -87,7 +88,7 @@ class EntryTranslator {
             add("backend_port" + number, servers[i].second);
             if (servers.size() > 1) {
                 out_.set("backend_flag" + number, "DISALLOW_TO_FAILOVER",
-                         "pgbouncer promotes no standby. Without this flag pgbalancer does", nullptr);
+                         "pgbouncer never promotes a standby; remove this flag to enable failover", nullptr);
             }
         }
     }
@@ -116,7 +117,8 @@ class EntryTranslator {
             if (own != nullptr && known == nullptr) {
                 translation_.in.add(*own);
             } else if (own != nullptr && known->value != own->value) {
-                out_.remark(RemarkKind::lost, own->shown(), "there is one for all databases, " + known->value);
+                out_.remark(RemarkKind::lost, own->shown(),
+                            "pgbalancer uses one value for all databases: " + known->value);
             }
         }
     }
@@ -145,7 +147,7 @@ class EntryTranslator {
             some_have_none |= user.empty();
             if (user.empty() && database.settings.find("password") != nullptr) {
                 out_.remark(RemarkKind::lost, entry_name(database) + ": password",
-                            "without user= there is nobody whose it is: pool_passwd has the users' own");
+                            "password= is ignored without user=; each user's password comes from pool_passwd");
             }
             if (user.empty() || !learn_password(database, user)) {
                 continue;
@@ -158,12 +160,12 @@ class EntryTranslator {
         }
         if (!for_others.empty() && some_have_none) {
             out_.refuse("user", "[databases] *",
-                        "the user for all other databases would be that of those without one, too");
+                        "the user= of the * entry would also apply to listed databases that have no user=");
         } else if (!for_others.empty()) {
             map += (map.empty() ? "" : ", ") + for_others;
         }
         if (!map.empty()) {
-            out_.set("server_user_map", map, "databases with a user= of their own", nullptr);
+            out_.set("server_user_map", map, "made from the user= settings in [databases]", nullptr);
         }
     }
 
@@ -177,7 +179,7 @@ class EntryTranslator {
         if (translation_.request.directory.empty()) {
             return out_.refuse("password", entry_name(database),
                                "the password of \"" + user +
-                                   "\" belongs into pool_passwd: --output-directory=DIR makes one that has it");
+                                   "\" must be in pool_passwd: use --output-directory=DIR to create that file");
         }
         SecretText secret("TEXT");
         secret.append(password);
@@ -189,7 +191,8 @@ class EntryTranslator {
         const std::string name = database.settings.value("dbname", database.name);
         if (name != database.name) {
             out_.refuse("dbname", entry_name(database),
-                        "clients must ask for \"" + name + "\", the name that the server knows");
+                        "database aliases are not supported: clients must connect to \"" + name +
+                            "\", the name on the server");
         }
     }
 
@@ -201,7 +204,8 @@ class EntryTranslator {
             const ForeignParameter *row = find_foreign_parameter(setting.name, ForeignProgram::pgbouncer);
             const bool has_reason = row != nullptr && row->fate == Fate::missing;
             out_.remark(RemarkKind::lost, entry_name(entry) + ": " + setting.name,
-                        has_reason ? std::string(row->reason) : "there is only the general one");
+                        has_reason ? std::string(row->reason)
+                                   : "this setting is not supported for an individual database or user");
         }
     }
 
@@ -213,8 +217,8 @@ class EntryTranslator {
             sum += parse_number<int>(database.settings.value("pool_size")).value_or(usual);
         }
         out_.set("max_pool", translation_.share_of(std::max(sum, usual)),
-                 "server connections of each of " + std::to_string(translation_.workers) +
-                     " workers: the pools of all databases together, for one user each",
+                 "server connections for each of " + std::to_string(translation_.workers) +
+                     " workers; the total covers the pools of all databases, assuming one user per database",
                  translation_.in.find("default_pool_size"));
     }
 

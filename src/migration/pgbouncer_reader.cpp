@@ -62,7 +62,7 @@ class PgbouncerReader {
             read_setting(line, place);
         } else if (section_ != "peers") { // workers share their listeners, and cancel each other's statements
             out_.remark(RemarkKind::refused, place,
-                        section_.empty() ? "this stands before any section"
+                        section_.empty() ? "this line is outside any section"
                                          : "pgbouncer has no section [" + printable(section_) + "]");
         }
     }
@@ -96,7 +96,7 @@ class PgbouncerReader {
             line = trimmed(line);
             auto value = take_text(line, '\'', " \t");
             if (!value) {
-                out_.remark(RemarkKind::refused, place, "the value of " + printable(key) + " does not end");
+                out_.remark(RemarkKind::refused, place, "the value of " + printable(key) + " has no closing quote");
                 return;
             }
             entry.settings.add({.name = std::string(key), .value = std::move(*value), .place = place});

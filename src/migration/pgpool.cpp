@@ -85,12 +85,13 @@ void read_text(Translation &translation, std::string_view text, const std::strin
         }
         if (setting.bare && (is_enclosed_otherwise(value) || value.ends_with(';'))) {
             translation.out.remark(RemarkKind::refused, place + ": " + setting.name,
-                                   "a text is written in single quotes, and nothing ends a line");
+                                   "put the value in single quotes, and do not end the line with a semicolon");
             continue;
         }
         if (setting.meets_comment) {
-            translation.out.remark(RemarkKind::to_do, place + ": " + setting.name,
-                                   "it ends at the #: write it in single quotes if the rest belongs to it");
+            translation.out.remark(
+                RemarkKind::to_do, place + ": " + setting.name,
+                "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
         }
         if (!same_word(setting.name, "include")) {
             translation.in.add({.name = std::move(setting.name), .value = std::move(value), .place = place});

@@ -11,8 +11,8 @@ namespace pgbalancer::pgpool_parameters {
 namespace {
 
 constexpr std::string_view kHowToMakeOne =
-    "SELECT rolname || ':' || rolpassword FROM pg_authid WHERE rolcanlogin gives its lines, or set auth_user (see "
-    "'Passwords from the servers' in LOGINS.md)";
+    "fill pool_passwd with the output of \"SELECT rolname || ':' || rolpassword FROM pg_authid WHERE rolcanlogin\", or "
+    "set auth_user (see 'Passwords from the servers' in SECURITY.md)";
 
 std::string joined(const std::vector<std::string> &names) {
     std::string text;
@@ -31,26 +31,27 @@ void passwords(Translation &translation) {
     Draft &out = translation.out;
     if (!text) {
         out.remark(RemarkKind::to_do, "pool_passwd",
-                   (path.empty() ? std::string("it is empty") : "\"" + path + "\" cannot be read") +
-                       ", and nobody can log in without: " + std::string(kHowToMakeOne));
+                   (path.empty() ? std::string("the parameter is empty") : "\"" + path + "\" cannot be read") +
+                       ", so no client can log in: " + std::string(kHowToMakeOne));
         return;
     }
     translation.passwords = PasswordList::parse(text->view());
     const std::string encrypted = joined(translation.passwords.users_with_aes());
-    if (!encrypted.empty() && !out.refuse("pool_passwd", path,
-                                          "passwords that pgpool-II has encrypted (AES) cannot be read, those of " +
-                                              encrypted + ": " + std::string(kHowToMakeOne))) {
+    if (!encrypted.empty() &&
+        !out.refuse("pool_passwd", path,
+                    "cannot read the AES-encrypted passwords of " + encrypted + ": " + std::string(kHowToMakeOne))) {
         return;
     }
     const SecretText usable = translation.passwords.text();
     if (usable.empty() || translation.in.is_on("allow_clear_text_frontend_auth")) {
-        out.remark(RemarkKind::to_do, path, "who has no line there cannot log in: " + std::string(kHowToMakeOne));
+        out.remark(RemarkKind::to_do, path,
+                   "users who are not in this file cannot log in: " + std::string(kHowToMakeOne));
     }
     if (!translation.request.directory.empty()) {
         translation.pool_passwd = usable;
-        out.set("pool_passwd", "pool_passwd", "a copy", setting);
+        out.set("pool_passwd", "pool_passwd", "a copy of the original file", setting);
     } else if (encrypted.empty()) {
-        out.set("pool_passwd", path, "it is read where it is", setting);
+        out.set("pool_passwd", path, "pgbalancer reads the original file, not a copy", setting);
     }
 }
 
@@ -62,18 +63,19 @@ void client_rules(Translation &translation) {
         if (use_client_rules(translation, path, setting)) {
             out.copy(*setting);
         } else {
-            out.refuse(*setting, "\"" + path +
-                                     "\" cannot be read, which says who may log in from where. Without it whoever has "
-                                     "a password would get in from everywhere");
+            out.refuse(
+                *setting,
+                "\"" + path +
+                    "\" cannot be read; without its rules, any user with a password could log in from everywhere");
         }
         return;
     }
     if (translation.passwords.has_md5()) {
-        out.set("client_auth_method", "md5", "pool_passwd has md5 hashes; who has a verifier uses scram-sha-256",
-                setting);
+        out.set("client_auth_method", "md5",
+                "pool_passwd contains md5 hashes; users with a SCRAM verifier still use scram-sha-256", setting);
     }
     out.remark(RemarkKind::changed, setting == nullptr ? "enable_pool_hba is not set" : setting->shown(),
-               "the servers decided who gets in; here client_auth_method and pool_passwd do");
+               "pgpool-II let the servers authenticate clients; pgbalancer uses client_auth_method and pool_passwd");
 }
 
 // One parameter for clients and servers there.
@@ -84,15 +86,17 @@ void encryption(Translation &translation) {
         return;
     }
     Draft &out = translation.out;
-    out.set("backend_sslmode", "prefer", "ssl of pgpool-II is about servers, too", ssl);
+    out.set("backend_sslmode", "prefer", "in pgpool-II, ssl also applies to server connections", ssl);
     if (in.value("ssl_cert").empty() || in.value("ssl_key").empty()) {
-        out.remark(RemarkKind::changed, ssl->shown(), "without ssl_cert and ssl_key there is no TLS towards clients");
+        out.remark(RemarkKind::changed, ssl->shown(),
+                   "TLS for clients stays off, because it needs both ssl_cert and ssl_key");
         return;
     }
     for (const char *name : {"ssl_cert", "ssl_key"}) {
         const std::string path = translation.absolute(in.value(name));
         if (access(path.c_str(), R_OK) != 0) {
-            out.refuse(*ssl, "\"" + path + "\" cannot be read, and without TLS passwords and data go in clear");
+            out.refuse(*ssl,
+                       "\"" + path + "\" cannot be read; without TLS, passwords and data would be sent unencrypted");
             return;
         }
     }
@@ -126,12 +130,11 @@ void remote_control(Translation &translation) {
         return;
     }
     const std::string first = setting->value.substr(0, setting->value.find(','));
-    translation.out.set("rest_api_hostname", std::string(trimmed(first)), "the REST API and bctl do what PCP did",
-                        setting);
-    translation.out.set("rest_api_auth", "on", "it can be reached from other machines", setting);
-    translation.out.remark(
-        RemarkKind::to_do, "rest_api_secret_key, rest_api_users_file",
-        "nobody can use the REST API until they are set (REST_API.md); pcp.conf's hashes are of no use");
+    translation.out.set("rest_api_hostname", std::string(trimmed(first)), "the REST API and bctl replace PCP", setting);
+    translation.out.set("rest_api_auth", "on", "the REST API is reachable from other machines", setting);
+    translation.out.remark(RemarkKind::to_do, "rest_api_secret_key, rest_api_users_file",
+                           "set both parameters to use the REST API (see REST_API.md); the password hashes in pcp.conf "
+                           "cannot be imported");
 }
 
 void inet_sockets(Translation &translation) {

@@ -26,19 +26,22 @@ void password(Translation &translation, const std::string &name, const std::stri
     const std::string subject = setting == nullptr ? name + " is not set" : setting->shown();
     const bool is_hash = value.starts_with("md5") && value.size() == 35;
     if (value.starts_with("TEXT")) {
-        translation.out.set(here, value.substr(4), "TEXT is no part of it", setting);
+        translation.out.set(here, value.substr(4), "the prefix TEXT was removed", setting);
     } else if (value.starts_with("AES") || is_hash) {
-        translation.out.refuse(name, subject, "servers take the password itself: write it as TEXT... into that file");
+        translation.out.refuse(
+            name, subject,
+            "pgbalancer needs the plain password: write it in the pgpool-II file as TEXT followed by the password");
     } else if (!value.empty() && name == here) {
         translation.out.copy(*setting);
     } else if (!value.empty()) {
-        translation.out.set(here, value, "was " + name, setting);
+        translation.out.set(here, value, "taken from " + name, setting);
     } else if (const auto known = translation.passwords.password_of(user)) {
-        translation.out.set(here, std::string(known->view()), "pgpool-II looked it up in pool_passwd", setting);
+        translation.out.set(here, std::string(known->view()), "taken from pool_passwd", setting);
     } else if (translation.passwords.find(user) != nullptr) {
-        translation.out.refuse(name, subject,
-                               "servers take the password of \"" + user +
-                                   "\" itself, and pool_passwd has something else: write it as TEXT... into that file");
+        translation.out.refuse(
+            name, subject,
+            "pgbalancer needs the plain password of \"" + user +
+                "\", but pool_passwd has a hashed or encrypted one: write it there as TEXT followed by the password");
     }
 }
 
@@ -50,7 +53,7 @@ void health_checks_of(Translation &translation, const std::string &suffix) {
         translation.out.copy(*period);
     } else if (period != nullptr) {
         translation.out.remark(RemarkKind::dropped, period->shown(),
-                               "the health check tells which server takes writes: it cannot be turned off");
+                               "health checks cannot be disabled, because they find the primary");
     }
     const ForeignSetting *timeout = in.find("health_check_timeout" + suffix);
     if (timeout != nullptr && !is_zero(timeout->value)) {
@@ -87,11 +90,11 @@ void health_checks(Translation &translation) {
     const bool is_prepared = !in.value("health_check_user").empty() && !in.value("health_check_password").empty();
     if (!checked && !is_prepared && !in.value("sr_check_user").empty()) {
         const ForeignSetting *user = in.find("sr_check_user");
-        translation.out.set("health_check_user", user->value, "pgpool-II had no health check, but knew this user",
-                            user);
+        translation.out.set("health_check_user", user->value,
+                            "taken from sr_check_user, because health checks were disabled in pgpool-II", user);
         password(translation, "sr_check_password", "health_check_password", user->value);
         if (const ForeignSetting *database = in.find("sr_check_database"); database && !database->value.empty()) {
-            translation.out.set("health_check_database", database->value, "was sr_check_database", database);
+            translation.out.set("health_check_database", database->value, "taken from sr_check_database", database);
         }
         return;
     }
@@ -100,8 +103,9 @@ void health_checks(Translation &translation) {
         health_checks_of(translation, std::to_string(node));
     }
     if (in.value("health_check_user").empty()) {
-        translation.out.remark(RemarkKind::to_do, "health_check_user",
-                               "set it, and health_check_password: as long as no server lets it in, no client gets in");
+        translation.out.remark(
+            RemarkKind::to_do, "health_check_user",
+            "set health_check_user and health_check_password: clients cannot log in until a health check succeeds");
     }
 }
 
@@ -112,7 +116,8 @@ void replication_checks(Translation &translation) {
         translation.out.copy(*period);
     } else if (period != nullptr) {
         translation.out.remark(RemarkKind::dropped, period->shown(),
-                               "reads after a write would stay on the primary for so long");
+                               "pgbalancer's default is used, because the old value would keep reads on the primary "
+                               "that long after each write");
     }
     copy_if_set(translation, "sr_check_user");
     copy_if_set(translation, "sr_check_database");
@@ -129,9 +134,9 @@ void failover(Translation &translation) {
     const bool promotes = command != nullptr && !command->value.empty();
     if (promotes) {
         translation.out.copy(*command);
-        translation.out.remark(RemarkKind::to_do, command->shown(),
-                               "it is run when the primary is lost, not for a standby; a script that calls pcp_* "
-                               "commands needs bctl instead");
+        translation.out.remark(
+            RemarkKind::to_do, command->shown(),
+            "this command runs only when the primary is lost, not a standby; replace any pcp_* calls in it with bctl");
     }
     bool told = false;
     for (const int node : nodes) {
@@ -143,11 +148,11 @@ void failover(Translation &translation) {
             translation.out.copy(*setting);
         } else if (!flags.empty()) {
             translation.out.set(name, flags,
-                                told ? "likewise"
+                                told ? "changed for the same reason as the previous backend_flag"
                                 : promotes
-                                    ? "ALWAYS_MASTER has this name"
-                                    : "failover_command was empty, so nobody promoted a standby. Without this flag "
-                                      "pgbalancer does: never where something else does, too",
+                                    ? "ALWAYS_MASTER is called ALWAYS_PRIMARY"
+                                    : "failover_command was empty, so pgpool-II never promoted a standby; remove this "
+                                      "flag to enable failover, unless another tool handles failover",
                                 setting == nullptr ? command : setting);
             told = true;
         }
@@ -162,12 +167,12 @@ void follow_primary(Translation &translation) {
         return;
     }
     if (command == old) {
-        translation.out.set("follow_primary_command", command->value, "it has this name", command);
+        translation.out.set("follow_primary_command", command->value, "renamed from follow_master_command", command);
     } else {
         translation.out.copy(*command);
     }
     translation.out.remark(RemarkKind::to_do, command->shown(),
-                           "a script that ends in pcp_attach_node needs \"bctl nodes attach\" there");
+                           "if the script calls pcp_attach_node, replace that call with \"bctl nodes attach\"");
 }
 
 void auto_failback(Translation &translation) {

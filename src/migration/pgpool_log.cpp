@@ -21,7 +21,7 @@ void log_destination(Translation &translation) {
         return;
     }
     if (destination->value.find(',') != std::string::npos) {
-        translation.out.set("log_destination", "stderr", "there is one destination at a time", destination);
+        translation.out.set("log_destination", "stderr", "pgbalancer supports only one log destination", destination);
     } else {
         translation.out.copy(*destination);
     }
@@ -38,7 +38,7 @@ void debug_level(Translation &translation) {
 void statements(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("log_statement");
     if (setting != nullptr && !same_value(setting->value, "off") && !same_word(setting->value, "none")) {
-        translation.out.set("log_per_node_statement", "on", "was log_statement", setting);
+        translation.out.set("log_per_node_statement", "on", "replaces log_statement", setting);
     }
 }
 
@@ -50,8 +50,9 @@ void reset_queries(Translation &translation) {
     for (std::string_view rest = list; !rest.empty();) {
         const std::string query = lower_case(trimmed(take_until(rest, ';')));
         if (std::ranges::find(kUsual, query) == std::end(kUsual)) {
-            translation.out.remark(RemarkKind::lost, setting->shown(),
-                                   "pgbalancer puts a session's state back by itself, and runs no statements for it");
+            translation.out.remark(
+                RemarkKind::lost, setting->shown(),
+                "pgbalancer resets session state automatically and does not run custom reset statements");
             return;
         }
     }

@@ -33,7 +33,7 @@ void redirects(Translation &translation, std::string_view name) {
     if (value == setting->value) {
         translation.out.copy(*setting);
     } else {
-        translation.out.set(std::string(name), value, "the nodes are called primary and standby", setting);
+        translation.out.set(std::string(name), value, "master and slave are called primary and standby", setting);
     }
 }
 
@@ -59,8 +59,9 @@ void servers(Translation &translation) {
         translation.out.copy(*translation.in.find("backend_hostname" + std::to_string(node)));
     }
     if (nodes.empty()) {
-        translation.out.set("backend_hostname0", "localhost", "no server was named: correct it", nullptr);
-        translation.out.remark(RemarkKind::to_do, "backend_hostname0", "say where the servers are");
+        translation.out.set("backend_hostname0", "localhost", "a placeholder, because the file lists no server",
+                            nullptr);
+        translation.out.remark(RemarkKind::to_do, "backend_hostname0", "set the addresses of the servers");
     }
 }
 
@@ -70,12 +71,12 @@ void clients(Translation &translation) {
     const int clients = number_in(in, "num_init_children", kPgpoolDefault);
     const int reserved = number_in(in, "reserved_connections", 0);
     translation.out.set("max_pool", translation.share_of(clients),
-                        "server connections of each of " + std::to_string(translation.workers) +
+                        "server connections for each of " + std::to_string(translation.workers) +
                             " workers; pgpool-II served " + std::to_string(clients) + " clients at a time",
                         in.find("num_init_children"));
     if (reserved > 0 && clients > reserved) {
         translation.out.set("max_client_conn", std::to_string(clients - reserved),
-                            "further clients are refused, as with reserved_connections",
+                            "clients above this limit are refused, as they were with reserved_connections",
                             in.find("reserved_connections"));
     }
 }
@@ -95,9 +96,9 @@ void balance_after_write(Translation &translation) {
         return;
     }
     if (same_word(setting->value, "dml_adaptive") || same_word(setting->value, "dml_adaptive_global")) {
-        translation.out.set(setting->name, "transaction",
-                            "reads of a changed table go to a node that shows the change (read_your_writes = table)",
-                            setting);
+        translation.out.set(
+            setting->name, "transaction",
+            "dml_adaptive is not needed: read_your_writes = table sends reads to a node that has the change", setting);
     } else {
         translation.out.copy(*setting);
     }
@@ -111,7 +112,8 @@ void delay_in_bytes(Translation &translation) {
     if (knows_delay(translation.in)) {
         translation.out.copy(*setting);
     } else {
-        translation.out.remark(RemarkKind::dropped, setting->shown(), "with sr_check_period = 0 it had no effect");
+        translation.out.remark(RemarkKind::dropped, setting->shown(),
+                               "this threshold had no effect, because sr_check_period is 0");
     }
 }
 
@@ -141,9 +143,9 @@ void delay_by_time(Translation &translation) {
     if (!bare) {
         translation.out.copy(*setting);
     } else if (*bare != 0) {
-        translation.out.refuse(*setting,
-                               "these are seconds in pgpool-II 4.4 and milliseconds since 4.5: write the unit, "
-                               "as in '10s'");
+        translation.out.refuse(
+            *setting,
+            "the unit is ambiguous (seconds in pgpool-II 4.4, milliseconds since 4.5): add a unit, as in '10s'");
     }
 }
 
@@ -164,7 +166,8 @@ void connect_timeout(Translation &translation) {
     if (longest != nullptr && same_word(longest->name, "connect_timeout")) {
         translation.out.copy(*longest);
     } else if (longest != nullptr) {
-        translation.out.set("connect_timeout", longest->value, "there is one for all nodes", longest);
+        translation.out.set("connect_timeout", longest->value,
+                            "pgbalancer uses one timeout for all nodes; this is the longest", longest);
     }
 }
 
@@ -173,7 +176,7 @@ void idle_limit(Translation &translation) {
     if (setting != nullptr && !same_value(setting->value, "0")) {
         translation.out.copy(*setting);
         translation.out.set("idle_transaction_timeout", setting->value,
-                            "client_idle_limit of pgpool-II counts inside transactions too", setting);
+                            "in pgpool-II, client_idle_limit also applies inside transactions", setting);
     }
 }
 

@@ -67,7 +67,8 @@ bool tell_own_number(Translation &translation, const std::vector<Member> &member
         number = number_of(members, [&own_host](const Member &member) { return member.host == own_host; });
     }
     if (number) {
-        translation.out.set("pgbalancer_node_id", std::to_string(*number), "this machine: another number on each",
+        translation.out.set("pgbalancer_node_id", std::to_string(*number),
+                            "the number of this machine; each pgbalancer needs a different number",
                             translation.in.find("use_watchdog"));
     }
     return number.has_value();
@@ -89,7 +90,8 @@ void virtual_address(Translation &translation) {
     translation.out.copy(*address);
     if (const ForeignSetting *command = translation.in.find("if_up_cmd")) {
         if (const std::string device = device_in(command->value); !device.empty()) {
-            translation.out.set("delegate_device", device, "pgbalancer sets the virtual address there by itself",
+            translation.out.set("delegate_device", device,
+                                "taken from if_up_cmd; pgbalancer adds the virtual IP address to this interface itself",
                                 command);
         }
     }
@@ -103,9 +105,9 @@ void shared_secret(Translation &translation) {
         return;
     }
     translation.out.set("wd_authkey", translation.request.fresh_secret,
-                        "made anew: it must be the same on all machines", key);
+                        "newly generated; the key must be the same on all machines", key);
     translation.out.remark(RemarkKind::to_do, "wd_authkey",
-                           "copy the line to the other pgbalancers, or the whole file: WATCHDOG.md has more");
+                           "copy this setting, or the whole file, to the other pgbalancers; see WATCHDOG.md");
 }
 
 } // namespace
@@ -119,7 +121,7 @@ void watchdog(Translation &translation) {
     const bool listed = !in.numbers("hostname").empty();
     const std::vector<Member> members = listed ? listed_members(in) : own_and_others(in);
     if (!tell_own_number(translation, members)) {
-        translation.out.refuse(*use, "which hostnameN is this machine? Write the number into \"" +
+        translation.out.refuse(*use, "could not determine which hostnameN is this machine: write the number into \"" +
                                          translation.absolute("pgpool_node_id") + "\"");
         return;
     }

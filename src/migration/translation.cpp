@@ -44,7 +44,7 @@ bool may_write(const Translation &translation, const std::string &directory) {
 }
 
 std::string reason_against(const Translation &translation, const std::string &directory) {
-    return translation.request.account + ", whom pgbalancer runs as, cannot write to \"" + directory + "\"";
+    return translation.request.account + " (the account that runs pgbalancer) cannot write to \"" + directory + "\"";
 }
 
 // Comments do, in every sample.
@@ -97,21 +97,22 @@ void translate_plainly(Translation &translation, const ForeignSetting &setting) 
         translation.out.copy(setting);
     } else {
         translation.out.remark(RemarkKind::dropped, setting.name,
-                               "it is no parameter of " + std::string(name_of(translation.program)));
+                               "this is not a known parameter of " + std::string(name_of(translation.program)));
     }
 }
 
 void use_log_file(Translation &translation, const std::string &path, const ForeignSetting *setting) {
     const std::string directory = std::filesystem::path(path).parent_path();
     if (!may_write(translation, directory)) {
-        translation.out.remark(RemarkKind::changed,
-                               setting == nullptr ? "the log in \"" + directory + "\"" : setting->shown(),
-                               reason_against(translation, directory) +
-                                   ": messages go to the journal, or without systemd to pgbalancer.log in work_dir");
+        translation.out.remark(
+            RemarkKind::changed, setting == nullptr ? "the log in \"" + directory + "\"" : setting->shown(),
+            reason_against(translation, directory) +
+                ": the log goes to the journal instead, or to pgbalancer.log in work_dir without systemd");
         return;
     }
-    translation.out.set("log_destination", "file", "there was a file", setting);
-    translation.out.set("log_file", path, "beside the former log; logrotate and SIGUSR1 rotate it", setting);
+    translation.out.set("log_destination", "file", "the old configuration logged to a file", setting);
+    translation.out.set("log_file", path, "in the directory of the old log; rotate it with logrotate and SIGUSR1",
+                        setting);
 }
 
 void use_socket_directories(Translation &translation, const ForeignSetting &setting) {
@@ -129,9 +130,10 @@ void use_socket_directories(Translation &translation, const ForeignSetting &sett
         translation.out.rename("unix_socket_directories", setting.value, setting);
     } else if (usable.empty()) {
         translation.out.remark(RemarkKind::changed, setting.shown(),
-                               reasons + "the socket is in /tmp: psql -h /tmp, or -h localhost");
+                               reasons +
+                                   "the socket is in /tmp instead: connect with psql -h /tmp or psql -h localhost");
     } else {
-        translation.out.set("unix_socket_directories", usable, reasons + "the others remain", &setting);
+        translation.out.set("unix_socket_directories", usable, reasons + "the other directories are kept", &setting);
     }
 }
 
@@ -142,10 +144,10 @@ bool use_client_rules(Translation &translation, const std::string &path, const F
     }
     const std::string_view text = rules->view();
     if (translation.request.directory.empty() || names_files(text)) {
-        translation.out.set("pool_hba_file", path, "it is read where it is", setting);
+        translation.out.set("pool_hba_file", path, "pgbalancer reads the original file, not a copy", setting);
     } else {
         translation.pool_hba = std::string(text);
-        translation.out.set("pool_hba_file", "pool_hba.conf", "a copy", setting);
+        translation.out.set("pool_hba_file", "pool_hba.conf", "a copy of the original file", setting);
     }
     return true;
 }

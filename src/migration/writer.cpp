@@ -65,7 +65,7 @@ bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
         }
         const auto at = static_cast<size_t>(problem->line);
         if (at == 0 || at > lines.size()) {
-            draft.remark(RemarkKind::refused, "the whole", problem->message);
+            draft.remark(RemarkKind::refused, "the configuration as a whole", problem->message);
             continue;
         }
         const DraftLine line = lines[at - 1];

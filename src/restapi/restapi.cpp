@@ -67,7 +67,8 @@ class RestApi {
     void configure() {
         const std::vector<std::string> problems = api_.configure(config_);
         for (const std::string &problem : problems) {
-            log_at(LogLevel::error, "%s; the REST API does without, or with what the file had before", problem.c_str());
+            log_at(LogLevel::error, "%s; the REST API keeps the file's previous contents, if it had loaded any",
+                   problem.c_str());
         }
         open_ports();
         if (problems.empty()) {
@@ -100,12 +101,13 @@ class RestApi {
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor is gone", received.error().message.c_str());
+                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
                 exit_code_ = kExitRestart;
             } else if (!*received) {
                 return;
             } else if (!handle(**received)) {
-                log_at(LogLevel::error, "message %d makes no sense here", static_cast<int>((*received)->type));
+                log_at(LogLevel::error, "unexpected control message of type %d from the supervisor",
+                       static_cast<int>((*received)->type));
                 exit_code_ = kExitRestart;
             }
         }
@@ -118,7 +120,7 @@ class RestApi {
         case ControlType::answer: return api_.requests().on_answer(message);
         case ControlType::reopen_logs:
             if (!log_reopen()) {
-                log_at(LogLevel::error, "cannot reopen the log file");
+                log_at(LogLevel::error, "could not reopen the log file");
             }
             return message.body.empty();
         default: return false;
@@ -133,12 +135,12 @@ class RestApi {
         config_ = reloadable_part(config_, *load->config);
         api_.set_config_file(std::move(*load));
         if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: cannot open the log file");
+            log_at(LogLevel::error, "reload: could not open the log file");
         }
         retry_delay_ = kFirstRetry;
         configure();
         if (!control_.send(ControlType::reload_done, std::as_bytes(std::span(api_.gap())))) {
-            log_at(LogLevel::warning, "reload: done, but the supervisor cannot be told");
+            log_at(LogLevel::warning, "reload: could not report completion to the supervisor");
         }
     }
 

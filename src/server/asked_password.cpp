@@ -109,13 +109,13 @@ void AskedPassword::send() {
     attempts_++;
     auto connected = connect_privately(socket_);
     if (!connected) {
-        problem_ = "cannot be asked for: " + connected.error().message;
+        problem_ = "could not be run: " + connected.error().message;
         fd_.reset();
         return;
     }
     fd_ = std::move(*connected);
     if (::send(fd_.get(), question_.data(), question_.size(), MSG_NOSIGNAL | MSG_DONTWAIT) < 0) {
-        problem_ = "cannot be asked for: the names are too long";
+        problem_ = "could not be run: the user, host or database name is too long";
         fd_.reset();
     }
 }
@@ -133,7 +133,9 @@ std::optional<Result<IssuedPassword>> AskedPassword::read() {
         if (n > 0) {
             fd_.reset();
             auto answer = parse_issued_password({packet.data(), static_cast<size_t>(n)});
-            return answer ? std::move(*answer) : Result<IssuedPassword>(problem_of("was answered with nonsense"));
+            return answer ? std::move(*answer)
+                          : Result<IssuedPassword>(
+                                problem_of("failed: the process that runs the command sent an invalid reply"));
         }
         if (attempts_ < kMostAttempts) {
             send();
@@ -156,7 +158,7 @@ Result<IssuedPassword> await_password(const std::string &socket, const PasswordQ
         }
         const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
         if (left.count() <= 0) {
-            return problem_of("has not ended yet");
+            return problem_of("has not finished yet");
         }
         pollfd watched{.fd = asked.fd(), .events = POLLIN, .revents = 0};
         poll(&watched, 1, static_cast<int>(left.count()));

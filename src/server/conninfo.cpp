@@ -157,7 +157,7 @@ class UriForm {
                 const bool closed = !rest_.empty();
                 rest_.remove_prefix(closed ? 1 : 0);
                 if (address.empty() || !closed || (!rest_.empty() && rest_.find_first_of(":/?,") != 0)) {
-                    problem_ = malformed("no IPv6 address in brackets in the URI");
+                    problem_ = malformed("invalid IPv6 address in brackets in the URI");
                     return;
                 }
                 hosts += address;
@@ -185,7 +185,8 @@ class UriForm {
             rest_.remove_prefix(std::min<size_t>(1, rest_.size()));
             const size_t equals = parameter.find('=');
             if (equals == std::string_view::npos || parameter.find('=', equals + 1) != std::string_view::npos) {
-                problem_ = malformed("no \"keyword=value\" in the URI: \"" + std::string(parameter) + "\"");
+                problem_ =
+                    malformed("URI parameter is not in the form keyword=value: \"" + std::string(parameter) + "\"");
                 return;
             }
             if (parameter == "ssl=true") { // as JDBC has it

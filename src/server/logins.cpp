@@ -73,10 +73,10 @@ const char *right_to_configure_question(int server_version) {
 
 std::string missing_right(const Config &config, bool may_configure, bool may_promote) {
     if (!may_promote && config.failover_command.empty()) {
-        return "it has no right to promote a standby";
+        return "the user lacks the privilege to promote a standby";
     }
     if (!may_configure && config.follow_primary_command.empty()) {
-        return "it has no right to tell standbys whom to follow (ALTER SYSTEM)";
+        return "the user lacks the privilege to point standbys to a new primary (ALTER SYSTEM)";
     }
     return {};
 }

@@ -59,7 +59,7 @@ void NodeConnection::on_password(short) {
 
 void NodeConnection::on_patience_over() {
     event_.disarm();
-    log_in_without("password_command has not ended yet");
+    log_in_without("password_command has not finished yet");
 }
 
 // The server tells how it is all the same, unless it has been spoken to already.

@@ -29,7 +29,7 @@ std::optional<RoleMembers> read_role_members(const PGresult &answer) {
 }
 
 Result<RoleMembers> ask_role_members(const Config &config) {
-    std::string why = "there is no node";
+    std::string why = "no node is configured";
     for (const BackendConfig &backend : config.backends) {
         if (backend.removed) {
             continue;

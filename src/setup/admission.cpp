@@ -12,14 +12,13 @@ std::optional<std::string> missing_admission(const ServerAddress &server, const 
         return std::nullopt;
     }
     if (reason.find("client certificate") != std::string::npos) {
-        return "it wants to see a certificate: set backend_ssl_cert and backend_ssl_key";
+        return "the server requires a client certificate: set backend_ssl_cert and backend_ssl_key";
     }
     const std::string address = own_address_towards(server.host, server.port);
     const std::string network =
         address.empty() ? "ADDRESS/32" : address + (address.find(':') == std::string::npos ? "/32" : "/128");
-    return "put this at the top of its pg_hba.conf, for clients have to get in as well, and reload it "
-           "(SELECT pg_reload_conf()):\n"
-           "      host all all " +
+    return "add this line at the top of the server's pg_hba.conf (it also admits pgbalancer's clients), then run "
+           "SELECT pg_reload_conf():\n      host all all " +
            network + " scram-sha-256";
 }
 

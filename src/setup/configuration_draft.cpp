@@ -79,8 +79,8 @@ bool is_name_of_one(const std::vector<ServerPortrait> &members, const std::strin
 DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft) {
     DraftPart part{.comment = "The servers of the cluster.", .settings = {}};
     if (!draft.manager.empty()) {
-        part.comment += "\nWhich of them is the primary is decided by " + draft.manager +
-                        ": pgbalancer follows, and promotes nobody (DISALLOW_TO_FAILOVER).";
+        part.comment += "\nThe primary is chosen by " + draft.manager +
+                        ". pgbalancer follows that choice and never promotes a standby (DISALLOW_TO_FAILOVER).";
     }
     const bool manages = manages_servers(present, draft.manager);
     if (manages) {
@@ -120,8 +120,8 @@ DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draf
 }
 
 DraftPart draft_commands(const PresentConfiguration &present, const std::string &program) {
-    DraftPart part{.comment = "How pgbalancer recovers, demotes and restarts a server: pgbalancer-server(8).\n"
-                              "With auto_recovery = on, an old primary that comes back is recovered without a request.",
+    DraftPart part{.comment = "The commands that recover, demote and restart a server; see pgbalancer-server(8).\nWith "
+                              "auto_recovery = on, an old primary that comes back is recovered without a request.",
                    .settings = {{"recovery_command", server_command(program, "recover")},
                                 {"restart_command", server_command(program, "restart")}}};
     if (!present.config.switchover_via_sql) {

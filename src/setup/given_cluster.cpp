@@ -19,7 +19,7 @@ using namespace std::chrono_literals;
 constexpr auto kServerPatience = 5s;
 
 std::string name_of_server(const ServerAddress &server) {
-    return host_and_port(server.host.empty() ? "the usual socket" : server.host, server.port);
+    return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
 }
 
 Error no_cluster(std::string why) { return {.message = std::move(why), .sqlstate = {}}; }
@@ -55,7 +55,7 @@ class ClusterSearch {
                 continue;
             }
             if (!seen_.empty() && seen_.front().portrait.cluster != portrait->cluster) {
-                return no_cluster(name_of_server(places[i]) + " belongs to another cluster than " +
+                return no_cluster(name_of_server(places[i]) + " belongs to a different cluster than " +
                                   name_of_server(seen_.front().portrait.address));
             }
             const ServerAddress source = portrait->source;
@@ -91,7 +91,7 @@ class ClusterSearch {
     Result<GivenCluster> finish() {
         const auto present = primary();
         if (present == seen_.end()) {
-            return no_cluster("no primary was reached:" + problems_);
+            return no_cluster("could not reach a primary:" + problems_);
         }
         if (const Status clear = check_choice(*present); !clear) {
             return clear.error();
@@ -179,8 +179,10 @@ class ClusterSearch {
                                   name_of_server(other.address) + " are primaries");
             }
             if (other.asked_by_superuser && !present.portrait.asked_by_superuser) {
-                return no_cluster(name_of_server(present.portrait.address) + " has taken the place of " +
-                                  name_of_server(other.address) + ", and does not let this login in: name it instead");
+                return no_cluster(name_of_server(present.portrait.address) + " has replaced " +
+                                  name_of_server(other.address) +
+                                  " as the primary, but does not accept this login as a superuser; give the new "
+                                  "primary in the connection string");
             }
         }
         return Ok{};

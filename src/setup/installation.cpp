@@ -51,14 +51,14 @@ Result<ServiceOwner> find_service_owner(const std::string &work_dir) {
         account = account != nullptr ? account : getpwnam(name);
     }
     if (account == nullptr) {
-        return Error{.message = "there is no account for the service to run as: useradd --system pgbalancer",
+        return Error{.message = "the service account does not exist; create it with: useradd --system pgbalancer",
                      .sqlstate = {}};
     }
     return ServiceOwner{.name = account->pw_name, .user = account->pw_uid, .group = account->pw_gid};
 }
 
 DraftPart draft_own_places() {
-    return {.comment = "What pgbalancer keeps is beside this file.",
+    return {.comment = "pgbalancer keeps its state next to this file.",
             .settings = {{"work_dir", "state"}, {"pid_file_name", "state/pgbalancer.pid"}}};
 }
 
@@ -68,7 +68,7 @@ bool may_write(const ServiceOwner &owner, const std::string &directory) {
 }
 
 DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner) {
-    DraftPart part{.comment = "The second is where psql looks on this machine.", .settings = {}};
+    DraftPart part{.comment = "The last directory is where psql looks for sockets on this machine.", .settings = {}};
     const std::string usual = DEFAULT_PGSOCKET_DIR;
     const std::vector<std::string> &known = present.config.unix_socket_directories;
     if (std::ranges::find(known, usual) == known.end() && may_write(owner, usual)) {
@@ -82,7 +82,7 @@ DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner 
 }
 
 DraftPart draft_free_ports(const PresentConfiguration &present) {
-    DraftPart part{.comment = "The usual port was taken.", .settings = {}};
+    DraftPart part{.comment = "The default port was already in use.", .settings = {}};
     const Config &config = present.config;
     avoid_taken(present, "port", config.port, "localhost", part);
     avoid_taken(present, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);
@@ -96,8 +96,8 @@ Status provide_parent(const std::string &file) {
     if (!error && access(directory.c_str(), W_OK) == 0) {
         return Ok{};
     }
-    return Error{.message =
-                     "\"" + directory.string() + "\" cannot be written to: run this as root, or with --directory=DIR",
+    return Error{.message = "\"" + directory.string() +
+                            "\" is not writable: run this command as root, or with --directory=DIR",
                  .sqlstate = {}};
 }
 
@@ -105,10 +105,11 @@ Status provide_directory(const std::string &path, const ServiceOwner &owner) {
     std::error_code error; // mkdir() says it as well
     std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
     if (mkdir(path.c_str(), 0750) != 0) {
-        return errno == EEXIST ? Status(Ok{}) : system_error("cannot create", path);
+        return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
     }
-    return geteuid() != 0 || chown(path.c_str(), owner.user, owner.group) == 0 ? Status(Ok{})
-                                                                               : system_error("cannot give away", path);
+    return geteuid() != 0 || chown(path.c_str(), owner.user, owner.group) == 0
+               ? Status(Ok{})
+               : system_error("could not change the owner of", path);
 }
 
 // A file that everybody may read was made before there were passwords in it.
@@ -118,7 +119,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     struct stat before {};
     const bool keeps = stat(path.c_str(), &before) == 0 && (before.st_mode & S_IRWXO) == 0;
     if (const Status written = replace_edited_file(path, text); !written) {
-        return Error{.message = "cannot write \"" + path + "\": " + written.error().message, .sqlstate = {}};
+        return Error{.message = "could not write \"" + path + "\": " + written.error().message, .sqlstate = {}};
     }
     if (keeps) {
         return Ok{};
@@ -126,7 +127,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     const bool is_roots = geteuid() == 0 && right == FileRight::read;
     const bool given = (geteuid() != 0 || chown(path.c_str(), is_roots ? 0 : owner.user, owner.group) == 0) &&
                        chmod(path.c_str(), is_roots ? 0640 : 0600) == 0;
-    return given ? Status(Ok{}) : system_error("cannot give away", path);
+    return given ? Status(Ok{}) : system_error("could not change the owner of", path);
 }
 
 std::string new_password() {

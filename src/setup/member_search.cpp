@@ -48,7 +48,7 @@ Result<ServerPortrait> look_there(const ServerAddress &place, const std::string 
     const auto link = open(place);
     auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
     if (portrait && portrait->cluster != cluster) {
-        return Error{.message = "another cluster's server answers at port " + std::to_string(place.port),
+        return Error{.message = "a server of another cluster answers on port " + std::to_string(place.port),
                      .sqlstate = {}};
     }
     return portrait;
@@ -82,9 +82,9 @@ Membership find_members(std::vector<ServerPortrait> known, const OpenServer &ope
             bool reached = false;
             HiddenMember hidden{.place = {.host = replica.host.empty() ? reporter.address.host : replica.host},
                                 .name = replica.name,
-                                .reason = "its port is not known"};
+                                .reason = "the standby's port is unknown"};
             if (replica.host.empty() && replica.name.empty()) {
-                hidden.reason = "this login may not see where it is";
+                hidden.reason = "this login is not allowed to see the standby's address";
                 found.hidden.push_back(std::move(hidden));
                 continue;
             }

@@ -30,7 +30,8 @@ DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
                                                                                {"sslcrl", "backend_ssl_crl_file"},
                                                                                {"sslcert", "backend_ssl_cert"},
                                                                                {"sslkey", "backend_ssl_key"}}};
-    DraftPart part{.comment = "Servers are spoken to as they were for init.", .settings = {}};
+    DraftPart part{.comment = "TLS to the servers, copied from the connection that \"pgbalancer init\" used.",
+                   .settings = {}};
     for (const ConninfoOption &option : options) {
         for (const auto &[keyword, parameter] : kNames) {
             if (option.keyword == keyword) {
@@ -50,11 +51,11 @@ DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own
     const bool is_own = !present.says("health_check_user") || present.config.health_check_user == own.user;
     part.settings.emplace_back("pool_passwd", "pool_passwd");
     if (passwords == ClientPasswords::in_pool_passwd || !is_own) {
-        part.comment = "Clients get in whose passwords are in this file: pgbalancer passwd --plain USER";
+        part.comment = "Only users listed in this file can log in. To add one: pgbalancer passwd --plain USER";
         return part;
     }
     part.comment =
-        "Clients have the users and passwords of the servers, who are asked for them; the file has exceptions.";
+        "Clients log in with their PostgreSQL passwords, which auth_query fetches. pool_passwd lists exceptions.";
     const bool knows = present.says("health_check_password");
     part.settings.emplace_back("auth_user", own.user);
     part.settings.emplace_back("auth_password", knows ? present.config.health_check_password : own.user_password);
@@ -66,8 +67,10 @@ DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own
 }
 
 DraftPart draft_api(const PresentConfiguration &present, const std::string &work_dir, const std::string &secret) {
-    DraftPart part{.comment = "The REST API, which bctl and the dashboard use: \"bctl login admin\" comes first.",
-                   .settings = {}};
+    DraftPart part{
+        .comment =
+            "The REST API, which bctl and the dashboard use. Run \"bctl login admin\" before other bctl commands.",
+        .settings = {}};
     if (!present.says("rest_api_auth") && !present.says("rest_api_users_file")) {
         part.settings = {{"rest_api_auth", "on"},
                          {"rest_api_secret_key", secret},

@@ -12,7 +12,7 @@ std::string login_role(const std::string &name, const std::string &attributes, c
            "ALTER ROLE " + role + " " + attributes + " PASSWORD " + sql_literal(verifier) + ";\n";
 }
 
-// Looks up one password, and lists none. As doc/LOGINS.md has it.
+// Looks up one password, and lists none. As doc/SECURITY.md has it.
 const char *const kPasswordFunction = R"(CREATE SCHEMA IF NOT EXISTS pgbalancer;
 CREATE OR REPLACE FUNCTION pgbalancer.login(name) RETURNS TABLE (login name, password text, may_log_in boolean)
     LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

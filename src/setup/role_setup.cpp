@@ -64,8 +64,8 @@ Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Password
         if (others && !others->empty()) {
             return Error{.message = "another pgbalancer, at " + others->front().front() + ", uses the role \"" +
                                     needs.user +
-                                    "\", and its password is not known here. Copy its pgbalancer.conf to this machine, "
-                                    "or let this one have roles of its own: --role=NAME",
+                                    "\", whose password is not known here. Copy that pgbalancer.conf to this machine, "
+                                    "or create separate roles with --role=NAME",
                          .sqlstate = {}};
         }
     }

@@ -88,7 +88,8 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         state.segment().node_count.store(sizes.nodes, std::memory_order_relaxed);
         return state;
     } catch (const boost::interprocess::interprocess_exception &e) {
-        return Error{.message = "cannot map " + std::to_string(layout.total) + " bytes of shared memory: " + e.what(),
+        return Error{.message =
+                         "could not map " + std::to_string(layout.total) + " bytes of shared memory: " + e.what(),
                      .sqlstate = {}};
     }
 }

@@ -92,7 +92,7 @@ WatchdogReport read_watchdog(const SharedState &shared, bool enabled) {
     if (!enabled) {
         view = {};
     } else if (!known || view.self < 0) {
-        forget(view, "the watchdog process has not begun yet");
+        forget(view, "the watchdog process has not started yet");
     } else if (now - view.peers[static_cast<size_t>(view.self)].heard_us > kStaleUs) {
         forget(view, "the watchdog process does not answer");
     }

@@ -53,7 +53,7 @@ void Participant::turn() {
         leave();
     }
     keep_silence();
-    requests_.turn(leader(), peers_.self(), "no pgbalancer leads: " + obstacle());
+    requests_.turn(leader(), peers_.self(), "the watchdog has no leader: " + obstacle());
     send_pulses();
     show();
     tell_supervisor(); // who hears that something is in force everywhere finds all that was said of it
@@ -85,7 +85,7 @@ void Participant::on_message(int peer, std::string_view message) {
         requests_.answer({.ticket = reader.number<uint64_t>("ticket"), .peer = peer, .answer = carry_out(*request)},
                          {});
     } else if (!requests_.on_message(peer, reader)) {
-        log_at(LogLevel::debug, "pgbalancer %d has sent a message that this release does not know", peer);
+        log_at(LogLevel::debug, "pgbalancer %d sent a message that this version does not support", peer);
     }
 }
 
@@ -150,7 +150,7 @@ void Participant::on_command(uint64_t index, std::string_view command) {
 }
 
 void Participant::on_failure(const Error &why) {
-    log_at(LogLevel::error, "%s: beginning anew", why.message.c_str());
+    log_at(LogLevel::error, "%s; restarting the consensus engine", why.message.c_str());
     outside_.end(Surroundings::End::anew);
 }
 
@@ -221,30 +221,33 @@ AnswerBody Participant::carry_out(const RequestBody &request) {
         return say(AnswerCode::invalid, "there is no " + name);
     }
     if (request.kind == RequestKind::remove_peer && request.node == peers_.self()) {
-        return say(AnswerCode::conflict, leads() ? name + " leads: stop it first"
-                                                 : name + " is the one that was asked: stop it, or ask another");
+        return say(AnswerCode::conflict,
+                   leads() ? name + " is the leader and cannot be removed: stop it first"
+                           : name + " cannot remove itself: stop it, and send the request to another pgbalancer");
     }
     if (request.kind == RequestKind::transfer_lead && request.node == peers_.self() && leads()) {
-        return say(AnswerCode::conflict, name + " leads already");
+        return say(AnswerCode::conflict, name + " is already the leader");
     }
     if (request.kind == RequestKind::remove_peer && peers_.is_alive(request.node, now_us_)) {
-        return say(AnswerCode::conflict, name + " is there: stop it first");
+        return say(AnswerCode::conflict, name + " is still running: stop it first");
     }
     if (!leads()) {
         const bool can_agree = std::popcount(voters() & peers_.alive(now_us_)) >= majority_of(voters());
         if (request.kind != RequestKind::remove_peer || !request.force || can_agree || !enrolment_.can_outlive()) {
-            return say(AnswerCode::unavailable, "no pgbalancer leads: " + obstacle());
+            return say(AnswerCode::unavailable, "the watchdog has no leader: " + obstacle());
         }
         enrolment_.outlive();
-        return say(AnswerCode::begun, "this pgbalancer goes on without those that it cannot reach");
+        return say(AnswerCode::begun, "this pgbalancer continues without the members that it cannot reach");
     }
     if (request.kind == RequestKind::remove_peer) {
         roster_.dismiss(request.node);
         return say(AnswerCode::begun, name + " is removed");
     }
     return resignation_.request(request.node, resignation_view())
-               ? say(AnswerCode::begun, shm_.hold_revision == 0 ? "" : "when the operation under way has ended")
-               : say(AnswerCode::conflict, any ? "no other pgbalancer can lead now" : name + " cannot lead now");
+               ? say(AnswerCode::begun,
+                     shm_.hold_revision == 0 ? "" : "the leader will change after the running operation has ended")
+               : say(AnswerCode::conflict,
+                     any ? "no other pgbalancer can become the leader now" : name + " cannot become the leader now");
 }
 
 } // namespace pgbalancer

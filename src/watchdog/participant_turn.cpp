@@ -297,7 +297,7 @@ void Participant::store_agreed() {
     const Status kept = outside_.remember_agreed(memory_.text());
     store_again_us_ = kept ? 0 : now_us_ + kStoreAgainUs;
     if (!kept && disk_.allow()) {
-        log_at(LogLevel::error, "the agreed state could not be written down: %s", kept.error().message.c_str());
+        log_at(LogLevel::error, "could not save the watchdog state: %s", kept.error().message.c_str());
     }
 }
 
@@ -393,8 +393,9 @@ std::string Participant::why_nobody_leads() const {
     }
     const int there = std::popcount(voters() & peers_.alive(now_us_));
     if (there < majority_of(voters())) {
-        return "it takes " + std::to_string(majority_of(voters())) + " of the " +
-               std::to_string(std::popcount(voters())) + " that vote, and " + std::to_string(there) + " can be reached";
+        return "a quorum needs " + std::to_string(majority_of(voters())) + " of the " +
+               std::to_string(std::popcount(voters())) + " voting pgbalancers, and " + std::to_string(there) +
+               " can be reached";
     }
     // A link may be broken between two only.
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
@@ -402,21 +403,21 @@ std::string Participant::why_nobody_leads() const {
         for (int other = 0; leader != 0 && other < static_cast<int>(kPeerPlaces); other++) {
             if (other != peers_.self() && peers_[other].said.member == leader && !peers_.is_alive(other, now_us_)) {
                 return "pgbalancer " + std::to_string(i) + " follows pgbalancer " + std::to_string(other) +
-                       ", which cannot be reached from here";
+                       ", which this pgbalancer cannot reach";
             }
         }
     }
-    return memory_.founded ? "one is being elected" : "the cluster is being formed";
+    return memory_.founded ? "an election is in progress" : "the watchdog cluster is being formed";
 }
 
 // Why this member cannot follow a leader; empty: it can.
 std::string Participant::hindrance() const {
     const std::string name = "pgbalancer " + std::to_string(peers_.self());
     if (old_log_.found()) {
-        return name + " has an old copy of work_dir/watchdog. It joins anew once a majority without it is running and "
-                      "up to date: start the others, or see \"a majority is lost\" in WATCHDOG.md";
+        return name + " has an old copy of work_dir/watchdog. It rejoins once a majority of other members is running "
+                      "and up to date: start the others, or see \"A majority is lost\" in WATCHDOG.md";
     }
-    return enrolment_.has_failed() ? name + " cannot keep its log: " + enrolment_.obstacle() : "";
+    return enrolment_.has_failed() ? name + " cannot write its Raft log: " + enrolment_.obstacle() : "";
 }
 
 void Participant::show() {

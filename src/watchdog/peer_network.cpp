@@ -21,7 +21,7 @@ constexpr milliseconds kMostRetryDelay{1000};
 constexpr milliseconds kCountsPeriod{60000};
 // A connection that has lasted for so long was a success.
 constexpr uint64_t kSuccessMs = 1000;
-constexpr const char *kItself = "it is this very process";
+constexpr const char *kItself = "this pgbalancer has connected to itself";
 
 class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner, private MessageLink::Owner {
   public:
@@ -196,7 +196,9 @@ std::unique_ptr<PeerCall> TlsPeerNetwork::call_engine(int peer, Hello hello, Pee
 std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
     if (hello.from == self_ && hello.process == process_) {
         met_itself_ = met_itself_ || hello.to == self_;
-        return hello.to == self_ ? kItself : "it is this machine itself, which is peer " + std::to_string(self_);
+        return hello.to == self_
+                   ? kItself
+                   : "the connection comes from this same machine, which is peer " + std::to_string(self_);
     }
     if (std::string refusal = judge_hello(hello, self_, peers_); !refusal.empty()) {
         return refusal;
@@ -211,8 +213,8 @@ std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
     const auto &present = partners_.at(hello.from).messages;
     const auto silence = present ? milliseconds(uv_now(loop_) - present->link().heard_at_ms()) : patience_.silence;
     if (silence < patience_.silence && present->process() != hello.process) {
-        return "another peer " + std::to_string(hello.from) + " is connected, from " + present->link().address() +
-               ": is pgbalancer_node_id the same twice?";
+        return "another peer " + std::to_string(hello.from) + " is already connected, from " +
+               present->link().address() + "; check that each pgbalancer_node_id is unique";
     }
     return {};
 }
@@ -232,11 +234,12 @@ void TlsPeerNetwork::on_refused(const std::string &address, const std::string &w
     if (why == kItself) {
         return;
     }
-    if (const std::string text = refusals_.note(uv_now(loop_), "refused " + address, why); !text.empty()) {
+    if (const std::string text = refusals_.note(uv_now(loop_), "refused a watchdog connection from " + address, why);
+        !text.empty()) {
         log_at(LogLevel::warning, "%s", text.c_str());
     }
     if (is_peer) {
-        observer_.on_refusal(address + " is refused: " + why);
+        observer_.on_refusal(address + " was refused: " + why);
     }
 }
 
@@ -333,7 +336,7 @@ Result<std::unique_ptr<PeerNetwork>> PeerNetwork::create(uv_loop_t *loop, const 
                                                          const std::vector<int> &listeners, Observer &observer) {
     if (find_peer(config.peers, config.pgbalancer_node_id) == nullptr) {
         return Error{.message = "pgbalancer_node_id is " + std::to_string(config.pgbalancer_node_id) +
-                                ", and there is no such hostnameN",
+                                ", but no hostnameN has that number",
                      .sqlstate = {}};
     }
     auto credentials = PeerCredentials::create(config);

@@ -43,7 +43,8 @@ class WatchdogProcess final : private Surroundings {
         std::filesystem::create_directories(directory_ + "/log", failure);
         std::filesystem::permissions(directory_, std::filesystem::perms::owner_all, failure);
         if (failure) {
-            log_at(LogLevel::error, "cannot use directory \"%s\": %s", directory_.c_str(), failure.message().c_str());
+            log_at(LogLevel::error, "could not use directory \"%s\": %s", directory_.c_str(),
+                   failure.message().c_str());
             return kExitUseless;
         }
         participant_.emplace(Participant::Start{.config = config_, .record = recall(), .agreed = read("agreed")},
@@ -125,12 +126,12 @@ class WatchdogProcess final : private Surroundings {
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor is gone", received.error().message.c_str());
+                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
                 finish(kExitAnew);
             } else if (!*received) {
                 return;
             } else if (!handle(**received)) {
-                log_at(LogLevel::error, "message %d makes no sense here", static_cast<int>((*received)->type));
+                log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>((*received)->type));
                 finish(kExitAnew);
             }
         }
@@ -153,7 +154,7 @@ class WatchdogProcess final : private Surroundings {
         case ControlType::reload: reload(message.fd); return message.body.empty();
         case ControlType::reopen_logs:
             if (!log_reopen()) {
-                log_at(LogLevel::error, "cannot reopen the log file");
+                log_at(LogLevel::error, "could not reopen the log file");
             }
             return message.body.empty();
         case ControlType::leave: participant.on_leave(); return message.body.empty();
@@ -177,7 +178,7 @@ class WatchdogProcess final : private Surroundings {
     static std::string text_of(const UniqueFd &fd) {
         auto text = read_sealed_text(fd);
         if (!text) {
-            log_at(LogLevel::error, "a text of the supervisor could not be read: %s", text.error().message.c_str());
+            log_at(LogLevel::error, "could not read a message from the supervisor: %s", text.error().message.c_str());
         }
         return text ? std::move(*text) : std::string();
     }
@@ -196,10 +197,10 @@ class WatchdogProcess final : private Surroundings {
         config_ = config;
         participant_->configure(config_);
         if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: cannot open the log file");
+            log_at(LogLevel::error, "reload: could not open the log file");
         }
         if (!control_.send(ControlType::reload_done)) {
-            log_at(LogLevel::warning, "reload: done, but the supervisor cannot be told");
+            log_at(LogLevel::warning, "reload: finished, but could not notify the supervisor");
         }
     }
 
@@ -264,8 +265,8 @@ class WatchdogProcess final : private Surroundings {
             return record;
         }
         if (!text.empty()) {
-            log_at(LogLevel::warning, "\"%s/member\" is %s: this pgbalancer joins as one that is new",
-                   directory_.c_str(), record ? "that of another pgbalancer_node_id" : "damaged");
+            log_at(LogLevel::warning, "\"%s/member\" is %s; this pgbalancer joins as a new member", directory_.c_str(),
+                   record ? "from another pgbalancer_node_id" : "damaged");
         }
         forget();
         return std::nullopt;

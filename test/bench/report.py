@@ -1,7 +1,4 @@
-"""The Markdown of a run: what doc/BENCHMARKS.md holds and `make bench` prints.
-
-A run has up to five parts, each with a section of its own in the document: pgbalancer beside its peers, applications' workloads,
-what connections and encryption cost, what routing costs, and freshness with the catalog's cost.
+"""The Markdown of a run: the whole report that `make bench` prints, and the summary that doc/BENCHMARKS.md holds.
 """
 
 from collections.abc import Callable
@@ -324,45 +321,49 @@ def _sent(routes: list[list]) -> str:
     return "; ".join(shares)
 
 
-# All else is printed, and in --json.
-_IN_THE_DOCUMENT = {
-    "Target",
-    "Targets",
-    "CPU µs per transaction",
-    _SERVER_CPU,
-    "Against pgbouncer",
-    "Server connections opened in a sample",
-    "CPU µs for a statement at first sight",
-    "CPU against pgbouncer",
-    "Transactions per second against pgbouncer",
-    "Idle clients",
-    "Idle clients with TLS",
-    "500 handshakes at once",
-    "Stale reads",
-    "Reads on the standby",
-    "CPU ms for a database's first read",
-    "Share of one server core",
-    "Remarks",
-}
+def _against_pgbouncer(part: dict | None, proxy: str) -> list[list[str]]:
+    samples = Samples(part["samples"] if part else [])
+    rows = []
+    for cell in sorted({sample["cell"] for sample in part["samples"]} if part else []):
+        tps, *cpu = (samples.ratio(cell, proxy, "pgbouncer", name) for name in ("tps", "cpu_us", "server_cpu_us", "total_cpu_us"))
+        if tps and all(cpu):
+            rows.append([cell, _spread(tps, 2), *(f"{ratio.median:.2f}" for ratio in cpu)])
+    return rows
 
 
-def brief(section: str) -> str:
-    """What the document keeps of a section."""
-    head, *parts = section.split("\n### ")
-    return "\n### ".join([head, *(part for part in parts if part.split("\n", 1)[0] in _IN_THE_DOCUMENT)])
+def _single_figures(run: dict) -> list[list[str]]:
+    rows = []
+    for idle in run["idle"]:
+        if not idle.get("error"):
+            what = f"idle client of {idle['proxy']}" + (", with state" if idle["state"] else "")
+            rows.append([what, f"{idle['bytes_per_client']['total']:.0f} bytes"])
+    applications = Samples((run.get("applications") or {}).get("samples", []))
+    for cell in ("app-first-sight-orm", "app-first-sight-short"):
+        if ratio := applications.ratio(cell, "pgbalancer", "earlier", "cpu_us"):
+            own = applications.spread(cell, "pgbalancer", "cpu_us")
+            rows.append([f"{cell}: pooler CPU", f"{own.median:.0f} µs, {ratio.median:.2f} × the earlier program"])
+    routing = run.get("routing") or {"samples": [], "sent": []}
+    for cell in routing["sent"]:
+        if more := Samples(routing["samples"]).difference((cell, "routing"), (cell, "one"), "cpu_us"):
+            rows.append([f"{cell}: pooler CPU added by routing", f"{more.median:.1f} µs"])
+    for row in (run.get("freshness") or {}).get("fresh-stale", []):
+        rows.append([f"stale reads with `read_your_writes = {row['mode']}`", f"{row['stale']} of {row['reads']}"])
+    return rows
 
 
-def sections(run: dict) -> dict[str, str]:
-    """Each section of the document that the run has something for, by the name in its markers, with its text."""
-    found = {}
-    if run["samples"] or run["idle"] or run["skew"]:
-        found[f"make bench, {run['options']['transport']}"] = _comparison(run)
-    if run.get("applications"):
-        found["make bench, applications"] = _applications(run | run["applications"])
-    if run.get("connections"):
-        found["make bench, connections"] = _connections(run | run["connections"])
-    if run.get("routing"):
-        found["make bench, routing"] = _routing(run | run["routing"])
-    if run.get("freshness"):
-        found["make bench, freshness"] = _freshness(run | run["freshness"])
+def summary(run: dict) -> str:
+    """What the document keeps of a run. The rest is printed, and is in --json."""
+    rows = _against_pgbouncer(run, "pgbalancer") + _against_pgbouncer(run.get("connections"), "2 workers")
+    rows += _against_pgbouncer(run.get("applications"), "pgbalancer")
+    rows += [[f"{cell} through pgpool-II", *figures] for cell, *figures in _against_pgbouncer(run, "pgpool") if cell == "simple-16"]
+    ratios = _table(["÷ pgbouncer", "throughput", "pooler CPU", "server CPU", "both"], rows)
+    return "\n".join([_origin(run), ratios, _table(["figure", "median"], _single_figures(run))])
+
+
+def sections(run: dict) -> list[str]:
+    """One for each part of the benchmark that the run has measured."""
+    found = [_comparison(run)] if run["samples"] or run["idle"] or run["skew"] else []
+    for name, section in (("applications", _applications), ("connections", _connections), ("routing", _routing), ("freshness", _freshness)):
+        if run.get(name):
+            found.append(section(run | run[name]))
     return found

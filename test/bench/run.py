@@ -69,7 +69,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="3 rounds of 1 s, 200 to 1000 idle clients, small catalogs: a try-out")
     parser.add_argument("--json", type=Path, help="write everything recorded to this file")
     parser.add_argument("--from-json", type=Path, help="measure nothing, report a recorded run")
-    parser.add_argument("--update-doc", action="store_true", help=f"put the report into doc/{DOCUMENT.name}")
+    parser.add_argument("--update-doc", action="store_true", help=f"put a summary into doc/{DOCUMENT.name}")
     chosen = parser.parse_args()
     if chosen.quick:
         chosen.rounds, chosen.seconds, chosen.scale, chosen.idle_clients = 3, 1, 1, "200,1000"
@@ -296,12 +296,12 @@ def measure(chosen: argparse.Namespace) -> dict:
     return record
 
 
-def put_into_document(section: str, text: str) -> None:
-    """Replaces what stands between the document's markers of this section."""
-    begin, end = f"<!-- begin {section} -->\n", f"<!-- end {section} -->"
+def put_into_document(text: str) -> None:
+    """Replaces what stands between the document's markers."""
+    begin, end = "<!-- begin make bench -->\n", "<!-- end make bench -->"
     document = DOCUMENT.read_text()
     if begin not in document or end not in document:
-        raise SystemExit(f"no markers of {section} in {DOCUMENT.name}")
+        raise SystemExit(f"no markers in {DOCUMENT.name}")
     before, rest = document.split(begin, 1)
     DOCUMENT.write_text(before + begin + "\n" + text + "\n" + end + rest.split(end, 1)[1])
 
@@ -311,10 +311,9 @@ def main() -> None:
     record = json.loads(chosen.from_json.read_text()) if chosen.from_json else measure(chosen)
     if chosen.json:
         chosen.json.write_text(json.dumps(record, indent=1) + "\n")
-    for section, text in report.sections(record).items():
-        print(text)
-        if chosen.update_doc:
-            put_into_document(section, report.brief(text))
+    print("\n".join(report.sections(record)))
+    if chosen.update_doc:
+        put_into_document(report.summary(record))
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+import textwrap
 from typing import Any
 
 TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{3})?Z"
@@ -37,3 +38,16 @@ def translated(text: str, names: dict[str, str]) -> str:
 def run_shell(command: str, names: dict[str, str], **how: Any) -> subprocess.CompletedProcess:
     """Runs it with bash, as translated."""
     return subprocess.run(["bash", "-c", translated(command, names)], capture_output=True, text=True, timeout=30, **how)
+
+
+def code_blocks(page: str) -> dict[str, list[str]]:
+    """The fenced blocks of a Markdown page, by the heading above them. A block that is only indented is an error."""
+    blocks: dict[str, list[str]] = {}
+    heading = ""
+    for found in re.finditer(r"^ *```\w*\n(?P<block>(?s:.*?))^ *```$|^#+ (?P<heading>.*)|^(?: {4}|\t| *~~~).*", page, re.M):
+        assert found.lastgroup, f"not in a fenced block: {found[0]}"
+        if found["heading"]:
+            heading = found["heading"]
+        else:
+            blocks.setdefault(heading, []).append(textwrap.dedent(found["block"]))
+    return blocks

@@ -17,7 +17,7 @@ from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-LOGINS = ROOT / "doc" / "LOGINS.md"
+MANUAL = ROOT / "doc" / "SECURITY.md"
 COLUMNS = "rolname, rolpassword, rolvaliduntil, rolcanlogin"
 LONG = 'Ängström "the" user, \\ and: \' ' + "x" * 31
 
@@ -110,7 +110,7 @@ def test_who_gets_in_is_as_in_postgresql(plain, cluster, roles):
     finally:
         cluster.primary.query("DROP ROLE bare")
     log = plain.log_text()
-    assert "there is none, or it has expired" in log and "does not know the user" in log
+    assert "the user has none, or the password has expired" in log and "returned no row for the user" in log
     assert "SCRAM-SHA-256$" not in log and "asks" not in log.replace("asks for", "")
 
 
@@ -214,7 +214,7 @@ def test_nothing_but_the_name_gets_to_the_connection_that_asks(asking, cluster, 
 
 
 def test_function_of_the_manual(asking, cluster, roles):
-    """As doc/LOGINS.md gives it; and one of somebody who came from pgbouncer."""
+    """As doc/SECURITY.md gives it; and one of somebody who came from pgbouncer."""
     roles("by function", "right")
     primary = cluster.primary
     try:
@@ -237,7 +237,7 @@ def test_function_of_the_manual(asking, cluster, roles):
 
 
 def statements_of_the_manual():
-    section = LOGINS.read_text().split("### Passwords from the servers")[1].split("\n#")[0]
+    section = MANUAL.read_text().split("### Passwords from the servers")[1].split("\n#")[0]
     code = "\n".join(line for line in section.split("\n") if line.startswith("    "))
     return [statement for statement in code.split("    auth_user")[0].split(";\n") if statement.strip()]
 
@@ -283,7 +283,7 @@ def test_failures_are_told_to_the_log_alone(asking, cluster, roles):
         ("auth_database", "missing", 'database "missing" does not exist'),
         ("auth_query", "SELECT * FROM nowhere.login($1)", 'schema "nowhere" does not exist'),
         ("auth_query", "SELECT $1::text", "must return two or three columns"),
-        ("auth_query", "SELECT rolname, rolpassword FROM pg_authid WHERE $1 <> ''", "returns other users"),
+        ("auth_query", "SELECT rolname, rolpassword FROM pg_authid WHERE $1 <> ''", "a row for a different user"),
         ("auth_query", "SELECT $1::text, 'md5?'::text FROM pg_sleep(4)", "statement timeout"),
     ):
         database = {} if setting == "auth_database" else {"auth_database": "auth_scram"}
@@ -317,7 +317,7 @@ def test_a_hung_server_keeps_nobody_else_waiting(asking, cluster, roles, session
         assert not results
         thread.join()
         assert results == ['password authentication failed for user "patient"']
-        assert "no answer in time" in balancer.log_text()
+        assert "the server did not respond in time" in balancer.log_text()
         release.set()
 
 

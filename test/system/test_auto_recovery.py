@@ -24,12 +24,12 @@ def test_an_old_primary_is_recovered_but_not_in_maintenance(moving, guard):
     replace_primary(moving, balancer)
     assert balancer.command("ctl", "maintenance", "on").returncode == 0
     moving.nodes[0].start()
-    await_condition(lambda: "auto_recovery leaves node 0" in balancer.log_text(), 20, "a recovery would be due")
+    await_condition(lambda: "auto_recovery does not recover node 0" in balancer.log_text(), 20, "a recovery would be due")
     assert status_of(balancer, 0) == "quarantined" and "recovery begins" not in balancer.log_text()
 
     assert balancer.command("ctl", "maintenance", "off").returncode == 0
     assert await_outcome(balancer, "recovery").startswith("succeeded")
-    assert "another node has taken its place" in balancer.log_text()
+    assert "another node has replaced it" in balancer.log_text()
     await_condition(lambda: status_of(balancer, 0) == "up")
     assert moving.await_same_rows("written") == 1 and len(outcomes(balancer, "recovery")) == 1
 
@@ -60,6 +60,7 @@ def test_a_diverged_standby_is_recovered(moving, guard):
     await_writes(balancer)
     (old.data / "standby.signal").touch()
     old.start()
-    await_condition(lambda: "auto_recovery makes node 0 a standby, attempt 1: it has diverged" in balancer.log_text(), 40)
+    began = "auto_recovery is recovering node 0 as a standby, attempt 1: the standby has diverged"
+    await_condition(lambda: began in balancer.log_text(), 40)
     await_condition(lambda: status_of(balancer, 0) == "up", 60)
     assert old.query("SELECT n FROM written WHERE n = 0") == []

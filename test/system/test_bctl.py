@@ -171,7 +171,7 @@ def test_config(do):
 
 def test_what_waits_for_a_restart(do):
     set_ = do("config", "set", "max_pool", 9)
-    assert set_.code == DONE and "max_pool waits for a restart" in set_.text + set_.err
+    assert set_.code == DONE and "max_pool takes effect after a restart" in set_.text + set_.err
     assert do("config", "get", "max_pool").text == "8\n"
     assert do("config", "set", "--reset", "max_pool").code == DONE
 
@@ -193,7 +193,7 @@ def test_maintenance(do, bctl, balancer):
     assert "on since" in do("maintenance", "on").text
     assert bctl("maintenance").record["enabled"] == "true"
     assert {bctl(command).record["maintenance"] for command in ("status", "health", "forecast")} == {"true"}
-    assert "Maintenance is on" in bctl.on_terminal("nodes").text
+    assert "Maintenance mode is on" in bctl.on_terminal("nodes").text
     assert [row["maintenance"] for row in balancer.show("POOL_MAINTENANCE")] == ["on"]
     assert do("maintenance", "perhaps").code == USAGE
     assert do("maintenance", "off").code == DONE
@@ -360,9 +360,9 @@ def test_users(guarded, tmp_path):
     anna = Bctl(tmp_path / "anna", "-p", guarded.rest_port)
     assert anna("login", stdin="anna\nfirst\n").code == DONE and anna("status").code == DONE
     assert anna("user", "list").code == NOT_ALLOWED
-    slip = bctl.on_terminal("user", "passwd", "anna", answers=(("New password for anna: ", "a\n"), ("Once more: ", "b\n")))
+    slip = bctl.on_terminal("user", "passwd", "anna", answers=(("New password for anna: ", "a\n"), ("Enter it again: ", "b\n")))
     assert slip.code == USAGE and anna("status").code == DONE
-    typed = (("New password for anna: ", "second\n"), ("Once more: ", "second\n"))
+    typed = (("New password for anna: ", "second\n"), ("Enter it again: ", "second\n"))
     assert bctl.on_terminal("user", "passwd", "anna", answers=typed).code == DONE
     assert anna("status").code == NOT_ALLOWED, "the former password's token has ended"
     assert anna("login", stdin="anna\nsecond\n").code == DONE

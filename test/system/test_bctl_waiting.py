@@ -61,7 +61,7 @@ def test_it_waits_no_longer_than_it_is_told(bctl):
     with FakeApi(answers(running(5, "x"))) as api:
         given_up = bctl("-p", api.port, "nodes", "promote", 1, "--wait=1")
         at_once = bctl("-p", api.port, "nodes", "promote", 1, "--wait=0")
-    assert given_up.code == NO_ANSWER and "goes on" in given_up.err
+    assert given_up.code == NO_ANSWER and "is still running" in given_up.err
     assert (at_once.code, at_once.out, at_once.err) == (DONE, "begun\n", "")
 
 

@@ -54,7 +54,7 @@ def test_a_name_has_one_line(make_balancer):
 def test_a_pgpass_is_no_pool_passwd(make_balancer):
     lines = ["localhost:5432:shop:app:hidden", "*:*:*:other:hidden"]
     checked = make_balancer(start=False, client_auth_method="scram-sha-256", secrets=lines).command("check")
-    assert checked.stderr.count("looks like a line of .pgpass") == 2 and "nobody can log in" in checked.stderr
+    assert checked.stderr.count("looks like a line of .pgpass") == 2 and "no client can log in" in checked.stderr
     assert "no errors" not in checked.stdout and "hidden" not in checked.stderr
     with_colons = make_balancer(start=False, client_auth_method="scram-sha-256", secrets=["app:a:b:c:d", "other:5432:x"])
     assert ".pgpass" not in with_colons.command("check").stderr
@@ -63,7 +63,7 @@ def test_a_pgpass_is_no_pool_passwd(make_balancer):
 @pytest.mark.parametrize(
     "prefix, days, problem",
     [
-        ("rest_api", ("20200101000000Z", "20210101000000Z"), "has expired on 2021-01-01T00:00:00Z"),
+        ("rest_api", ("20200101000000Z", "20210101000000Z"), "expired on 2021-01-01T00:00:00Z"),
         ("backend", ("20900101000000Z", "20910101000000Z"), "is not valid yet"),
     ],
 )

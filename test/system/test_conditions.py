@@ -92,7 +92,7 @@ def test_commits_that_wait_for_an_absent_standby(moving, guard):
     await_health(balancer, "degraded", "node 1: commits wait for a standby that is not connected")
     moving.nodes[2].start()
     await_writes(balancer)
-    await_condition(lambda: "no longer true: commits wait" in balancer.log_text())
+    await_condition(lambda: "problem resolved: commits wait" in balancer.log_text())
 
 
 def test_waiting_commits_are_seen_without_rights_and_without_failover(moving, guard):
@@ -113,7 +113,7 @@ def test_no_acknowledged_commit_is_lost_where_the_check_users_have_no_rights(mov
     end(moving.nodes[1])
     end(moving.primary)
     moving.nodes[2].start()
-    assert "may lack what was acknowledged" in await_outcome(balancer, "failover")
+    assert "may lack commits that were confirmed" in await_outcome(balancer, "failover")
     moving.nodes[1].start()
     await_condition(lambda: role_of(moving.nodes[1]) == "primary", 40)
     assert moving.nodes[1].scalar("SELECT count(*) FROM written") == 1
@@ -124,7 +124,7 @@ def test_unlogged_tables_are_named_as_soon_as_a_superuser_asks(moving, guard):
     moving.primary.query("CREATE ROLE operator LOGIN; CREATE UNLOGGED TABLE cache (n int)", dbname="template1")
     moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")
     balancer = guard(cluster_admin_user="operator")
-    await_condition(lambda: "left behind: consumer" in balancer.log_text(), 20, "the primary has been asked")
+    await_condition(lambda: "would be missing: consumer" in balancer.log_text(), 20, "the primary has been asked")
     moving.primary.query("ALTER ROLE operator SUPERUSER")
     await_condition(lambda: "unlogged tables in these databases: template1" in balancer.log_text(), 30, "it is asked again")
 
@@ -134,7 +134,7 @@ def test_what_a_switchover_leaves_behind_is_named_beforehand(moving, guard):
     moving.primary.query("SELECT pg_create_logical_replication_slot('consumer', 'pgoutput')")
     moving.primary.query("CREATE UNLOGGED TABLE cache (n int)", dbname="template1")
     balancer = guard(switchover_via_sql="on")
-    warnings = ["would be asynchronous", "left behind: consumer", "unlogged tables in these databases: template1"]
+    warnings = ["would be asynchronous", "would be missing: consumer", "unlogged tables in these databases: template1"]
     for words in warnings:
         assert await_forecast(balancer, "remarks", words)["ready"]
     await_health(balancer, "ok")
@@ -148,7 +148,7 @@ def test_a_failing_archiver_is_named_beforehand(moving, guard):
     restart(moving.primary, archive_mode="on", archive_command="false")
     moving.primary.query("SELECT pg_switch_wal()")
     await_condition(lambda: moving.primary.scalar("SELECT failed_count FROM pg_stat_archiver"), 20)
-    assert await_forecast(guard(), "remarks", "fails, and a switchover is refused")["ready"]
+    assert await_forecast(guard(), "remarks", "fails; a switchover is refused")["ready"]
 
 
 @pytest.mark.skipif(postgres_major() < 14, reason="before PostgreSQL 14 such a standby shuts down by itself")
@@ -177,7 +177,7 @@ def test_an_operator_raises_a_limit_loses_the_primary_and_follows_the_hint(movin
     balancer = guard(restart_command=slow, recovery_command=f"touch {tmp_path}/recovered", **data_directories(moving))
     moving.primary.set(max_connections=210)
     balancer.command("ctl", "restart", "0")
-    assert "after its restart node 1 cannot replay its WAL" in await_outcome(balancer, "restart")
+    assert "after the primary's restart, node 1 cannot replay its WAL" in await_outcome(balancer, "restart")
     await_obstacle(balancer, "max_connections is 200")
     end(moving.primary)
     assert await_outcome(balancer, "failover").startswith("failed")
@@ -185,7 +185,7 @@ def test_an_operator_raises_a_limit_loses_the_primary_and_follows_the_hint(movin
     await_condition(lambda: balancer.command("ctl", "restart", "1").returncode == 0)
     assert await_outcome(balancer, "restart", 2).startswith("succeeded")
     await_condition(lambda: any(outcome.startswith("succeeded") for outcome in outcomes(balancer, "failover")), 60)
-    await_health(balancer, "degraded", "node 2: it cannot replay the primary's WAL")
+    await_health(balancer, "degraded", "node 2: the standby cannot replay the primary's WAL")
     assert writes(balancer) and "recovery_command" not in balancer.log_text()
 
 
@@ -205,7 +205,7 @@ def test_settings_of_a_standby_that_would_break_its_promotion(moving, guard):
     await_health(balancer, "degraded", "node 1: recovery_target_name is set")
     await_health(balancer, "degraded", "node 1: recovery_target_timeline is current")
     await_forecast(balancer, "obstacle", "default_transaction_read_only")
-    await_forecast(balancer, "remarks", "node 1 could not replay its WAL: max_connections is 200 on node 1 and 210 on node 2")
+    await_forecast(balancer, "remarks", "node 1 could not replay the new WAL: max_connections is 200 on node 1 and 210 on node 2")
     assert "recovery_target_name" in switch_over(balancer, 1)
     assert "default_transaction_read_only" in switch_over(balancer, 2, 2)
     assert writes(balancer) and role_of(moving.primary) == "primary"

@@ -112,7 +112,7 @@ def test_it_shows_the_cluster(page, balancer, trio):
         page.await_text("#pool-summary", "1of 16")
     # A viewer looks.
     page.find('[data-node="1"] button').click()
-    page.await_text("#node-hint", "not to change")
+    page.await_text("#node-hint", "does not allow changes")
     assert not page.find("#weight").is_enabled()
 
 

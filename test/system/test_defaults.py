@@ -111,7 +111,7 @@ def test_changes_that_concern_nobody_here_leave_connections_alone(shared, pair):
         try:
             await_condition(lambda: "role or database other: " in shared.log_text()[noticed:], 10, "all have been looked at")
             assert client.value("SELECT 1") == "1" and server in server_processes(pair, dbname)
-            assert shared.log_text()[noticed:].count("was changed at the server") == 1
+            assert shared.log_text()[noticed:].count("were changed on the server") == 1
         finally:
             pair.primary.query("ALTER ROLE other RESET work_mem")
             for number in range(40):
@@ -207,7 +207,7 @@ def test_an_operator_renews_connections(shared, pair):
             assert before > kept and on_standby > 0
             answer = shared.command("ctl", "reconnect", "0")
             assert answer.returncode == 0, answer.stderr
-            for part in "closed: ", " 1 when their transactions end", " 1 when the sessions":
+            for part in "closed: ", " 1 when their transactions end", " 1 when their pinned sessions":
                 assert part in answer.stdout, answer.stdout
             await_condition(lambda: server_processes(pair, dbname) & before == kept, 5, "the others are closed")
             assert idle_connections(pair, dbname)[1] == on_standby

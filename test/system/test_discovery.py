@@ -122,10 +122,10 @@ def test_members_are_nodes(discovering, servers):
             members.raw = answer
             await_rounds(api)
             assert nodes(balancer) == {0: "primary", 7: "standby"}, what
-        assert "backend_discovery: no answer" in balancer.log_text()
+        assert "backend_discovery: no usable answer" in balancer.log_text()
         # What an operator has changed and reloads has nothing to do with it.
         balancer.write_conf(client_idle_limit="77s")
-        assert balancer.command("ctl", "reload").stdout == "the configuration is in force in every process\n"
+        assert balancer.command("ctl", "reload").stdout == "the configuration is in effect in every process\n"
         assert nodes(balancer) == {0: "primary", 7: "standby"}
 
         members.raw = None
@@ -133,8 +133,8 @@ def test_members_are_nodes(discovering, servers):
         await_nodes(balancer, n0="primary", n1="standby", n7="standby")  # its number as before
         for request in ("promote", "recover"):
             refused = balancer.command("ctl", request, "1")
-            assert refused.returncode != 0 and "Patroni decides" in refused.stderr, refused
-        assert "Patroni decides" in balancer.command("ctl", "forecast").stdout
+            assert refused.returncode != 0 and "Patroni manages the primary" in refused.stderr, refused
+        assert "Patroni manages the primary" in balancer.command("ctl", "forecast").stdout
     balancer.stop()
     balancer.start()  # nobody answers now
     await_nodes(balancer, n0="primary", n1="standby", n7="standby")

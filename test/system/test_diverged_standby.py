@@ -117,7 +117,7 @@ def test_without_any_privileged_login(moving, guard):
     old.start()
     await_condition(lambda: old.query("SELECT 1 FROM pg_stat_wal_receiver WHERE status = 'waiting'"), 20)
     balancer.start()
-    assert "needs recovery" not in await_remark(balancer, 0, "the cause is not known")
+    assert "needs recovery" not in await_remark(balancer, 0, "the cause is unknown")
     await_condition(lambda: is_read_from(balancer, 2), 20, "the standby that follows is read from")
     assert dead_rows_read(balancer) == 0
 
@@ -155,11 +155,11 @@ def test_the_remark_names_the_cause(moving, guard):
     await_writes(balancer)
     assert balancer.command("ctl", "maintenance", "on").returncode == 0  # the standby is not told whom to follow
     standby.start()
-    await_remark(balancer, 2, "its primary_conninfo names another node")
+    await_remark(balancer, 2, "its primary_conninfo does not point to the primary")
 
     point_at(standby, new, primary_conninfo=f"host={new.host} port={new.port} user=nobody")
     standby.reload()
-    assert "needs recovery" not in await_remark(balancer, 2, "the cause is not known")
+    assert "needs recovery" not in await_remark(balancer, 2, "the cause is unknown")
 
     point_at(standby, new, primary_conninfo=f"host={new.host} port={new.port} user=nobody", primary_slot_name="missing")
     standby.reload()

@@ -50,7 +50,7 @@ def test_silent_connections_make_room(make_balancer, dbname):
             await_condition(lambda: outcome(balancer, dbname) is None)
         told = [client for client in clients if not client.is_silent(0.01)]
         assert told and [message.sqlstate for message in told[0].receive_to_end()] == ["53300"]
-    assert 1 <= balancer.log_text().count("max_login_connections: clients that are logging in are sent away") <= 2
+    assert 1 <= balancer.log_text().count("max_login_connections reached: refused a client") <= 2
     await_condition(lambda: metric(balancer, "clients_logging_in") == 0)
 
 

@@ -180,7 +180,7 @@ def test_a_standby_that_alone_may_have_what_was_acknowledged_is_waited_for(movin
     moving.nodes[2].thaw()
     await_writes(balancer)
     assert balancer.query("SELECT n FROM written WHERE n = 4711", dbname="postgres") == [(4711,)]
-    assert "may lack what was acknowledged" in outcome and "ctl promote 1 --force" in outcome
+    assert "may lack commits that were confirmed" in outcome and "ctl promote 1 --force" in outcome
     moving.await_roles("down", "standby", "primary")
 
 
@@ -209,15 +209,15 @@ def test_one_that_was_lost_before_the_primary_is_waited_for_as_well(moving, guar
         balancer.query("INSERT INTO written VALUES (4711)", dbname="postgres")
         end(moving.nodes[2], signal.SIGKILL)
         await_condition(lambda: 2 not in synchronous_nodes(balancer), what="the primary has noticed")
-        await_obstacle(balancer, "may lack what was acknowledged")
+        await_obstacle(balancer, "may lack commits that were confirmed")
         end(moving.nodes[0], signal.SIGKILL)
     os.kill(behind, signal.SIGTERM)  # it never reads what is on its way
     os.kill(behind, signal.SIGCONT)
-    assert "may lack what was acknowledged" in await_outcome(balancer, "failover")
+    assert "may lack commits that were confirmed" in await_outcome(balancer, "failover")
     balancer.stop()
     failures = len(outcomes(balancer, "failover"))
     balancer.launch()
-    assert "may lack what was acknowledged" in await_outcome(balancer, "failover", failures + 1)
+    assert "may lack commits that were confirmed" in await_outcome(balancer, "failover", failures + 1)
 
 
 def test_a_primary_that_was_promoted_a_moment_ago_may_be_the_only_one_that_has_a_commit(moving, guard):
@@ -234,7 +234,7 @@ def test_a_primary_that_was_promoted_a_moment_ago_may_be_the_only_one_that_has_a
     end(moving.nodes[2], signal.SIGKILL)
     os.kill(behind, signal.SIGTERM)  # it never reads what is on its way
     os.kill(behind, signal.SIGCONT)
-    await_condition(lambda: any("may lack what was acknowledged" in o for o in outcomes(balancer, "failover")), 60)
+    await_condition(lambda: any("may lack commits that were confirmed" in o for o in outcomes(balancer, "failover")), 60)
     moving.nodes[2].start()
     await_writes(balancer)
     assert balancer.query("SELECT n FROM written WHERE n = 4711", dbname="postgres") == [(4711,)]
@@ -373,9 +373,9 @@ def test_an_address_that_leads_elsewhere_on_another_machine(moving, guard, cable
         recovery_command="exit 1",  # it need only be told
     )
     moving.await_roles("primary", "standby", "standby")
-    assert "servers on other machines cannot follow node 1" in balancer.log_text()
+    assert "servers on other machines cannot replicate from node 1" in balancer.log_text()
     end(primary, signal.SIGKILL)
-    assert "leads node 2" in await_outcome(balancer, "failover")
+    assert "because that address is local to each machine: set backend_replication_hostname1" in await_outcome(balancer, "failover")
     moving.await_roles("down", "primary", "lost")
     balancer.write_conf(backend_replication_hostname1="127.0.0.1")
     balancer.reload()
@@ -432,7 +432,7 @@ def test_a_slow_primary_stays_it(moving, guard):
 @pytest.mark.long
 def test_a_primary_that_must_not_be_failed_over_is_waited_for(moving, guard):
     balancer = guard(backend_flag0="DISALLOW_TO_FAILOVER")
-    await_obstacle(balancer, "would be waited for: its flag is DISALLOW_TO_FAILOVER")
+    await_obstacle(balancer, "would not be replaced: its flag is DISALLOW_TO_FAILOVER")
     end(moving.nodes[0], signal.SIGKILL)
     await_condition(lambda: status_of(balancer, 0) == "down")
     assert not writes(balancer)
@@ -452,9 +452,9 @@ def test_a_standby_that_was_cut_off_is_promoted_by_force_only(moving, guard):
         moving.primary.query("CHECKPOINT")
     moving.nodes[2].start()
     await_condition(lambda: status_of(balancer, 2) == "quarantined", 40)
-    await_obstacle(balancer, "bytes of what the primary had written")
+    await_obstacle(balancer, "bytes of the primary's WAL")
     end(moving.nodes[0], signal.SIGKILL)
-    await_condition(lambda: "bytes of what the primary had written" in balancer.log_text(), 20)
+    await_condition(lambda: "bytes of the primary's WAL" in balancer.log_text(), 20)
     assert primary_of(balancer) is None
     assert balancer.command("ctl", "promote", "2", "--force").returncode == 0
     await_writes(balancer)
@@ -466,9 +466,9 @@ def test_without_a_standby_to_promote_the_log_says_so(moving, guard):
     balancer = guard()
     for node in "1", "2":
         assert balancer.command("ctl", "detach", node).returncode == 0
-    await_obstacle(balancer, "there is no standby that could take the primary's place")
+    await_obstacle(balancer, "no standby is available for promotion")
     end(moving.nodes[0], signal.SIGKILL)
-    await_condition(lambda: "no failover: there is no standby" in balancer.log_text())
+    await_condition(lambda: "no failover: the primary is lost, and no standby" in balancer.log_text())
     refused = balancer.command("ctl", "promote", "1")
     assert refused.returncode == 1 and "the node is detached" in refused.stdout + refused.stderr
 
@@ -503,7 +503,7 @@ def test_a_login_that_is_refused_is_known_before_it_is_needed(moving, guard):
     obstacle = await_obstacle(balancer, "password authentication failed")
     await_condition(lambda: logins(balancer).get("cluster_admin_user") == "0", what="the login is tried on node 1")
     health = rest.get("/api/v1/health").json
-    assert health["status"] == "degraded" and "node 1: it refuses the login of cluster_admin_user" in health["reason"]
+    assert health["status"] == "degraded" and "node 1: the server refuses the login of cluster_admin_user" in health["reason"]
     assert "password" not in health["reason"], "anybody may ask"
     remark = rest.get("/api/v1/nodes/1").json["remark"]
     assert "cluster_admin_user" in remark and remark in balancer.command("ctl", "nodes").stdout
@@ -518,7 +518,7 @@ def test_a_login_that_is_refused_is_known_before_it_is_needed(moving, guard):
     await_successor(balancer, 1)
     await_condition(lambda: rest.get("/api/v1/health").json["status"] == "ok", 20, "all logins are tried")
     assert logins(balancer)["cluster_admin_user"] == "1"
-    assert balancer.log_text().count(f"{line} is good again") == 1
+    assert balancer.log_text().count(f"{line} works again") == 1
 
     balancer.write_conf(failover_command="/no/such/program %m")
     balancer.reload()

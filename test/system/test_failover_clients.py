@@ -190,7 +190,7 @@ def test_neither_is_one_that_fails(session_directory, tmp_path):
             assert balancer.command("ctl", "promote", "1").returncode == 0
             outcome = await_outcome(balancer, "switchover")
             writers.await_done()
-        assert "goes on as the primary" in outcome
+        assert "remains the primary" in outcome
         assert not writers.failures
         writers.check_books(cluster.nodes[0])
         print(f"longest gap {writers.longest_gap():.3f} s; {outcome}")

@@ -81,7 +81,7 @@ def test_the_old_primary_is_a_standby_at_the_first_attempt(installation, servers
     old.start()
     await_node(installation, "node 0: .* quarantined, .*ctl recover 0")
     recovered = installation.run("ctl", "recover", "0", "--wait", "50")
-    assert recovered.returncode == 0 and "recovery has begun\nrecovery succeeded" in recovered.stdout, recovered.stderr
+    assert recovered.returncode == 0 and "recovery has started\nrecovery succeeded" in recovered.stdout, recovered.stderr
     servers.await_roles("standby", "primary")
     assert new.query("SELECT usename FROM pg_stat_replication") == [("repl",)]
 
@@ -148,7 +148,7 @@ def test_a_missing_right_of_the_service_is_told(installation, servers, session_d
 
     await_node(installation, "node 1: .* up, standby")
     begun = installation.run("ctl", "recover", "1", "--force")
-    assert (begun.returncode, begun.stdout) == (0, "recovery has begun\n")
+    assert (begun.returncode, begun.stdout) == (0, "recovery has started\n")
     assert mending in begun.stderr or "ctl operations" in begun.stderr, begun.stderr
     await_condition(lambda: "failed" in installation.run("ctl", "operations").stdout)
     failed = installation.run("ctl", "recover", "1", "--force", "--wait", "30")

@@ -187,7 +187,7 @@ def test_a_directory_of_its_own(tmp_path):
     checked = run("-f", tmp_path / "new/pgbalancer.conf", "check")
     assert checked.returncode == 0, checked.stderr
     again = run(*words)
-    assert again.returncode == 1 and "there already" in again.stderr
+    assert again.returncode == 1 and "already exists" in again.stderr
 
 
 def test_rules_go_along_unless_they_name_files(tmp_path):

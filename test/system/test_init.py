@@ -34,7 +34,7 @@ def test_one_command_leads_to_the_first_query_and_to_failover(installation, serv
     # A new user needs no file edited.
     servers.primary.query("CREATE ROLE newcomer LOGIN PASSWORD 'came later'")
     assert installation.query("SELECT current_user", user="newcomer", password="came later") == [("newcomer",)]
-    assert "node 1 would take its place" in installation.run("ctl", "forecast").stdout
+    assert "node 1 would be promoted" in installation.run("ctl", "forecast").stdout
     written = installation.conf.read_text()
     assert written.startswith(installation.by_hand) and SUPERUSER_PASSWORD not in written + done.stdout
     # Again: nothing is changed.
@@ -96,7 +96,7 @@ def test_a_server_on_this_machine_is_reached_by_its_socket(installation, servers
         hosts = re.findall("backend_hostname[01] = '(.*)'", installation.conf.read_text())
         assert done.returncode == 0 and hosts == [str(servers.sockets)] * 2, done.stderr
         assert installation.query("SELECT current_user") == [("app",)]
-        assert "node 1 would take its place" in installation.run("ctl", "forecast").stdout
+        assert "node 1 would be promoted" in installation.run("ctl", "forecast").stdout
         written = installation.conf.read_text()
         again = installation.init(servers.uri())
         assert again.returncode == 0 and installation.conf.read_text() == written
@@ -158,13 +158,13 @@ def test_a_server_that_is_down_is_told_once(installation, servers):
     installation.conf.write_text(by_hand)
     done = installation.init("--no-start", "--role=lonely", servers.uri())
     assert done.returncode == 0 and done.stdout.count(down) == 1, done.stdout
-    assert f"node 5 ({down}) cannot be reached" in done.stdout and "does not let" not in done.stdout
+    assert f"node 5 ({down}) cannot be reached" in done.stdout and "denies access" not in done.stdout
     checked = installation.run("check", "--online")
     assert checked.returncode == 2 and checked.stderr.count(f"{down}) cannot be reached") == 1
     # Who is named and not configured is not forgotten either.
     installation.conf.write_text(installation.by_hand)
     done = installation.init("--no-start", "--role=lonely_too", f"{servers.uri()},{down}")
-    assert done.returncode == 0 and done.stdout.count(f"{down} cannot be reached, and is left out") == 1
+    assert done.returncode == 0 and done.stdout.count(f"{down} cannot be reached and was not added") == 1
     assert str(port) not in installation.conf.read_text()
 
 
@@ -173,7 +173,7 @@ def test_what_the_service_may_not_write_is_told(installation, servers):
     closed.mkdir(mode=0o555)
     installation.conf.write_text(f"{installation.by_hand}log_destination = file\nlog_file = {closed}/pgbalancer.log\n")
     done = installation.init("--no-start", servers.uri())
-    assert done.returncode == 0 and f'it cannot start here: the directory "{closed}"' in done.stdout
+    assert done.returncode == 0 and f'pgbalancer cannot start: the directory "{closed}"' in done.stdout
 
 
 def test_refusals_say_what_to_do(installation, servers):
@@ -221,7 +221,7 @@ def test_whom_others_promote_is_only_followed(installation, servers):
         done = installation.init("--role=follower", servers.uri())
         assert done.returncode == 0 and "pg_auto_failover" in done.stdout
         assert "follower_admin" not in servers.primary.scalar("SELECT string_agg(rolname, ' ') FROM pg_roles")
-        assert "nobody would take its place" in installation.run("ctl", "forecast").stdout
+        assert "no standby would be promoted" in installation.run("ctl", "forecast").stdout
     finally:
         servers.primary.query("DROP ROLE pgautofailover_replicator")
 
@@ -245,6 +245,6 @@ def test_check_does_not_call_good_what_cannot_serve(make_balancer, cluster):
     balancer.write_conf(unix_socket_directories=balancer.directory / "none")
     checked = balancer.command("check")
     assert checked.returncode == 0 and "no errors" not in checked.stdout
-    for shortcoming in ("none\" does not exist", "nobody can log in", "cluster_admin_user is not set"):
+    for shortcoming in ("none\" does not exist", "no client can log in", "cluster_admin_user is not set"):
         assert shortcoming in checked.stderr
     assert balancer.command("check", "--online").returncode == 2

@@ -61,7 +61,7 @@ def test_of_two_that_are_named_the_present_one_counts(installation, servers):
     done = installation.init("--no-start", "--role=one_of_two", servers.uri(servers.primary, servers.standbys[0]))
     assert done.returncode == 0, done.stderr
     assert primary_in(done.stdout) == [str(servers.standbys[0].port)]
-    assert f"{HOST}:{servers.primary.port} was the primary before" in done.stdout
+    assert f"{HOST}:{servers.primary.port} is an old primary that has been replaced by" in done.stdout
     assert re.findall("backend_port. = ([0-9]+)", installation.conf.read_text()) == [str(servers.standbys[0].port)]
 
 
@@ -76,7 +76,7 @@ def test_nothing_is_written_where_it_cannot_go_on(configured, installation, serv
     present = servers.standbys[0]
     servers.admit(present, f"host all health {HOST}/32 scram-sha-256")
     try:
-        assert f"{HOST}:{present.port} has taken the place of" in refusal(servers.primary)
+        assert f"{HOST}:{present.port} has replaced" in refusal(servers.primary)
     finally:
         servers.admit(present, ADMIT_ALL)
     installation.conf.write_text(installation.by_hand)

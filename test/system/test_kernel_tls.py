@@ -48,7 +48,7 @@ def balancer(module_balancer, settings):
 @pytest.mark.skipif(POSSIBLE, reason="nothing is missing here")
 def test_where_it_is_not_to_be_had(make_balancer, settings, dbname):
     balancer = make_balancer(**settings)
-    [warning] = re.findall("ssl_ktls: clients are encrypted by OpenSSL, not by the kernel: .*", balancer.log_text())
+    [warning] = re.findall("ssl_ktls: client connections are encrypted by OpenSSL, not by the kernel: .*", balancer.log_text())
     assert "OpenSSL 3.5.7 or later" in warning or "modprobe tls" in warning
     checked = balancer.command("check")
     assert checked.returncode == 0 and checked.stderr.endswith(warning + "\n")
@@ -115,7 +115,7 @@ def test_an_alert_in_the_middle(balancer, dbname):
             bare.sendmsg([b"\x02\x14"], [(SOL_TLS, TLS_SET_RECORD_TYPE, ALERT)])
         [error] = client.receive_to_end()
         assert (error.sqlstate, error.fields["M"]) == ("08006", "SSL error: TLS alert bad record mac")
-    assert "is disconnected: TLS alert bad record mac" in balancer.log_text()
+    assert "after an SSL error: TLS alert bad record mac" in balancer.log_text()
 
 
 @needs_kernel
@@ -127,7 +127,7 @@ def test_keys_that_change(balancer):
     )  # fmt: skip
     client.stdin.write(b"K\n")
     client.stdin.flush()
-    await_condition(lambda: "is disconnected: TLS key update" in balancer.log_text())
+    await_condition(lambda: "after an SSL error: a TLS key update" in balancer.log_text())
     client.stdin.close()
     client.stdout.read()
     assert client.wait(10) is not None

@@ -234,7 +234,7 @@ def test_a_full_queue_refuses_at_once(by_ldap, silent):
     waiting = [begin_login(balancer, "alice", "her own", "hangs") for _ in range(16 + 256)]
     with begin_login(balancer, "alice", "her own", "hangs") as client:
         refused = client.receive()
-        assert (refused.sqlstate, refused.fields["M"]) == ("53300", "too many logins wait for their passwords to be checked")
+        assert (refused.sqlstate, refused.fields["M"]) == ("53300", "too many logins are waiting for a password check")
     for client in waiting:
         client.close()
 
@@ -267,7 +267,7 @@ def test_processes_that_are_killed(by_ldap, directory, silent):
         connections = [silent.accept(), silent.accept()]
         [authenticator], asking = authentications(balancer)
         os.kill(asking[0], 9)
-        await_condition(lambda: "the process that was to ask has ended" in balancer.log_text(), what="one is told")
+        await_condition(lambda: "PAM passwords exited without an answer" in balancer.log_text(), what="one is told")
         os.kill(authenticator, 9)
         await_condition(lambda: authentications(balancer)[0] not in ([], [authenticator]), what="there is another")
         assert outcome(balancer, "alice", PASSWORDS["alice"]) == "alice"

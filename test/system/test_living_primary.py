@@ -47,9 +47,9 @@ def reload(balancer, **settings) -> str:
 def test_a_primary_that_answers_but_admits_nobody(moving, guard):
     balancer = guard()
     answer = reload(balancer, backend_sslmode0="require")
-    assert "no login works on node 0: " in answer and "does not support SSL" in answer
-    await_health(balancer, "degraded", "node 0 is up: it takes no new connections")
-    assert "no login works" not in reload(balancer, backend_sslmode0=None)
+    assert "pgbalancer cannot log in to node 0: " in answer and "does not support SSL" in answer
+    await_health(balancer, "degraded", "node 0 is up: the server accepts no new connections")
+    assert "cannot log in to" not in reload(balancer, backend_sslmode0=None)
     await_health(balancer, "ok")
 
     # The superuser still gets in, as with superuser_reserved_connections.
@@ -60,9 +60,9 @@ def test_a_primary_that_answers_but_admits_nobody(moving, guard):
     await_health(balancer, "ok")
 
     answer = reload(balancer, backend_hostname3=moving.primary.host, backend_port3=free_port())
-    assert "no login works on node 3: " in answer
+    assert "pgbalancer cannot log in to node 3: " in answer
     answer = reload(balancer, backend_hostname3=None, backend_port3=None, health_check_user="nobody", cluster_admin_user="nobody")
-    assert "no login works on node 0, node 1, node 2: " in answer
+    assert "pgbalancer cannot log in to node 0, node 1, node 2: " in answer
     assert outcomes(balancer, "failover") == [] and failed_checks(balancer) == 0
 
 
@@ -118,14 +118,14 @@ def test_a_silent_primary_that_feeds_a_standby_is_stopped_first(moving, cut_off)
     stop = f"[ %a = stop ] && kill -INT {pid_in(moving.primary)} && while [ -e {lock_file} ]; do sleep 0.01; done"
     reload(balancer, demote_command=stop)
     await_writes(balancer)
-    assert not lock_file.exists() and "it is stopped before a standby is promoted" in balancer.log_text()
+    assert not lock_file.exists() and "stopping the old primary before a standby is promoted" in balancer.log_text()
     assert moving.nodes[primary_of(balancer)].scalar("SELECT count(*) FROM written WHERE n < 0") == 1
 
 
 def test_the_log_says_that_a_living_primary_is_replaced(moving, cut_off):
     balancer = cut_off(demote_command="false", backend_replication_port0=moving.primary.port)
     assert await_outcome(balancer, "failover").startswith("succeeded")
-    assert "still receives from it; it is replaced without being stopped" in balancer.log_text()
+    assert "still receives WAL from it; the old primary is replaced without being stopped" in balancer.log_text()
 
 
 def test_a_primary_that_sends_nothing_is_not_stopped(moving, guard):

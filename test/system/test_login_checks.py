@@ -54,7 +54,7 @@ def test_a_server_without_room(session_directory):
             return not gets_in(balancer, "other")
 
         await_condition(is_refused, 15)
-        await_condition(lambda: is_refused() and "user app: server says: sorry, too many" in balancer.log_text(), what="app is checked")
+        await_condition(lambda: is_refused() and "user app: server refused the login: sorry, too many" in balancer.log_text())
         assert [session.execute("SELECT 1").fetchone() for session in sessions] == [(1,), (1,)]
 
 

@@ -19,7 +19,7 @@ from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-WITHHELD = "no failover: the primary is lost, but maintenance is on"
+WITHHELD = "no failover: the primary is lost, but maintenance mode is on"
 
 
 def ctl(balancer, *words: str) -> str:
@@ -36,7 +36,7 @@ def test_a_lost_primary_is_replaced_when_maintenance_ends(moving, guard):
     """Not before, whoever ends pgbalancer meanwhile and however."""
     balancer = guard(startup_grace="1s")
     assert "on since" in ctl(balancer, "maintenance", "on")
-    await_obstacle(balancer, "maintenance is on")
+    await_obstacle(balancer, "maintenance mode is on")
     await_writes(balancer)
     end(moving.nodes[0], signal.SIGKILL)
     await_withheld(balancer)
@@ -131,7 +131,7 @@ def test_a_failover_that_is_under_way_goes_on(moving, guard, tmp_path):
     balancer = guard(failover_command=f"{wait}; psql -h 127.0.0.1 -p %r -c 'SELECT pg_promote()'")
     end(moving.nodes[0], signal.SIGKILL)
     await_condition(begun.exists, 30)
-    assert "under way goes on to its end" in ctl(balancer, "maintenance", "on")
+    assert "in progress will still finish" in ctl(balancer, "maintenance", "on")
     may_end.touch()
     assert await_outcome(balancer, "failover").startswith("succeeded")
     await_writes(balancer)

@@ -35,7 +35,7 @@ def test_a_tagged_standby_is_neither_read_from_nor_promoted(moving, guard):
     moving.await_roles("down", "standby", "primary")
 
     # With no other standby nobody would be promoted, and the primary has the reads. A reload changes that.
-    await_obstacle(balancer, "it has the tag nofailover")
+    await_obstacle(balancer, "the node has the tag nofailover")
     before = selects(balancer, 2)
     balancer.query("SELECT count(*) FROM written", dbname="postgres")
     assert selects(balancer, 1) == 1 and selects(balancer, 2) == before + 1
@@ -58,5 +58,5 @@ def test_a_standby_that_is_not_to_be_synchronous_but_is(moving, guard):
         return True
 
     await_condition(shown, what="the tag is shown")
-    await_condition(lambda: "in spite of its tag nosync" in balancer.command("ctl", "forecast").stdout, what="a remark")
-    assert "in spite of its tag nosync" in RestClient(balancer.rest_port).get("/api/v1/nodes/1").json["remark"]
+    await_condition(lambda: "although it has the tag nosync" in balancer.command("ctl", "forecast").stdout, what="a remark")
+    assert "although it has the tag nosync" in RestClient(balancer.rest_port).get("/api/v1/nodes/1").json["remark"]

@@ -136,7 +136,7 @@ def test_a_restarted_worker_sees_the_present_state_at_once(balancer, pair):
 def test_requests_reload_and_reopen(balancer):
     ctl(balancer, "logrotate")
     balancer.write_conf(client_idle_limit="77s")
-    assert "in force" in ctl(balancer, "reload")
+    assert "in effect" in ctl(balancer, "reload")
     assert parameter(balancer, "client_idle_limit") == "77s"
     balancer.write_conf(client_idle_limit="soon")
     assert "client_idle_limit" in ctl(balancer, "reload", code=1)
@@ -151,8 +151,8 @@ def parameter(balancer, name: str) -> str:
 def test_parameters_changed_by_request(balancer):
     ctl(balancer, "set", "client_idle_limit=55s", "health_check_period=700ms")
     assert parameter(balancer, "client_idle_limit") == "55s"
-    assert ctl(balancer, "set", "max_pool=3", "port=1").endswith(" but for what waits for a restart: port, max_pool\n")
-    assert ctl(balancer, "reset", "max_pool", "port") == "the configuration is in force in every process\n"
+    assert ctl(balancer, "set", "max_pool=3", "port=1").endswith(" except for parameters that need a restart: port, max_pool\n")
+    assert ctl(balancer, "reset", "max_pool", "port") == "the configuration is in effect in every process\n"
     assert "no_such" in ctl(balancer, "set", "no_such=1", code=1)
     assert "client_idle_limit" in ctl(balancer, "set", "client_idle_limit=soon", code=1)
     balancer.write_conf(client_idle_limit="44s")
@@ -213,7 +213,7 @@ def test_places_of_removed_nodes_are_given_to_others(balancer, pair):
         for number in range(1, 21):
             balancer.write_conf(**{f"backend_{key}{number - 1}": None for key in address if number > 1})
             balancer.write_conf(**{f"backend_{key}{number}": value for key, value in address.items()})
-            assert ctl(balancer, "reload") == "the configuration is in force in every process\n"
+            assert ctl(balancer, "reload") == "the configuration is in effect in every process\n"
         await_condition(lambda: nodes(balancer) == {0: "up", 20: "up"}, what="the last node is up")
         await_condition(lambda: 1 in readers(pair, connection), what="it is read from")
 
@@ -305,13 +305,13 @@ def test_while_paused_everybody_waits_and_nobody_is_disconnected(balancer, pair)
         busy, *others = [stack.enter_context(balancer.connect(dbname="postgres")) for _ in range(1 + len(statements))]
         busy.execute("BEGIN")
         busy.execute("INSERT INTO paused VALUES (1)")
-        assert "still under way" in ctl(balancer, "pause", "--wait", 0)
+        assert "still running" in ctl(balancer, "pause", "--wait", 0)
         pool = stack.enter_context(ThreadPoolExecutor(len(others)))
         waiting = [pool.submit(client.execute, sql) for client, sql in zip(others, statements)]
         await_condition(lambda: waiters(balancer) == len(others), what="they wait")
         busy.execute("INSERT INTO paused VALUES (1)")
         busy.execute("COMMIT")
-        assert "nothing is under way" in ctl(balancer, "pause", "--wait", 10)
+        assert "no transaction is running" in ctl(balancer, "pause", "--wait", 10)
         assert "state: paused" in balancer.command("status").stdout
         assert not any(done.done() for done in waiting) and pair.primary.scalar("SELECT count(*) FROM paused") == 2
         assert "resumed" in ctl(balancer, "resume")

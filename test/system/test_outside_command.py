@@ -86,4 +86,4 @@ def test_a_recovery_runs_outside(moving, guard, service):
     service.stop()
     begin("echo within; exit 4")
     assert "exit code 4" in await_outcome(balancer, "recovery", 3)
-    assert "takes no commands: this one runs within pgbalancer's own service" in balancer.log_text()
+    assert "; running it inside pgbalancer's own service" in balancer.log_text()

@@ -53,7 +53,7 @@ def test_restart_demotion_and_recovery_in_a_directory_with_spaces_and_quotes(mov
 
     stranger = there | {"PGBALANCER_SERVER_USER": "other"}
     problem, remedy = missing(stranger)["access"]
-    assert "Permission denied" in problem and remedy.endswith(f"ssh-copy-id other@{ELSEWHERE}")
+    assert "Permission denied" in problem and f"log in as other@{ELSEWHERE}" in remedy
     assert remedy in run("restart", stranger, status=1)
 
 

@@ -26,7 +26,7 @@ def logs_in(balancer, **parameters):
 
 def reload_in_part(balancer):
     done = balancer.command("reload")
-    assert "all else is taken over" in done.stdout + done.stderr
+    assert "all other changes were applied" in done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("fault", ["expired", "key", "authority", "ciphers", "dh"])

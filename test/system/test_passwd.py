@@ -84,15 +84,15 @@ def test_a_link_is_followed(balancer):
         ((), b"x", 2, "needs a user"),
         (("app", "secret"), b"x", 2, "takes one user"),
         (("--md4", "app"), b"x", 2, "unknown option --md4"),
-        (("--md5", "--plain", "app"), b"x", 2, "at a time"),
+        (("--md5", "--plain", "app"), b"x", 2, "only one of"),
         (("app",), b"", 1, "empty password"),
-        (("app",), b"two\nlines\n", 1, "one line"),
+        (("app",), b"two\nlines\n", 1, "must not contain a line break"),
         (("app",), b"x" * 100000, 1, "too long"),
         (("a:b",), b"x", 1, "colon"),
         (("#app",), b"x", 1, "begins with #"),
         (("",), b"x", 1, "1 to 63 bytes"),
         (("ä" * 32,), b"x", 1, "1 to 63 bytes"),
-        (("twice",), b"x", 1, "two lines"),
+        (("twice",), b"x", 1, "is listed twice"),
     ],
 )
 def test_what_cannot_be_done_changes_nothing(balancer, arguments, password, code, reason):

@@ -126,8 +126,8 @@ def test_tokens_of_clouds_are_long(balancer, printer, cluster):
         ("exit 3", "ended with exit code 3"),
         ("kill -9 $$", "ended with exit code 137"),
         ("no-such-program", "ended with exit code 127"),
-        ("true", "has printed nothing"),
-        ("echo one; echo two", "has printed more than one line"),
+        ("true", "printed nothing"),
+        ("echo one; echo two", "printed more than one line"),
         ("sleep 60", "in time|within connect_timeout"),
     ],
 )
@@ -138,7 +138,7 @@ def test_a_command_that_fails(make_balancer, printer, text, problem):
     printer.does(f"echo 'what went wrong' >&2; {text}")
     with pytest.raises(psycopg.OperationalError, match="password_command .*(" + problem + ")"):
         who(balancer, "auth_scram")
-    await_condition(lambda: "says: what went wrong" in balancer.log_text(), 5, "what it has said is in the log")
+    await_condition(lambda: "standard error: what went wrong" in balancer.log_text(), 5, "what it has said is in the log")
     printer.says(USERS["app"])
 
     def works():
@@ -154,7 +154,7 @@ def test_what_it_says_is_logged_without_the_password(balancer, printer):
     printer.does(f"echo 'token is {USERS['app']}.' >&2; echo 'renewed' >&2; echo {USERS['app']}")
     assert who(balancer, "auth_scram") == "app"
     log = balancer.log_text()
-    assert "says: renewed" in log and USERS["app"] not in log
+    assert "standard error: renewed" in log and USERS["app"] not in log
 
 
 def test_names_stay_text(make_balancer, printer, cluster):

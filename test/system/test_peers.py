@@ -77,7 +77,7 @@ def test_a_pause_is_answered_when_nothing_is_under_way_anywhere(peers, asked):
     ctl(asked, "pause", "--wait", "10")
     states = everywhere(peers, lambda b: "paused" in b.command("status").stdout)
     ctl(asked, "resume")
-    assert waited.returncode == 1 and "still under way" in waited.stdout + waited.stderr
+    assert waited.returncode == 1 and "still running" in waited.stdout + waited.stderr
     assert states == [True] * 3
     assert everywhere(peers, lambda b: b.query("SELECT 1", user="postgres", dbname="postgres")) == [[(1,)]] * 3
 
@@ -152,7 +152,7 @@ def test_nothing_is_promised_where_nobody_leads(session_directory, pair):
         local = balancer.command("ctl", "reload")
     finally:
         balancer.stop()
-    assert refused.returncode == 1 and "no pgbalancer leads" in refused.stdout + refused.stderr
+    assert refused.returncode == 1 and "the watchdog has no leader" in refused.stdout + refused.stderr
     assert local.returncode == 0, local.stderr
 
 

@@ -271,9 +271,9 @@ def test_nobody_is_let_in_before_members_are_known(cluster, session_directory, f
         with RawClient(balancer) as client:
             client.send(fe.startup({"user": "app", "database": "postgres"}))
             assert client.receive().sqlstate == "57P03"
-        assert "the members of roles are not known yet" in balancer.log_text()
+        assert "role memberships are not loaded yet" in balancer.log_text()
         tested = balancer.command("hba-test", "app", "postgres", HOST)
-        assert tested.returncode == 2 and "unknown.conf:2: cannot tell who is a member" in tested.stderr
+        assert tested.returncode == 2 and "unknown.conf:2: could not read role memberships" in tested.stderr
     finally:
         balancer.stop()
 
@@ -325,8 +325,8 @@ def test_hba_test_names_the_line(cluster, session_directory, folder, roles):
         (["u1", "d1", "192.0.2.1", "ssl"], 0, f"{path}:3: hostssl all all all md5 # TLS\nmethod: md5\n"),
         (["u1", "d1", "192.0.2.1"], 1, f"{path}:4: host d1 +staff 192.0.2.0/24 reject\nmethod: reject\n"),
         (["U1", "d1", "192.0.2.1"], 0, f"{path}:5: host d1 all all password\nmethod: password\n"),
-        (["u1", "d2", "192.0.2.1"], 1, f"no line of {path} fits: refused\n"),
-        (["u1", "d1", "192.0.2.1", "replication"], 1, f"no line of {path} fits: refused\n"),
+        (["u1", "d2", "192.0.2.1"], 1, f"no line of {path} matches: the client is refused\n"),
+        (["u1", "d1", "192.0.2.1", "replication"], 1, f"no line of {path} matches: the client is refused\n"),
         (["u1", "d1"], 2, ""),
         (["u1", "d1", "db.example.org"], 2, ""),
         (["u1", "d1", "local", "ssl"], 2, ""),
@@ -353,7 +353,7 @@ def test_peer_and_its_map(cluster, make_balancer, folder):
     assert answer("app", "postgres") == "0"
     assert answer("other", "postgres") == 'Peer authentication failed for user "other"'
     assert answer("app", "template1") == 'Peer authentication failed for user "app"'
-    assert f'its account is "{account}"' in balancer.log_text()
+    assert f'the operating system user is "{account}"' in balancer.log_text()
 
 
 @pytest.fixture(scope="module")

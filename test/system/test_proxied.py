@@ -135,7 +135,7 @@ def test_what_is_wrong_is_told(balancer):
             client.send(data)
             [error] = client.receive_to_end()
             assert error.sqlstate == "08P01" and error.fields["M"].startswith(message), data
-    complaint = "client 127.0.0.1, which proxy_protocol_networks lists: "
+    complaint = "client 127.0.0.1 (listed in proxy_protocol_networks): "
     assert 1 <= balancer.log_text().count(complaint) <= 2  # each worker once a minute
     with RawClient(balancer, source=OTHER) as client:  # as it is for who is no proxy
         client.send(header() + startup)

@@ -40,11 +40,11 @@ def test_what_children_refuse_is_not_reloaded(make_refused):
     balancer = make_refused(READ_SEALS)
     balancer.write_conf(client_idle_limit=1000)
     done = balancer.command("reload")
-    refused = "the former configuration stays in force in health, worker 0, worker 1, restapi"
-    assert (done.returncode, done.stderr) == (1, f"{refused}; the log says why\n")
+    refused = "the previous configuration is still in use in health, worker 0, worker 1, restapi"
+    assert (done.returncode, done.stderr) == (1, f"{refused}; see the log for the reason\n")
     await_condition(lambda: f"reload: {refused}" in balancer.log_text())
     assert "configuration reloaded" not in balancer.log_text()
-    assert "could not be taken over: no sealed text came" in balancer.log_text()
+    assert "could not apply the new configuration: control channel: the message has no sealed memfd" in balancer.log_text()
 
 
 def test_the_log_says_at_the_start_and_after_a_change_how_bytes_are_transferred(make_balancer):
@@ -52,7 +52,7 @@ def test_the_log_says_at_the_start_and_after_a_change_how_bytes_are_transferred(
     assert balancer.log_text().count("NOTICE: io_uring: ") == 1
     balancer.write_conf(io_uring="off")
     assert balancer.command("reload").returncode == 0
-    assert "io_uring: off, so each send and receive is a system call of its own" in balancer.log_text()
+    assert "io_uring: off; each send and receive uses a separate system call" in balancer.log_text()
 
 
 def test_without_io_uring_many_are_served_at_a_time(make_refused, dbname):
@@ -69,7 +69,7 @@ def test_a_ring_that_cannot_send_is_not_used(session_directory, make_balancer, d
     sanitizer = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
     balancer = make_balancer(environment={"LD_PRELOAD": str(library), "ASAN_OPTIONS": sanitizer})
     assert_serves_many(balancer, dbname)
-    assert "so each send and receive is a system call of its own" in balancer.log_text()
+    assert "each send and receive uses a separate system call" in balancer.log_text()
 
 
 def assert_serves_many(balancer, dbname):

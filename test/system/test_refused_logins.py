@@ -13,7 +13,7 @@ from support.waiting import await_condition
 pytestmark = pytest.mark.pooler_only
 
 ON_STANDBY = "/*+ pgbalancer: standby */ SELECT pg_is_in_recovery()"
-REFUSES = "it takes no new connections: no answer to a login in time"
+REFUSES = "the server accepts no new connections: a test login timed out"
 
 
 def health(balancer) -> dict:
@@ -59,12 +59,12 @@ def test_a_primary_is_replaced_only_when_it_has_stopped(moving, guard):
             old.execute("INSERT INTO written VALUES (1)")  # over the only connection that there can be
             # The connection that it is checked over goes, too: those of the clients still tell.
             [[checker]] = old.execute("SELECT pid FROM pg_stat_activity WHERE application_name = 'pgbalancer health'").fetchall()
-            before = balancer.log_text().count("no answer to the login in time")
+            before = balancer.log_text().count("the login timed out")
             old.execute("SELECT pg_terminate_backend(%s)", [checker])
 
             def checked_anew():
                 old.execute("INSERT INTO written VALUES (1)")
-                return balancer.log_text().count("no answer to the login in time") > before
+                return balancer.log_text().count("the login timed out") > before
 
             await_condition(checked_anew, 20, "nothing but clients' connections is left")
             for _ in range(20):

@@ -38,7 +38,7 @@ def test_what_is_turned_on_with_mistakes_keeps_nobody_out(make_balancer, session
     certificate, _ = authority.sign("server")
     _, other_key = authority.sign("other")
     balancer.write_conf(enable_pool_hba="off", ssl="require", ssl_cert=certificate, ssl_key=other_key)
-    assert "no key of this certificate" in balancer.command("reload").stderr
+    assert "the private key does not match the certificate" in balancer.command("reload").stderr
     assert logs_in(balancer, user="app")
 
 
@@ -50,7 +50,7 @@ def test_a_certificate_that_has_expired_is_not_in_force(make_balancer, session_d
     certificate.write_bytes(old.read_bytes())
     key.write_bytes(old_key.read_bytes())
     done = balancer.command("reload")
-    assert "the certificate has expired" in done.stdout + done.stderr
+    assert "the certificate expired" in done.stdout + done.stderr
     assert logs_in(balancer, user="app", sslmode="verify-full", sslrootcert=authority.certificate)
 
 
@@ -59,5 +59,5 @@ def test_a_proxy_that_nobody_has_named_is_in_the_log(make_balancer):
     with RawClient(balancer) as client:
         client.send(b"PROXY TCP4 192.0.2.1 192.0.2.2 1000 5432\r\n")
         assert client.receive_to_end() == []
-    told = "a PROXY protocol header, from an address that proxy_protocol_networks does not name"
+    told = "a PROXY protocol header from an address that is not in proxy_protocol_networks"
     await_condition(lambda: told in balancer.log_text())

@@ -195,7 +195,7 @@ def test_configuration(rest, balancer):
     changed = rest.request("PATCH", "/api/v1/config", {"query_wait_timeout": "7s", "max_pool": 9})
     assert changed.status == 200, changed.text
     assert changed.json["pending_restart"] == ["max_pool"]
-    assert changed.json["message"].endswith(" waits for a restart: max_pool")
+    assert changed.json["message"].endswith(" need a restart: max_pool")
     waiting = parameter("max_pool")
     assert (waiting["value"], waiting["pending_value"], waiting["pending_restart"]) == ("8", "9", True)
     assert (parameter("query_wait_timeout")["value"], parameter("query_wait_timeout")["source"]) == ("7s", "API")
@@ -204,7 +204,7 @@ def test_configuration(rest, balancer):
         ({"no_such_thing": 1}, "no_such_thing"),
         ({"log_connections": [True]}, "log_connections"),
         ({"health_check_user": "a\nport = 1"}, "health_check_user"),
-        ({}, "nothing"),
+        ({}, "no parameter"),
     ]:
         answer = rest.request("PATCH", "/api/v1/config", wrong)
         assert answer.status == 400 and word in answer.json["error"], answer.text

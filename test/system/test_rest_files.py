@@ -56,8 +56,8 @@ def test_a_change_to_a_file_of_no_use_is_refused(guarded, directory):
         ({"rest_api_users_file": f"{directory}/none"}, f'cannot read "{directory}/none"'),
         ({"rest_api_users_file": f"{directory}/weak"}, f"{directory}/weak:2: user old needs a SCRAM-SHA-256 verifier"),
         ({"rest_api_keys_file": "/etc/passwd"}, "/etc/passwd:1: "),
-        ({"rest_api_ssl_cert": "/etc/passwd", "rest_api_ssl_key": str(other_key)}, "/etc/passwd: no certificate"),
-        ({"rest_api_ssl_cert": str(certificate), "rest_api_ssl_key": str(other_key)}, f"{other_key}: no key of this certificate"),
+        ({"rest_api_ssl_cert": "/etc/passwd", "rest_api_ssl_key": str(other_key)}, "/etc/passwd: could not load the certificate"),
+        ({"rest_api_ssl_cert": str(certificate), "rest_api_ssl_key": str(other_key)}, f"{other_key}: the private key does not match the certificate"),
         ({"enable_pool_hba": True, "pool_hba_file": "/etc/passwd"}, "/etc/passwd:1: "),
     ]:
         answer = rest.request("PATCH", "/api/v1/config", change | {"log_connections": True})
@@ -70,7 +70,7 @@ def test_check_finds_them(guarded, users):
     assert guarded.command("check").returncode == 0
     users.write_text(users.read_text() + "keeper:oprator:x\n")
     checked = guarded.command("check")
-    assert checked.returncode == 2 and f"{users}:2: the role is none of" in checked.stderr
+    assert checked.returncode == 2 and f"{users}:2: the role must be" in checked.stderr
 
 
 def test_a_reload_says_what_was_not_taken_over(guarded, users):
@@ -93,7 +93,7 @@ def test_sql_is_served_without_a_certificate(make_balancer, directory, dbname):
     certificate.write_text("junk\n")
     balancer = make_balancer(rest_api_ssl_cert=certificate, rest_api_ssl_key=key)
     assert balancer.query("SELECT 1", dbname=dbname) == [(1,)]
-    assert f"{certificate}: no certificate to use" in balancer.log_text()
+    assert f"{certificate}: could not load the certificate" in balancer.log_text()
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     rest = RestClient(balancer.rest_port, tls=tls)
@@ -106,7 +106,7 @@ def test_sql_is_served_without_a_certificate(make_balancer, directory, dbname):
     certificate.write_text("junk\n")
     [child] = [pid for pid in processes.children(balancer.pid) if "restapi" in processes.command_line(pid)]
     os.kill(child, signal.SIGKILL)
-    await_condition(lambda: balancer.log_text().count("no certificate to use") > 1, 10, "its successor looks, too")
+    await_condition(lambda: balancer.log_text().count("could not load the certificate") > 1, 10, "its successor looks, too")
     assert not is_served(rest) and balancer.query("SELECT 1", dbname=dbname) == [(1,)]
     certificate.write_bytes(good)
     assert balancer.command("reload").returncode == 0

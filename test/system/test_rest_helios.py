@@ -30,7 +30,7 @@ def test_the_port_comes_and_goes_with_the_configuration(make_balancer):
 
     with socket.create_server(("127.0.0.1", other)):
         balancer.write_conf(rest_api_helios_port=other)
-        taken = f"REST API as HeliosProxy: cannot listen on 127.0.0.1:{other}: Address already in use; it is tried again"
+        taken = f"REST API as HeliosProxy: could not listen on 127.0.0.1:{other}: Address already in use; pgbalancer will try again"
         reload = api.post("/api/v1/control/reload")
         assert reload.status == 200 and reload.json["message"].endswith(taken)
         health = api.get("/api/v1/health").json

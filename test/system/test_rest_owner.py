@@ -75,6 +75,6 @@ def test_by_default_everybody_here_may(make_balancer):
     assert "WARNING: every account on this machine" in balancer.log_text()
     assert RestClient(balancer.rest_port).post("/api/v1/control/resume").status == 200
     second = make_balancer(rest_api_port=balancer.rest_port, rest_api_hostname="127.0.0.2", unix_socket_directories=balancer.directory)
-    assert "REST API: cannot listen on" in second.log_text()
+    assert "REST API: could not listen on" in second.log_text()
     assert LocalClient(balancer).get("/api/v1/status").json["server"]["start_time"]
     assert RestClient(balancer.rest_port, "127.0.0.2").get("/api/v1/nodes").status == 200

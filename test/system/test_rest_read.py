@@ -121,7 +121,7 @@ def test_a_port_that_is_taken_is_told(make_balancer, balancer):
     other = make_balancer(start=False, rest_api_port=balancer.rest_port)
     other.launch()
     assert other.wait(20) == 2
-    assert re.search(rf"REST API: cannot listen on 127.0.0.1:{balancer.rest_port}: Address already in use", other.log_text())
+    assert re.search(rf"REST API: could not listen on 127.0.0.1:{balancer.rest_port}: Address already in use", other.log_text())
 
 
 def test_switched_off(make_balancer):

@@ -234,7 +234,7 @@ def test_nobody_commands_the_terminal_of_who_reads_the_log(guarded, rest):
     with pytest.raises(psycopg.OperationalError):
         guarded.connect(user=evil, dbname=evil)
     log = guarded.log_text()
-    assert "POST /api/v1/auth/login (with no possible name): 401 refused" in log and "x\\x1b[2J" in log
+    assert "POST /api/v1/auth/login (with an invalid user name): 401 refused" in log and "x\\x1b[2J" in log
     assert not re.search("[\x00-\x09\x0b-\x1f\x7f-\x9f]", log)
 
 

@@ -303,7 +303,7 @@ def test_a_busy_balancer(make_balancer, cluster, dbname):
     rest = RestClient(port)
     assert cell(rest, "SELECT 1") == 1
     long = ask(rest, f"SELECT '{'x' * 16384}'", status=413)["error"]
-    assert "16384 bytes" in long and "credentials" in long
+    assert "16384 bytes" in long and "authenticated requests may be larger" in long
     for stranger in ({"Origin": "http://elsewhere"}, {"X-Forwarded-For": "10.0.0.1"}):
         assert ask(rest, "SELECT 1", status=403, headers=stranger)["error"]
     with balancer.connect(dbname=dbname, autocommit=False) as client:

@@ -20,7 +20,7 @@ def test_strangers_may_read_and_this_machine_may_change(balancer):
     assert rest.post("/api/v1/auth/keys", key, headers={"Origin": own}).status == 409
     for origin in (foreign, "null", own.replace("http", "ftp")):
         refused = rest.post("/api/v1/auth/keys", key, headers={"Origin": origin})
-        assert refused.status == 403 and "only at this machine's loopback addresses" in refused.json["error"], origin
+        assert refused.status == 403 and "only over a loopback address" in refused.json["error"], origin
     # A name that somebody else lets point here.
     rebound = {"Host": f"evil.example:{balancer.rest_port}", "Origin": f"http://evil.example:{balancer.rest_port}"}
     assert rest.post("/api/v1/auth/keys", key, headers=rebound).status == 421

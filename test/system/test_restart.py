@@ -72,8 +72,8 @@ def test_only_under_conditions(moving, guard):
     before = pid_in(moving.nodes[1])
     for number, (condition, why) in enumerate(
         {
-            ("--if-pending",): "no parameter waits",
-            ("--if-role", "primary"): "no primary",
+            ("--if-pending",): "no parameter change is waiting",
+            ("--if-role", "primary"): "not a primary",
             ("--if-older-than", "13.1"): "not older than 13.1",
         }.items(),
         1,
@@ -99,7 +99,7 @@ def test_only_under_conditions(moving, guard):
 def test_a_primary_that_does_not_come_back_is_replaced(moving, guard):
     balancer = guard(restart_command="kill -INT $(head -n 1 %D/postmaster.pid)", **data_directories(moving))
     ctl(balancer, "restart", "0", "--timeout", "2")
-    assert "does not take connections again" in await_outcome(balancer, "restart")
+    assert "does not accept connections after the restart" in await_outcome(balancer, "restart")
     assert await_outcome(balancer, "failover").startswith("succeeded")
     await_writes(balancer)
 
@@ -119,7 +119,7 @@ def test_a_primary_is_lost_while_a_standby_restarts(moving, guard):
     ctl(balancer, "restart", "1")
     await_condition(lambda: "restarting node 1" in balancer.log_text())
     end(moving.nodes[0])
-    assert "more urgent" in await_outcome(balancer, "restart")
+    assert "canceled, because the primary was lost" in await_outcome(balancer, "restart")
     assert await_outcome(balancer, "failover").startswith("succeeded")
     await_writes(balancer)
     await_condition(lambda: sorted(moving.roles()) == ["down", "primary", "standby"], 30)
@@ -142,9 +142,9 @@ def scheduled(balancer) -> list[list[str]]:
 
 def test_a_switchover_at_its_time_and_one_that_was_missed(moving, guard):
     balancer = guard(**restarting(moving), switchover_via_sql="on")
-    assert "has passed" in refusal(balancer, "promote", "1", "--at", soon(-9))
+    assert "is in the past" in refusal(balancer, "promote", "1", "--at", soon(-9))
     ctl(balancer, "promote", "2", "--at", soon(3600))
-    assert "in place of a switchover from node 0 to node 2" in ctl(balancer, "promote", "1", "--at", soon(1))
+    assert "replacing a switchover from node 0 to node 2" in ctl(balancer, "promote", "1", "--at", soon(1))
     assert [operation for _, operation, _ in scheduled(balancer)] == ["switchover"]
     assert await_outcome(balancer, "switchover").startswith("succeeded")
     moving.await_roles("standby", "primary", "standby")
@@ -157,7 +157,7 @@ def test_a_switchover_at_its_time_and_one_that_was_missed(moving, guard):
     balancer.stop()
     await_condition(lambda: datetime.now(timezone.utc) > missed)
     balancer.start()
-    await_event(balancer, "not done: a switchover from node 1 to node 0")
+    await_event(balancer, "skipped: a switchover from node 1 to node 0")
     await_condition(lambda: primary_of(balancer) == 1)
     assert len(outcomes(balancer, "switchover")) == 1
     [(number, operation, node)] = scheduled(balancer)

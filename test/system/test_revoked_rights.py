@@ -257,8 +257,8 @@ def scene(session_directory, pair):
 
 def meaning(cell: str) -> str:
     """A cell of the table, as Case.state() and Case.login() put it."""
-    outcomes = {"refused": "refused", "go on": "has it", "end": "ended", "lose it": "lost it", "get the new one": "lost it"}
-    return (outcomes | {"do not read there": "has it"})[re.sub(f" (at once|within {PROMISED_SECONDS} s)$", "", cell)]
+    outcomes = {"refused": "refused", "continue": "has it", "end": "ended", "right lost": "lost it", "use the new database": "lost it"}
+    return (outcomes | {"avoid that standby": "has it"})[re.sub(f" (at once|within {PROMISED_SECONDS} s)$", "", cell)]
 
 
 @pytest.mark.parametrize("done, source", CELLS)
@@ -269,7 +269,7 @@ def test_the_table(scene, done, source):
     if case.way.rejected_by != "pgbalancer" and not case.way.unlisted:
         directly = case.login(scene.primary)
         assert got.split(', user "')[0] == directly.split(', user "')[0]  # what follows there tells whether TLS was tried last
-    if new.startswith("do not read there"):
+    if new.startswith("avoid that standby"):
         assert case.login(scene.standby).startswith("refused")
         with case.connect() as session:
             assert not session.execute(HINTS[1] + IN_RECOVERY).fetchone()[0]
@@ -327,4 +327,4 @@ def test_standbys_are_asked_while_there_is_no_primary(scene):
     await_condition(lambda: status_of(balancer, 0) == "down", 20, "the primary is known to be down")
     with scene.cases["no_primary"].connect() as session:
         assert session.execute(HINTS[1] + IN_RECOVERY).fetchone()[0]
-    assert scene.cases["no_primary_revoked"].login().startswith("refused: failover_hold_timeout")
+    assert scene.cases["no_primary_revoked"].login().startswith("refused: no primary is available")

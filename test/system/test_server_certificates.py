@@ -109,5 +109,5 @@ def test_a_bad_key_does_not_keep_the_former_authority(make, server):
     )
     key.write_text("no key")
     balancer.write_conf(backend_ssl_ca_cert=Authority(server.directory, "stranger").certificate)
-    assert "all else is taken over" in balancer.command("reload").stderr
+    assert "all other changes were applied" in balancer.command("reload").stderr
     assert not connects(balancer)

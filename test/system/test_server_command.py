@@ -97,7 +97,7 @@ def test_no_action_touches_the_directory_of_another_node(moving):
         assert f"belongs to the server on port {other.port}" in run(action, variables(node, primary, NODE_DIRECTORY=other.data), 1)
     # The node has the primary's port, as it has when each server listens on an address of its own.
     assert "is the primary's data directory" in run("recover", variables(primary, primary, PRIMARY_DIRECTORY=""), 1)
-    assert "is no data directory" in run("recover", variables(node, primary, NODE_DIRECTORY=node.directory), 1)
+    assert "is not a PostgreSQL data directory" in run("recover", variables(node, primary, NODE_DIRECTORY=node.directory), 1)
     assert "is not set" in missing(variables(node, primary, NODE_DIRECTORY=""))["directory"][0]
     assert "the server that answers" in run("recover", variables(node, primary, NODE_DIRECTORY=node.directory / "typo"), 1)
     assert [pid_in(server) for server in moving.nodes] == before and not (node.directory / "typo").exists()
@@ -216,7 +216,7 @@ def test_a_recovered_server_keeps_what_is_its_own(moving, guard, program):
     assert "superuser-secret" not in (old.data / "postgresql.auto.conf").read_text()
     assert b"superuser-secret" not in Path(f"/proc/{pid_in(old)}/environ").read_bytes()
     assert old.scalar("SELECT count(*) FROM written WHERE n < 0") == 0
-    kept = re.search(r'only this server has \d+ bytes of WAL with 1 commit, from (\S+) .* kept in "(.*)"', balancer.log_text())
+    kept = re.search(r'only this server has \d+ bytes of WAL with 1 commit, from (\S+) .* saved in "(.*)"', balancer.log_text())
     assert Path(kept[2]).parent == old.directory
     dump = [postgres_program("pg_waldump"), "-p", kept[2], "-s", kept[1], "-r", "Transaction", "-n", "1"]
     assert "COMMIT" in processes.run_as_server_user(dump).stdout

@@ -109,7 +109,7 @@ def test_the_admins_password_is_copied_only_for_want_of_another_login(moving, gu
     extend_conninfo(moving.nodes[1], "password=admin-secret")
     balancer = guard(switchover_via_sql="on", cluster_admin_password="admin-secret")
     assert switch_to(balancer, 1).startswith("succeeded")
-    assert "with the password of cluster_admin_user: set replication_user" in balancer.log_text()
+    assert "contains the password of cluster_admin_user; set replication_user" in balancer.log_text()
 
 
 def test_a_standby_that_lives_on_the_archive_is_left_alone(moving, guard):

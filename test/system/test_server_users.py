@@ -220,7 +220,7 @@ def test_clients_of_one_server_user_in_both_pool_modes(single, dbname):
 
 def test_a_server_user_without_a_password(single, cluster):
     balancer = single(server_user_map="all:health")
-    with pytest.raises(psycopg.OperationalError, match='as user "health": the server asks for a password'):
+    with pytest.raises(psycopg.OperationalError, match='as user "health"\nDETAIL:  The server asks for a password'):
         connect(balancer, "alice", "auth_scram")
 
 
@@ -230,4 +230,5 @@ def test_a_map_that_cannot_be_meant(make_balancer):
     assert checked.returncode != 0 and "neither user:server_user nor database:user:server_user" in checked.stderr + checked.stdout
     balancer.write_conf(server_user_map="all:app, alice:other")
     checked = balancer.command("check")
-    assert checked.returncode == 0 and "alice:other is never used, since all:app stands before it" in checked.stderr + checked.stdout
+    assert checked.returncode == 0
+    assert "alice:other is never used, because the earlier entry all:app matches first" in checked.stderr + checked.stdout

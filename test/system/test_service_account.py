@@ -131,11 +131,11 @@ def test_what_that_account_cannot_use_is_said_at_once(make_service):
     balancer.passwd_path.chmod(0o644)
     work_dir = balancer.settings["work_dir"]
     os.chown(work_dir, 0, -1)
-    assert f'"{work_dir}" is not for that account: chown -R {ACCOUNT}: {work_dir}' in refusal(balancer)
+    assert f'"{work_dir}" is not accessible to that account; run: chown -R {ACCOUNT}: {work_dir}' in refusal(balancer)
     os.chown(work_dir, pwd.getpwnam(ACCOUNT).pw_uid, -1)
     state = work_dir / "pgbalancer.state"
     state.touch(0o600)
-    assert f'"{state}" is not for that account' in refusal(balancer)
+    assert f'"{state}" is not accessible to that account' in refusal(balancer)
     state.unlink()
     balancer.conf_path.chmod(0o600)
     assert f'that account cannot read "{balancer.conf_path}"' in refusal(balancer)

@@ -59,7 +59,7 @@ def begin(balancer, operation: str, *options: str) -> str:
 def assert_brief(balancer, kind: str, number: int = 1) -> None:
     outcome = await_outcome(balancer, kind, number, deadline=40)
     assert outcome.startswith("succeeded") and held_ms(outcome) < SHORT_MS, outcome
-    assert "does not receive" not in outcome
+    assert "is not streaming" not in outcome
 
 
 def configure(server, name: str, value: str) -> None:
@@ -164,7 +164,7 @@ def test_a_switchover_waits_for_the_archiver_while_clients_work(moving, guard, s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command, words", [("false", "fails"), ("sleep 100", "has finished no segment")])
+@pytest.mark.parametrize("command, words", [("false", "keeps failing"), ("sleep 100", "did not archive a segment")])
 def test_a_switchover_that_would_leave_a_gap_in_the_archive_takes_force(moving, guard, command, words):
     configure(moving.primary, "archive_command", command)
     balancer = guard(**settings_for("by command", moving), failover_command_timeout="5s")

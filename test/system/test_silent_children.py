@@ -65,7 +65,8 @@ def test_every_child_is_replaced_when_it_stands_still_and_not_before(with_every_
 
         await_condition(replaced, 30, "the stopped children are replaced")
         log = balancer.log_text()
-        assert {title for title in titles if f"{title} (PID {before[title]}) has stopped working" in log} == stopped, log
+        silent = "did not respond within child_response_timeout"
+        assert {title for title in titles if f"{title} (PID {before[title]}) {silent}" in log} == stopped, log
     await_condition(lambda: health(balancer)["status"] == "ok", 20, "health is ok")
     assert balancer.query("SELECT 1", dbname="postgres") == [(1,)]
 
@@ -102,7 +103,7 @@ def test_an_operation_may_wait_for_a_command_but_not_stand_still(moving, guard):
 
     os.kill(before["operation"], signal.SIGSTOP)
     assert await_outcome(balancer, "recovery").startswith("failed")
-    assert f"operation (PID {before['operation']}) has stopped working" in balancer.log_text()
+    assert f"operation (PID {before['operation']}) did not respond within child_response_timeout" in balancer.log_text()
 
 
 @pytest.mark.long

@@ -178,7 +178,7 @@ def test_a_setting_of_the_asking_role_hides_the_servers(start, pair):
         balancer = start()
         await_remark(balancer, "bytea_output")
         assert "TimeZone" not in remark(balancer)
-        await_condition(lambda: "node 1: TimeZone is not compared" in balancer.log_text(), what="a warning")
+        await_condition(lambda: "node 1: cannot compare TimeZone" in balancer.log_text(), what="a warning")
     finally:
         pair.primary.query("ALTER ROLE health RESET TimeZone")
     pair.await_replay()

@@ -85,7 +85,7 @@ def fatal_sqlstate(client):
 
 def served_by(pid, port):
     """The ports of the clients that this worker has accepted on `port`."""
-    sockets = {os.readlink(f"/proc/{pid}/fd/{n}") for n in os.listdir(f"/proc/{pid}/fd")}
+    sockets = set(processes.open_files(pid))
     clients = set()
     for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
         fields = line.split()
@@ -205,7 +205,7 @@ def test_a_worker_that_gave_up_gets_another_chance_with_a_reload(make_balancer, 
     balancer = make_balancer(enable_pool_hba="on", pool_hba_file=rules)
     rules.write_text("nonsense\n")
     os.kill(balancer.worker_pids()[0], signal.SIGKILL)
-    await_condition(lambda: "goes on without it" in balancer.log_text())
+    await_condition(lambda: "continues without this process" in balancer.log_text())
     assert len(balancer.worker_pids()) == 1 and answers(balancer)
     rules.write_text("host all all 127.0.0.1/32 trust\n")
     balancer.reload()
@@ -258,7 +258,7 @@ def test_fast_shutdown_takes_bounded_time(make_balancer):
     os.kill(balancer.worker_pids()[0], signal.SIGSTOP)
     balancer.signal(signal.SIGINT)
     assert balancer.wait(timeout=15) == 0
-    assert "worker 0 is killed" in balancer.log_text()
+    assert "killing worker 0" in balancer.log_text()
 
 
 def test_smart_ends_with_the_last_transaction(make_balancer, dbname):
@@ -494,10 +494,10 @@ def test_reload_says_what_changes(make_balancer):
     workers = balancer.worker_pids()
     balancer.write_conf(query_wait_timeout="7s", max_pool=3)
     done = balancer.command("reload")
-    assert (done.returncode, done.stdout) == (0, "the configuration is in force in every process, but for what waits for a restart: max_pool\n")
+    assert (done.returncode, done.stdout) == (0, "the configuration is in effect in every process, except for parameters that need a restart: max_pool\n")
     log = balancer.log_text()
     assert re.search(r'query_wait_timeout changes from "2min" to "7s"$', log, re.MULTILINE)
-    assert re.search(r"max_pool changes from \"8\" to \"3\" only with a restart", log)
+    assert re.search(r"max_pool changes from \"8\" to \"3\" only after a restart", log)
     assert balancer.worker_pids() == workers
     assert answers(balancer)
 
@@ -507,7 +507,7 @@ def test_reload_of_a_broken_file_changes_nothing(make_balancer):
     balancer.write_conf(query_wait_timeout="7s", health_check_perod="1s", port="x")
     by_command = balancer.command("reload")
     balancer.reload()
-    await_condition(lambda: "stays as it was" in balancer.log_text())
+    await_condition(lambda: "the previous configuration stays in use" in balancer.log_text())
     for text in by_command.stderr, balancer.log_text():
         assert "health_check_perod" in text and "health_check_period" in text and "pgbalancer.conf:" in text
     assert by_command.returncode == 2
@@ -537,7 +537,7 @@ def test_log_file_is_reopened_by_every_process(prepare, destination):
         size = rotated.stat().st_size
         balancer.connect(dbname="postgres").close()
         assert rotated.stat().st_size == size
-        descriptors = [os.readlink(f"/proc/{p}/fd/{n}") for p in processes.children(pid) for n in os.listdir(f"/proc/{p}/fd")]
+        descriptors = [target for child in processes.children(pid) for target in processes.open_files(child)]
         assert str(log) in descriptors and str(rotated) not in descriptors
 
 
@@ -611,7 +611,7 @@ def test_children_hold_nothing_of_their_siblings(make_balancer):
     balancer = make_balancer()
 
     def sockets(pid):
-        return {os.readlink(f"/proc/{pid}/fd/{n}") for n in os.listdir(f"/proc/{pid}/fd")}
+        return set(processes.open_files(pid))
 
     workers = balancer.worker_pids()
     os.kill(workers[0], signal.SIGKILL)  # its replacement is forked from a supervisor with more open

@@ -60,7 +60,7 @@ def test_they_change_places_and_back(moving, guard, means):
     assert await_outcome(balancer, "switchover").startswith("succeeded")
     moving.await_roles("standby", "primary", "standby")
     assert [slots(server) for server in moving.nodes] == [{"backup": False}, {"slot1": True, "slot2": True}, {}]
-    assert 'WAL for the replication slot "backup", which nobody uses' in balancer.log_text()
+    assert 'WAL for the replication slot "backup", which is not in use' in balancer.log_text()
     assert primary_of(balancer) == 1 and writes(balancer)
     await_condition(lambda: status_of(balancer, 0) == "up")
     promote(balancer, "0")
@@ -108,7 +108,7 @@ def test_a_transaction_that_does_not_end_ends_the_switchover(moving, guard):
 def test_the_successor_dies_and_the_old_primary_goes_on(moving, guard, tmp_path):
     balancer = guard(**demotion(moving, tmp_path, f"kill -QUIT {pid_in(moving.nodes[1])}"))
     promote(balancer, "1")
-    assert "goes on as the primary" in await_outcome(balancer, "switchover")
+    assert "remains the primary" in await_outcome(balancer, "switchover")
     await_writes(balancer)
     moving.await_roles("primary", "down", "standby")
 
@@ -136,7 +136,7 @@ def test_what_cannot_be_stopped_goes_on(moving, guard, tmp_path):
     balancer = guard(**demotion(moving, tmp_path, "echo no way; exit 1"))
     promote(balancer, "1")
     outcome = await_outcome(balancer, "switchover")
-    assert "no way" in outcome and "goes on as the primary" in outcome
+    assert "no way" in outcome and "remains the primary" in outcome
     assert writes(balancer)
     moving.await_roles("primary", "standby", "standby")
 
@@ -174,8 +174,8 @@ def test_the_process_of_a_switchover_is_killed_and_a_failover_ends_it(moving, gu
 def test_one_thing_at_a_time(moving, guard, tmp_path):
     balancer = guard(**demotion(moving, tmp_path, f"while [ ! -e {tmp_path}/go ]; do sleep 0.1; done"))
     promote(balancer, "1")
-    assert "under way" in refusal(balancer, "promote", "2")
-    assert "just changing" in refusal(balancer, "detach", "1")
+    assert "in progress" in refusal(balancer, "promote", "2")
+    assert "detach the node afterwards" in refusal(balancer, "detach", "1")
     (tmp_path / "go").touch()
     assert await_outcome(balancer, "switchover").startswith("succeeded")
     moving.await_roles("standby", "primary", "standby")

@@ -208,7 +208,7 @@ def test_in_a_pipeline(two, paused):
         ("SET pgbalancer.ticket = 'f{tail}'", "22023", "another cluster"),
         ("SET pgbalancer.tikcet = '{ticket}'", "42704", "pgbalancer.tikcet"),
         ("SET pgbalancer.max_wait = 'soon'", "22023", "pgbalancer.max_wait"),
-        ("SELECT 1; SET pgbalancer.ticket = '{ticket}'", "0A000", "statement of their own"),
+        ("SELECT 1; SET pgbalancer.ticket = '{ticket}'", "0A000", "a single SET, RESET or SHOW"),
         ("SELECT set_config('pgbalancer.ticket', '{ticket}', false)", "0A000", "SET"),
     ],
 )

@@ -73,15 +73,15 @@ def test_renewal(make_balancer, directory, authority, dbname):
 
         other, other_key = authority.sign("server", "other")
         old, old_key = authority.sign("server", "old", days=("20200101000000Z", "20210101000000Z"))
-        tries(good[0], other_key.read_bytes(), f"{key}: no key of this certificate")
-        tries(b"", good[1], f"{certificate}: no certificate to use")
+        tries(good[0], other_key.read_bytes(), f"{key}: the private key does not match the certificate")
+        tries(b"", good[1], f"{certificate}: could not load the certificate")
         key.chmod(0o644)
         tries(other.read_bytes(), other_key.read_bytes(), f"{key}: private key file has group or world access")
         key.chmod(0o600)
         certificate.write_bytes(old.read_bytes())
         key.write_bytes(old_key.read_bytes())
-        assert "the certificate has expired on 2021-01-01T00:00:00Z" in balancer.command("reload").stderr
-        await_condition(lambda: balancer.log_text().count("an expired certificate does not take the place of") == 2)
+        assert "the certificate expired on 2021-01-01T00:00:00Z" in balancer.command("reload").stderr
+        await_condition(lambda: balancer.log_text().count("the previous certificate stays in use") == 2)
         assert serial_of(balancer) == first
 
         certificate.write_bytes(other.read_bytes())
@@ -100,15 +100,15 @@ def test_files_of_no_use_at_the_start(make_balancer, directory, authority):
     for settings, complaint in [
         ({"ssl_key": None}, "ssl is on but ssl_key is not set"),
         ({"ssl_key": directory / "none"}, "none: No such file or directory"),
-        ({"ssl_key": directory / "locked"}, "locked: it is encrypted, and there is no passphrase for it"),
-        ({"ssl_key": directory / "locked", "ssl_passphrase_command": "echo wrong"}, "locked: the passphrase does not fit"),
-        ({"ssl_key": directory / "locked", "ssl_passphrase_command": "exit 3"}, "ssl_passphrase_command has failed with exit code 3"),
-        ({"ssl_ca_cert": key}, "server.key: no certificates to use"),
-        ({"ssl_ca_cert": certificate, "ssl_crl_file": certificate}, "server.crt: no revocation lists to use"),
-        ({"ssl_ciphers": "NONE"}, 'ssl_ciphers: "NONE" is of no use'),
-        ({"ssl_tls13_ciphers": "AES"}, 'ssl_tls13_ciphers: "AES" is of no use'),
-        ({"ssl_ecdh_curve": "P-1"}, 'ssl_ecdh_curve: "P-1" is of no use'),
-        ({"ssl_dh_params_file": certificate}, "server.crt: no DH parameters to use"),
+        ({"ssl_key": directory / "locked"}, "locked: the private key is encrypted, but no passphrase was given"),
+        ({"ssl_key": directory / "locked", "ssl_passphrase_command": "echo wrong"}, "locked: the passphrase is wrong"),
+        ({"ssl_key": directory / "locked", "ssl_passphrase_command": "exit 3"}, "ssl_passphrase_command failed with exit code 3"),
+        ({"ssl_ca_cert": key}, "server.key: could not load certificates"),
+        ({"ssl_ca_cert": certificate, "ssl_crl_file": certificate}, "server.crt: could not load revocation lists"),
+        ({"ssl_ciphers": "NONE"}, 'ssl_ciphers: "NONE" is not a valid value'),
+        ({"ssl_tls13_ciphers": "AES"}, 'ssl_tls13_ciphers: "AES" is not a valid value'),
+        ({"ssl_ecdh_curve": "P-1"}, 'ssl_ecdh_curve: "P-1" is not a valid value'),
+        ({"ssl_dh_params_file": certificate}, "server.crt: could not load DH parameters"),
         ({"ssl": "verify-ca"}, "ssl is verify-ca but ssl_ca_cert is not set"),
     ]:
         balancer.settings = dict(bare)
@@ -118,7 +118,7 @@ def test_files_of_no_use_at_the_start(make_balancer, directory, authority):
     balancer.settings = bare
     balancer.write_conf(ssl="on", ssl_cert=certificate, ssl_key=directory / "locked")
     balancer.launch()
-    assert balancer.wait() == 2 and "there is no passphrase for it" in balancer.log_text()
+    assert balancer.wait() == 2 and "no passphrase was given" in balancer.log_text()
 
 
 def test_who_needs_what(make_balancer, directory, authority, dbname):
@@ -172,7 +172,7 @@ def test_a_certificate_that_is_about_to_expire(make_balancer, authority, dbname)
     days = tuple(f"{day:%Y%m%d%H%M%S}Z" for day in (today - datetime.timedelta(days=10), end))
     certificate, key = authority.sign("server", days=days)
     balancer = make_balancer(ssl="on", ssl_cert=certificate, ssl_key=key, pool_mode="session")
-    await_condition(lambda: f"the certificate that clients are shown expires on {end:%Y-%m-%dT%H:%M:%S}Z" in balancer.log_text())
+    await_condition(lambda: f"the certificate expires on {end:%Y-%m-%dT%H:%M:%S}Z" in balancer.log_text())
     with balancer.connect(dbname=dbname, sslmode="require") as connection:
         connection.execute("SELECT 1")
         metrics = Scrape(RestClient(balancer.rest_port)).samples

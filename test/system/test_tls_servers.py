@@ -92,7 +92,7 @@ def test_own_certificate_and_a_bad_file(make, server):
     assert balancer.query("SELECT client_dn FROM pg_stat_ssl WHERE pid = pg_backend_pid()", user="app") == [("/CN=app",)]
     key.write_text("no key")
     key.chmod(0o600)
-    assert "app.key: no private key to use" in balancer.command("check").stderr
+    assert "app.key: could not load the private key" in balancer.command("check").stderr
     assert balancer.command("reload").returncode != 0
     assert balancer.query("SELECT 1", user="app", dbname="template1") == [(1,)]  # with what was loaded before
 

@@ -151,6 +151,6 @@ def test_single_ones_of_the_first_release_become_a_cluster_and_single_again(sess
         await_all_know(peers, agreed)
         begin(pgbalancer_binary(), together=False)
         await_all_know(peers, agreed)
-        assert not any("before the last stop is lost" in balancer.log_text() for balancer in peers.balancers)
+        assert not any("could not read the saved state" in balancer.log_text() for balancer in peers.balancers)
     finally:
         peers.stop()

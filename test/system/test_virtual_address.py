@@ -27,13 +27,7 @@ def rights(pid):
 def netlink_sockets(pid):
     """Its own, by their inodes."""
     known = {line.split()[-1] for line in open(f"/proc/{pid}/net/netlink").read().splitlines()[1:]}
-    targets = []
-    for descriptor in os.listdir(f"/proc/{pid}/fd"):
-        try:
-            targets.append(os.readlink(f"/proc/{pid}/fd/{descriptor}"))
-        except FileNotFoundError:
-            pass
-    return [target for target in targets if target[8:-1] in known]
+    return [target for target in processes.open_files(pid) if target[8:-1] in known]
 
 
 def await_agreement(hosts):
@@ -108,7 +102,7 @@ def test_who_may_not_set_it_says_so_and_leaves_leadership_to_others(laboratory):
 
     # Somebody has to lead; it hands that back as soon as it can.
     lab.balancers[1 - leader].stop()
-    await_condition(lambda: "this pgbalancer leads now" in balancer.log_text().split("CAP_NET_ADMIN")[-1], 10)
+    await_condition(lambda: "this pgbalancer is now the leader" in balancer.log_text().split("CAP_NET_ADMIN")[-1], 10)
     assert lab.addresses.holders() == []
     lab.balancers[1 - leader].start()
     lab.await_leader(1 - leader)
@@ -130,7 +124,7 @@ def test_the_rights_of_the_unit_are_enough(laboratory):
     lab.await_leader()
     assert rights(balancer.pid) == NETWORK_RIGHTS
     assert [rights(pid) for pid in processes.children(balancer.pid)] == [0] * 4
-    assert "is not told" not in balancer.log_text()
+    assert "could not announce" not in balancer.log_text()
 
 
 def test_a_supervisor_that_stands_still_loses_it_to_another_machine(laboratory):

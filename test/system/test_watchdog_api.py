@@ -70,7 +70,8 @@ def test_leadership_is_handed_over(peers, tmp_path):
 
     def told() -> bool:
         events = RestClient(peers.balancers[third].rest_port).get("/api/v1/failover/history").json["events"]
-        return any(f"pgbalancer {successor} (127.0.0.1) leads" in event["reason"] for event in events if event["type"] == "leader_changed")
+        reasons = [event["reason"] for event in events if event["type"] == "leader_changed"]
+        return any(f"pgbalancer {successor} (127.0.0.1) is the leader" in reason for reason in reasons)
 
     await_condition(told, 10, "the history tells of it")
     # By whom it is not said. Who has just been elected is to hear from the others first.
@@ -129,7 +130,7 @@ def test_why_nobody_leads(peers):
     await_condition(lambda: not seen(peers, last)["writes"], 10, "writes end")
     alone, rest = seen(peers, last), RestClient(peers.balancers[last].rest_port)
     assert (alone["state"], alone["quorum"], alone["leader"]) == ("ISOLATED", False, None)
-    assert alone["reason"] == "it takes 2 of the 3 that vote, and 1 can be reached"
+    assert alone["reason"] == "a quorum needs 2 of the 3 voting pgbalancers, and 1 can be reached"
     assert alone["cut_off"] and alone["refuses_writes_since"] is not None
     assert [node["cut_off"] for node in alone["nodes"]] == [number == last for number in range(3)]
     with client:
@@ -160,7 +161,7 @@ def test_whoever_was_stopped_last_is_gone_for_good(peers):
 
     def waits() -> bool:
         try:
-            return "waits for one that was stopped later" in (seen(peers, first)["reason"] or "")
+            return "waiting for a pgbalancer that shut down later" in (seen(peers, first)["reason"] or "")
         except ConnectionError:  # it is being started
             return False
 
@@ -181,9 +182,9 @@ def test_who_is_kept_out_is_named_on_both_sides(session_directory, cluster, tmp_
         def told(number: int) -> dict:
             return Bctl(tmp_path, "-p", str(peers.balancers[number].rest_port))("watchdog").record
 
-        peers.wait_for(lambda: "does not take this one's wd_authkey" in told(0).get("kept_out", ""), 30, "the one says so")
-        peers.wait_for(lambda: "its wd_authkey is another one" in told(2).get("kept_out", ""), 30, "the other one does")
-        assert "its wd_authkey is another one" in told(2)["reason"] and told(0)["leader"]
+        peers.wait_for(lambda: "rejects this pgbalancer's wd_authkey" in told(0).get("kept_out", ""), 30, "the one says so")
+        peers.wait_for(lambda: "the peer has a different wd_authkey" in told(2).get("kept_out", ""), 30, "the other one does")
+        assert "the peer has a different wd_authkey" in told(2)["reason"] and told(0)["leader"]
     finally:
         peers.stop()
 

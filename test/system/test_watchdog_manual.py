@@ -188,6 +188,7 @@ def test_a_majority_is_lost_for_good(lab, machines):
     last, *lost = machines[:3]
     for machine in lost:
         lose(machine, "watchdog")
+    await_condition(lambda: last.members().count("LOST") == 2, 10, "both members are lost")
     await_condition(lambda: "LEADER" not in last.members(), 10, "nobody leads")
     last.do("bctl watchdog remove 2 --force")
     write(lab)

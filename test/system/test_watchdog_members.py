@@ -129,7 +129,7 @@ def test_two_with_the_same_number_are_named(laboratory):
         checked = copied.command("check")
     assert f"it has the address of pgbalancer 1 ({lab.hosts[1].address})" in checked.stderr, checked
     copied.launch()
-    why = "both say that they are peer 0"
+    why = "both sides claim to be peer 0"
     for station, other in (0, 1), (1, 0):
         host = lab.hosts[station]
 

@@ -111,7 +111,7 @@ def test_two_operators_contradict_each_other(laboratory, requests):
         assert sorted(answer.returncode for answer in answers) == [0, 1], answers
         refused = next(answer for answer in answers if answer.returncode != 0)
         # Once the first operation has taken the node out, the refusal names that.
-        assert any(reason in refused.stdout + refused.stderr for reason in ("is under way", "it is being restarted")), refused
+        assert "is in progress" in refused.stdout + refused.stderr, refused
         writers.await_success(deadline=60)
         lab.await_unity()
         await_condition(lambda: all(role_of(server) != "down" for server in lab.servers.values()), 30, "all servers are up")

@@ -14,7 +14,7 @@ from support.waiting import await_condition
 
 pytestmark = pytest.mark.pooler_only
 
-NOT_STORED = "in force, but could not be stored"
+NOT_STORED = "in effect, but could not be saved"
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def test_the_forecast_promises_nothing_while_too_few_pgbalancers_can_store(disk,
         await_condition(lambda: disk.fill() and "cannot be stored" in health(peers.balancers[1])["reason"])
         for balancer in peers.balancers:
             await_obstacle(balancer, "pgbalancer 1 cannot write to its work_dir")
-            assert "pgbalancer 1 cannot store what is agreed" in health(balancer)["reason"]
+            assert "pgbalancer 1 cannot write the watchdog's state to disk" in health(balancer)["reason"]
         disk.mend()
         for balancer in peers.balancers:
             await_successor(balancer, 1)

@@ -68,7 +68,7 @@ void wrong_types_are_not_understood(void **) {
     };
     for (const char *json : cases) {
         const std::string text = rows(json, {});
-        if (!text.starts_with("failed: the answer is not understood")) {
+        if (!text.starts_with("failed: unexpected response from the REST API")) {
             fail_msg("%s: %s", json, text.c_str());
         }
     }

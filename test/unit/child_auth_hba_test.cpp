@@ -434,9 +434,8 @@ void methods_and_options(void **) {
         {"host all all all peer", "peer authentication is only supported on local sockets"},
         {"host all all all cert", "cert authentication is only supported on hostssl connections"},
         {"local all all cert", "cert authentication is only supported on hostssl connections"},
-        {"host all all all ident",
-         "authentication method \"ident\" is not supported: write scram-sha-256, with the users' "
-         "secrets in pool_passwd"},
+        {"host all all all ident", "authentication method \"ident\" is not supported: use scram-sha-256 with "
+                                   "passwords in pool_passwd"},
         {"host all all all ldap", "authentication method \"ldap\" requires argument \"ldapbasedn\", \"ldapprefix\", or "
                                   "\"ldapsuffix\" to be set"},
         {"host all all all ldap ldapprefix=a ldapbasedn=b", "cannot mix options for simple bind and search+bind modes"},

@@ -38,10 +38,10 @@ void names_that_only_look_right_are_told(void **) {
                                        "f", files),
                      problems);
     assert_int_equal(problems.warnings.size(), 2);
-    assert_string_equal(problems.warnings[0].c_str(),
-                        "f:2: this line is not in UTF-8, as clients send it: save the file in this encoding");
-    assert_string_equal(problems.warnings[1].c_str(),
-                        "f:3: a blank within quotes is no plain space, but one as web pages have it");
+    assert_string_equal(problems.warnings[0].c_str(), "f:2: this line is not valid UTF-8; save the file as UTF-8");
+    assert_string_equal(
+        problems.warnings[1].c_str(),
+        "f:3: a quoted value contains a special Unicode space, such as a no-break space; use a plain space");
 }
 
 // As PostgreSQL 18 decides

@@ -70,17 +70,20 @@ void what_was_meant_otherwise_is_told(void **) {
     } cases[] = {
         {"a:" + std::string(kHash) + " ", "md5", ""},
         {"\xc2\xa0# old\na:" + std::string(kHash) + "\xc2\xa0", "md5", ""},
-        {"a:TEXTx\xe4", "plain x\xe4",
-         "f:1: user \"a\": this line is not in UTF-8, as clients send it: save the file in this encoding\n"},
-        {" a:TEXTx", "nobody", "f:1: user \" a\": the space beside it belongs to the name\n"},
-        {"a:TEXTx ", "plain x ", "f:1: user \"a\": the space at an end of the password belongs to it\n"},
+        {"a:TEXTx\xe4", "plain x\xe4", "f:1: user \"a\": this line is not valid UTF-8; save the file as UTF-8\n"},
+        {" a:TEXTx", "nobody",
+         "f:1: user \" a\": the user name begins or ends with a space, which counts as part of the name\n"},
+        {"a:TEXTx ", "plain x ",
+         "f:1: user \"a\": the password begins or ends with a space, which counts as part of the password\n"},
         {"a:TEXTx # shop", "plain x # shop",
-         "f:1: user \"a\": what follows # belongs to the password: a comment has a line of its own\n"},
-        {"a:Textx", "plain Textx", "f:1: user \"a\": \"Text\" belongs to the password: only TEXT does not\n"},
+         "f:1: user \"a\": the text after # counts as part of the password; put comments on separate lines\n"},
+        {"a:Textx", "plain Textx",
+         "f:1: user \"a\": \"Text\" counts as part of the password; write the prefix TEXT in capitals\n"},
         {"  # old\n \na:TEXTx", "plain x", ""},
         {"; pgbouncer's\n\"a\" \"TEXT \"\"x\"", "plain TEXT \"x", ""},
         {"\"a\"\t\"" + std::string(kHash) + "\" more", "md5", ""},
-        {"\"a\" \"\"", "nobody", "f:1: user \"a\": without a password nobody can log in\n"},
+        {"\"a\" \"\"", "nobody",
+         "f:1: user \"a\": the password is empty, so this user cannot log in with a password\n"},
     };
     for (const auto &c : cases) {
         FileProblems problems;
@@ -110,7 +113,7 @@ void all_errors_are_told_at_once_and_no_secret(void **) {
                         "pool_passwd:4: user \"empty\": empty password\n"
                         "pool_passwd:5: user \"aes\": AES-encrypted passwords are not supported: use a SCRAM-SHA-256 "
                         "verifier (write TEXT before a clear-text password that begins with AES)\n"
-                        "pool_passwd:6: user \"ok\" is already in line 1\n"
+                        "pool_passwd:6: user \"ok\" is already listed on line 1\n"
                         "pool_passwd:7: user \"bad\": malformed SCRAM-SHA-256 verifier: expected "
                         "SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey> (write TEXT before a clear-text "
                         "password that begins like one)\n"
@@ -160,7 +163,7 @@ void a_readable_file_is_warned_about(void **) {
         const std::string expected =
             (mode & (root ? 037 : 077)) == 0
                 ? ""
-                : on_disk.path + ": group or others have access to the passwords: its mode should be 0600\n";
+                : on_disk.path + ": password file has group or world access; set its mode to 0600\n";
         assert_true(file.has_value());
         assert_int_equal(file->size(), 1);
         assert_string_equal(warnings.c_str(), expected.c_str());

@@ -66,8 +66,7 @@ void clients_are_asked_for_what_their_entry_can_check(void **) {
         {Method::md5, &verifier, "scram", ""},
         {Method::scram_sha_256, nullptr, "scram", no_entry},
         {Method::scram_sha_256, &plain, "scram", ""},
-        {Method::scram_sha_256, &md5, "scram",
-         "User \"u\" has an md5 hash for a password, which scram-sha-256 cannot use."},
+        {Method::scram_sha_256, &md5, "scram", "User \"u\" has an md5 password hash, which scram-sha-256 cannot use."},
         {Method::scram_sha_256, &verifier, "scram", ""},
     };
     for (const Case &c : cases) {
@@ -106,10 +105,12 @@ void servers_are_answered_with_what_there_is(void **) {
         {Request::sasl_scram, &verifier, true, true},
     };
     for (const Case &c : cases) {
-        const Status status = decide_server_auth(c.request, "u", c.secret, c.have_client_key);
+        const Status status = decide_server_auth(c.request, c.secret, c.have_client_key);
         assert_int_equal(static_cast<bool>(status), c.possible);
         if (!c.possible) {
-            assert_true(status.error().message.starts_with("cannot log in to the server as user \"u\": "));
+            assert_true(status.error().message.starts_with(c.request == Request::sasl_scram && c.secret == &verifier
+                                                               ? "the stored SCRAM-SHA-256 verifier "
+                                                               : "the server asks for "));
             assert_string_equal(status.error().sqlstate.c_str(), "28000");
         }
     }

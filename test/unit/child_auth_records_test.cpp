@@ -69,10 +69,10 @@ void files_are_brought_in_where_they_are_named(void **) {
         {{{"/d/main", "a\xc2\xa0 \"b\xc2\xa0\""}}, "/d/main:1 a b\xc2\xa0;"}, // no-break spaces
         {{{"/d/main", "a \xe2\x80\x9c"
                       "b\xe2\x80\x9d"}},
-         "/d/main:1 ! typographic quotes, as word processors make them: write \" instead;"},
+         "/d/main:1 ! this line contains typographic quotes; use \" instead;"},
         {{{"/d/main", "a \x93"
                       "b\x94"}}, // in the encoding of Windows
-         "/d/main:1 ! typographic quotes, as word processors make them: write \" instead;"},
+         "/d/main:1 ! this line contains typographic quotes; use \" instead;"},
         {{{"/d/main", "include x y"}}, "/d/main:1 include x y;"}, // two fields make an include
         {{{"/d/main", "include"}}, "/d/main:1 include;"},
         {{{"/d/main", "include x\nb"}},
@@ -94,7 +94,7 @@ void files_are_brought_in_where_they_are_named(void **) {
         {{{"/d/main", "a @x b\nc"}},
          "/d/main:1 ! could not open file \"/d/x\": No such file or directory;/d/main:2 c;"},
         {{{"/d/main", "a\n" + std::string("b\0c", 3) + "\nd"}},
-         "/d/main:1 a;/d/main:2 ! there is a zero byte: not a text in UTF-8;"},
+         "/d/main:1 a;/d/main:2 ! this line contains a zero byte; save the file as UTF-8;"},
     };
     for (const auto &c : cases) {
         const std::string records = records_of(c.texts);

@@ -109,7 +109,7 @@ void a_wrong_login_gets_one_answer(void **) {
     const char *details[] = {
         "Password does not match for user \"alice\".",
         "User \"alice\" has no entry in pool_passwd.",
-        "User \"alice\" has an md5 hash for a password, which scram-sha-256 cannot use.",
+        "User \"alice\" has an md5 password hash, which scram-sha-256 cannot use.",
     };
     for (size_t i = 0; i < 3; i++) {
         const std::string got = shown(runs[i].last);
@@ -393,14 +393,15 @@ void a_verified_client_lets_us_log_in_to_the_server(void **) {
     Secret other_count = verifier;
     std::get<ScramVerifier>(other_count).iterations = 8192;
     const Login not_tried_either = log_in(verifier, ours, &other_count, server);
-    assert_string_equal(before.error.c_str(), "no client has proven its password for this SCRAM-SHA-256 verifier yet");
+    assert_string_equal(
+        before.error.c_str(),
+        "the stored SCRAM-SHA-256 verifier is usable only after a client has logged in with its password");
     assert_true(client.verified);
     assert_string_equal(after.error.c_str(), "");
     assert_true(after.verified);
     assert_string_equal(refused.error.c_str(), "28P01 password authentication failed for user \"alice\"");
-    assert_string_equal(not_tried.error.c_str(), "the SCRAM-SHA-256 verifier that is known here is not the server's");
-    assert_string_equal(not_tried_either.error.c_str(),
-                        "the SCRAM-SHA-256 verifier that is known here is not the server's");
+    assert_string_equal(not_tried.error.c_str(), "the stored SCRAM-SHA-256 verifier differs from the server's");
+    assert_string_equal(not_tried_either.error.c_str(), "the stored SCRAM-SHA-256 verifier differs from the server's");
 }
 
 void a_failed_client_teaches_nothing(void **) {
@@ -522,8 +523,8 @@ void malformed_challenges_are_refused(void **) {
         {"r={N}x,s=" + salt + ",i=-1", "malformed SCRAM message (invalid iteration count)"},
         {"r={N}x,s=" + salt + ",i=4096 ", "malformed SCRAM message (invalid iteration count)"},
         {"r={N}x,s=" + salt + ",i=4095",
-         "server asks for 4095 SCRAM iterations, fewer than the 4096 that protect a clear-text password (put the "
-         "server's verifier into pool_passwd)"},
+         "the server asks for 4095 SCRAM iterations, but at least 4096 are required unless pool_passwd has the "
+         "server's verifier"},
         {"r={N}x,s=" + salt + ",i=1000001", "server asks for more than 1000000 SCRAM iterations"},
         {"r={N}x,s=" + salt + ",i=99999999999999999999", "server asks for more than 1000000 SCRAM iterations"},
         {"r={N}x,s=" + salt + ",i=4096,x=1", "malformed SCRAM message (garbage at end of server-first-message)"},

@@ -30,8 +30,8 @@ std::string refusal(std::string_view text, uint64_t cluster = kCluster) {
 }
 
 void anything_else_is_refused(void **) {
-    const std::string none = "22023 it is none t";
-    const std::string others = "22023 it was given";
+    const std::string none = "22023 not a value ";
+    const std::string others = "22023 issued by an";
     const std::pair<const char *, std::string> cases[] = {
         {"", ""},
         {"6f7f9ab31c2d4e5f-1-3000148", ""},

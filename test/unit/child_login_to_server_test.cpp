@@ -84,8 +84,10 @@ void each_request_is_answered_as_the_secret_allows(void **) {
 }
 
 void a_server_without_a_proof_is_not_believed(void **) {
-    assert_string_equal(shown("plain", {kSasl, kOk}).c_str(), "AuthenticationOk without a proof of the server");
-    assert_string_equal(shown("plain", {kSasl, kReady}).c_str(), "login finished without a proof of the server");
+    assert_string_equal(shown("plain", {kSasl, kOk}).c_str(),
+                        "AuthenticationOk received before the server proved its identity");
+    assert_string_equal(shown("plain", {kSasl, kReady}).c_str(),
+                        "login finished before the server proved its identity");
     assert_string_equal(shown("plain", {request(12, "v=")}).c_str(), "SASL message out of order");
 }
 

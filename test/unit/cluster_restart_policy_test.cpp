@@ -17,15 +17,15 @@ void conditions_hold_or_not(void **) {
         std::string_view unmet; // a part of it; empty: all hold
     } const cases[] = {
         {{}, kStandby, ""},
-        {{.pending = 1}, kStandby, "no parameter waits"},
+        {{.pending = 1}, kStandby, "no parameter change is waiting"},
         {{.pending = 1}, kPending, ""},
         {{.role = standby}, kStandby, ""},
-        {{.role = primary}, kStandby, "no primary"},
+        {{.role = primary}, kStandby, "not a primary"},
         {{.older_than = 160004}, kStandby, "16.4 is not older than 16.4"},
         {{.older_than = 160005}, kStandby, ""},
         {{.older_than = 160000}, kPending, ""},
         {{.pending = 1, .role = primary, .older_than = 160000}, kPending, ""},
-        {{.pending = 1, .role = standby, .older_than = 160000}, kPending, "no standby"},
+        {{.pending = 1, .role = standby, .older_than = 160000}, kPending, "not a standby"},
     };
     for (size_t i = 0; i < std::size(cases); i++) {
         const std::string unmet = unmet_condition(cases[i].conditions, cases[i].server);

@@ -76,21 +76,18 @@ void bad_lines_are_reported_and_the_rest_is_read(void **) {
                                  "password = sec'ret'\n"
                                  "pool-mode = session\n"
                                  "max_pool = 3\n");
-    const char *problems = "1 \"\" is not a parameter name\n"
-                           "2 \"9port\" is not a parameter name\n"
-                           "3 parameter \"port\" has no value; an empty one is written ''\n"
-                           "4 parameter \"port\" has no value; an empty one is written ''\n"
-                           "5 unexpected text after the value of \"port\"; a value with spaces, quotes or # is written "
-                           "in single quotes\n"
-                           "6 unexpected text after the value of \"port\"; a value with spaces, quotes or # is written "
-                           "in single quotes\n"
-                           "7 unexpected text after the value of \"port\"; a value with spaces, quotes or # is written "
-                           "in single quotes\n"
-                           "8 the quoted value of \"password\" does not end on this line\n"
-                           "9 the quoted value of \"password\" does not end on this line\n"
-                           "10 unexpected text after the value of \"password\"; a value with spaces, quotes or # is "
-                           "written in single quotes\n"
-                           "11 \"pool-mode\" is not a parameter name\n";
+    const char *problems =
+        "1 \"\" is not a parameter name\n"
+        "2 \"9port\" is not a parameter name\n"
+        "3 parameter \"port\" has no value; write '' for an empty value\n"
+        "4 parameter \"port\" has no value; write '' for an empty value\n"
+        "5 unexpected text after the value of \"port\"; put a value with spaces, quotes or # in single quotes\n"
+        "6 unexpected text after the value of \"port\"; put a value with spaces, quotes or # in single quotes\n"
+        "7 unexpected text after the value of \"port\"; put a value with spaces, quotes or # in single quotes\n"
+        "8 the quoted value of \"password\" has no closing quote on this line\n"
+        "9 the quoted value of \"password\" has no closing quote on this line\n"
+        "10 unexpected text after the value of \"password\"; put a value with spaces, quotes or # in single quotes\n"
+        "11 \"pool-mode\" is not a parameter name\n";
     assert_string_equal(reading.problems.c_str(), problems);
     assert_string_equal(reading.settings.c_str(), "3 port unreadable\n"
                                                   "4 port unreadable\n"

@@ -60,22 +60,21 @@ void all_errors_are_reported_at_once(void **) {
                                       "health_check_user = h\n");
     const std::string problems = problems_of(load);
     assert_false(load.config.has_value());
-    assert_string_equal(
-        problems.c_str(),
-        "1: error: unknown parameter \"prot\", did you mean \"port\"?\n"
-        "2: error: port: \"99999\" is outside the range 1 .. 65535\n"
-        "3: error: max_pool: \"many\" is not an integer\n"
-        "4: error: pool_mode: \"statement\" is none of transaction, session\n"
-        "5: error: parameter \"max_client_conn\" has no value; an empty one is written ''\n"
-        "6: error: health_check_password: the value contains a control character\n"
-        "7: error: \"?\" is not a parameter name\n"
-        "8: error: backend_port1 is set but backend_hostname1 is not\n"
-        "9: error: unexpected text after the value of \"client_idle_limits\"; a value with spaces, quotes or # is "
-        "written in single quotes\n"
-        "9: error: unknown parameter \"client_idle_limits\", did you mean \"client_idle_limit\"?\n"
-        "10: error: log_destination is file but log_file is not set\n"
-        "11: error: enable_pool_hba is on but pool_hba_file is not set\n"
-        "0: error: there is no backend: set backend_hostname0\n");
+    assert_string_equal(problems.c_str(),
+                        "1: error: unknown parameter \"prot\", did you mean \"port\"?\n"
+                        "2: error: port: \"99999\" is outside the range 1 .. 65535\n"
+                        "3: error: max_pool: \"many\" is not an integer\n"
+                        "4: error: pool_mode: \"statement\" is not one of transaction, session\n"
+                        "5: error: parameter \"max_client_conn\" has no value; write '' for an empty value\n"
+                        "6: error: health_check_password: the value contains a control character\n"
+                        "7: error: \"?\" is not a parameter name\n"
+                        "8: error: backend_port1 is set but backend_hostname1 is not\n"
+                        "9: error: unexpected text after the value of \"client_idle_limits\"; put a value with spaces, "
+                        "quotes or # in single quotes\n"
+                        "9: error: unknown parameter \"client_idle_limits\", did you mean \"client_idle_limit\"?\n"
+                        "10: error: log_destination is file but log_file is not set\n"
+                        "11: error: enable_pool_hba is on but pool_hba_file is not set\n"
+                        "0: error: no node is configured: set backend_hostname0\n");
 }
 
 void a_value_that_was_refused_is_not_also_missing(void **) {
@@ -86,12 +85,12 @@ void a_value_that_was_refused_is_not_also_missing(void **) {
                                       "health_check_user = 'h\n");
     assert_string_equal(problems_of(load).c_str(),
                         "1: error: backend_hostname0: \"a b\" is neither a host name nor an address\n"
-                        "3: error: parameter \"backend_hostname1\" has no value; an empty one is written ''\n"
+                        "3: error: parameter \"backend_hostname1\" has no value; write '' for an empty value\n"
                         "4: error: pool_passwd: \"x?\" contains a control character\n"
-                        "5: error: the quoted value of \"health_check_user\" does not end on this line\n");
+                        "5: error: the quoted value of \"health_check_user\" has no closing quote on this line\n");
     const ConfigLoad only = load_conf("backend_hostname0 = 'db\nhealth_check_user = h\npool_passwd = p\n");
     assert_string_equal(problems_of(only).c_str(),
-                        "1: error: the quoted value of \"backend_hostname0\" does not end on this line\n");
+                        "1: error: the quoted value of \"backend_hostname0\" has no closing quote on this line\n");
 }
 
 void the_form_of_a_message(void **) {
@@ -221,61 +220,62 @@ void parameters_that_do_not_fit_together(void **) {
         {"backend_hostname1 = 'db'\ncluster_admin_user = x", "4: warning: nodes 0 and 1 are the same server\n"},
         {"backend_hostname1 = 'db'\nbackend_port1 = 5433\ncluster_admin_user = x", ""},
         {"backend_flag0 = 'ALWAYS_PRIMARY'\nbackend_hostname1 = 'b'\nbackend_flag1 = 'ALWAYS_PRIMARY'",
-         "6: error: node 0 is ALWAYS_PRIMARY already\n"},
+         "6: error: node 0 already has the flag ALWAYS_PRIMARY, which only one node can have\n"},
         {"listen_addresses = ''", ""},
         {"unix_socket_directories = ''", ""},
         {"listen_addresses = ''\nunix_socket_directories = ''",
-         "5: error: nobody could connect: listen_addresses and unix_socket_directories are both empty\n"},
+         "5: error: no client can connect: listen_addresses and unix_socket_directories are both empty\n"},
         {"client_auth_method = trust", ""},
         {"client_auth_method = trust\nlisten_addresses = '127.0.0.2, ::1, localhost'", ""},
         {"client_auth_method = trust\nlisten_addresses = '*'",
          "4: warning: client_auth_method is trust, so clients from other machines are refused unless "
          "allow_trust_remote is on\n"},
         {"client_auth_method = trust\nlisten_addresses = 'localhost, 192.0.2.1'\nallow_trust_remote = on",
-         "4: warning: anyone who reaches listen_addresses can be any user: client_auth_method is trust and "
-         "allow_trust_remote is on\n"},
+         "4: warning: any client that can reach listen_addresses can log in as any user: client_auth_method is trust "
+         "and allow_trust_remote is on\n"},
         {"enable_pool_hba = on\npool_hba_file = x\nclient_auth_method = trust\nlisten_addresses = '*'", ""},
         {"pool_passwd = ''", "4: warning: pool_passwd is set again; line 3 has no effect\n"
-                             "0: warning: no client can log in: client_auth_method needs the secrets in pool_passwd, "
-                             "which is not set\n"},
-        {"client_auth_method = md5\npool_passwd = ''",
-         "4: warning: no client can log in: client_auth_method needs the secrets in pool_passwd, which is not set\n"
-         "5: warning: pool_passwd is set again; line 3 has no effect\n"},
+                             "0: warning: no client can log in: client_auth_method needs passwords, but neither "
+                             "pool_passwd nor auth_user is set\n"},
+        {"client_auth_method = md5\npool_passwd = ''", "4: warning: no client can log in: client_auth_method needs "
+                                                       "passwords, but neither pool_passwd nor auth_user is set\n"
+                                                       "5: warning: pool_passwd is set again; line 3 has no effect\n"},
         {"pool_passwd = ''\nauth_user = x", "4: warning: pool_passwd is set again; line 3 has no effect\n"},
         {"auth_user = x\nauth_query = 'SELECT 1'",
-         "5: error: auth_query does not say where the user's name belongs: it lacks $1\n"},
+         "5: error: auth_query must contain $1, which stands for the user name\n"},
         {"auth_password = x", "4: warning: auth_password is not used without auth_user\n"},
         {"server_user_map = 'shop:all:a, bob:b, shop:bob:c'",
-         "4: warning: server_user_map: shop:bob:c is never used, since shop:all:a stands before it\n"},
+         "4: warning: server_user_map: shop:bob:c is never used, because the earlier entry shop:all:a matches first\n"},
         {"password_command_users = x", "4: warning: password_command_users is not used without password_command\n"},
         {"auth_user = x\nauth_password = 'SCRAM-SHA-256$4096:a$b:c'",
-         "5: warning: auth_password looks like a hash: servers take the password itself\n"},
-        {"backend_sslmode = verify-full", "4: error: server 0 cannot be verified: backend_ssl_ca_cert is not set\n"},
+         "5: warning: auth_password looks like a hash: set it to the plain password\n"},
+        {"backend_sslmode = verify-full",
+         "4: error: node 0 cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set\n"},
         {"backend_sslmode0 = verify-ca\nbackend_ssl_ca_cert = a", ""},
         {"backend_ssl_ca_cert = a\nbackend_ssl_cert0 = x",
-         "5: error: server 0: backend_ssl_cert and backend_ssl_key are only of use together\n"},
+         "5: error: node 0: backend_ssl_cert and backend_ssl_key must be set together\n"},
         {"sr_check_password = x", "4: warning: sr_check_password is not used without sr_check_user\n"},
         {"sr_check_password = x\nsr_check_user = y", ""},
         {"log_destination = file", "4: error: log_destination is file but log_file is not set\n"},
         {"log_destination = file\nlog_file = x", ""},
         {"log_file = x", "4: warning: log_file is not used unless log_destination is file\n"},
-        {"backend_hostname7 = 'b'",
-         "0: warning: cluster_admin_user is not set: when the primary is lost, health_check_user "
-         "promotes a standby, which takes a superuser\n"},
+        {"backend_hostname7 = 'b'", "0: warning: cluster_admin_user is not set: a failover will use health_check_user, "
+                                    "which must then be a superuser\n"},
         {"backend_hostname7 = 'b'\nfailover_command = x", ""},
         {"backend_hostname7 = 'b'\ncluster_admin_user = x\nuser_redirect_preference_list = 'a:0, b:7'", ""},
         {"database_redirect_preference_list = 'a:0'\napp_name_redirect_preference_list = 'b:7, c:8(0.5), d:standby'",
          "5: error: app_name_redirect_preference_list: there is no node 7\n"
          "5: error: app_name_redirect_preference_list: there is no node 8\n"},
-        {"write_function_list = 'f, (g'",
-         "4: error: write_function_list: \"f, (g\" has \"(g\", which is no regular expression: Unmatched ( or \\(\n"},
+        {"write_function_list = 'f, (g'", "4: error: write_function_list: \"f, (g\" has \"(g\", which is not a valid "
+                                          "regular expression: Unmatched ( or \\(\n"},
         {"primary_routing_query_pattern_list = 'SELECT \\'a\\'\\;;SELECT \\* FROM t1\\;;.*t2\\.x.*'", ""},
         {"delay_threshold = 1MB\nsr_check_period = 200ms", ""},
         {"sr_check_period = 0\ndelay_threshold = 1MB",
-         "5: warning: no standby gets reads: delay_threshold is set, but with sr_check_period = 0 no delay is known\n"},
+         "5: warning: no standby will receive reads: delay_threshold is set, but sr_check_period = 0 disables the "
+         "measurement of lag\n"},
         {"delay_threshold_by_time = 10s\nsr_check_period = 0",
-         "4: warning: no standby gets reads: delay_threshold_by_time is set, but with sr_check_period = 0 no delay is "
-         "known\n"},
+         "4: warning: no standby will receive reads: delay_threshold_by_time is set, but sr_check_period = 0 disables "
+         "the measurement of lag\n"},
     };
     for (const Case &c : cases) {
         const ConfigLoad load = load_after_least(c.text);
@@ -323,12 +323,11 @@ void what_listens_has_a_port_of_its_own(void **) {
 void an_empty_file_lacks_a_backend(void **) {
     const ConfigLoad load = load_conf("");
     assert_false(load.config.has_value());
-    assert_string_equal(problems_of(load).c_str(),
-                        "0: error: there is no backend: set backend_hostname0\n"
-                        "0: warning: no client can log in: client_auth_method needs the secrets in pool_passwd, which "
-                        "is not set\n"
-                        "0: warning: health_check_user is not set: the servers are checked as the operating system "
-                        "user pgbalancer runs as\n");
+    assert_string_equal(problems_of(load).c_str(), "0: error: no node is configured: set backend_hostname0\n"
+                                                   "0: warning: no client can log in: client_auth_method needs "
+                                                   "passwords, but neither pool_passwd nor auth_user is set\n"
+                                                   "0: warning: health_check_user is not set: health checks log in "
+                                                   "with the name of pgbalancer's operating system account\n");
 }
 
 void backends_may_be_many_and_in_any_order(void **) {
@@ -415,7 +414,9 @@ void a_password_everyone_can_read_is_mentioned(void **) {
     const std::string open = problems_of(load_config_file(directory.write("open.conf", text, 0644)));
     const std::string closed = problems_of(load_config_file(directory.write("closed.conf", text, 0640)));
     const std::string no_secret = problems_of(load_config_file(directory.write("none.conf", kLeast, 0644)));
-    assert_string_equal(open.c_str(), "0: warning: this file holds a password and can be read by everyone\n");
+    assert_string_equal(
+        open.c_str(),
+        "0: warning: this file contains a password and is readable by all users: restrict its permissions\n");
     assert_string_equal(closed.c_str(), "");
     assert_string_equal(no_secret.c_str(), "");
 }

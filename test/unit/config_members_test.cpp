@@ -138,16 +138,16 @@ void where_to_ask(void **) {
     } cases[] = {
         {"patroni:http://db1:8008", "http://db1:8008 "},
         {"patroni:http://db1:8008/, https://[::1]:8008/a/", "http://db1:8008 https://[::1]:8008/a "},
-        {"consul:http://db1", "does not begin with patroni:"},
-        {"patroni:", "has no list of URLs after patroni:"},
-        {"patroni:http://a,,http://b", "has no list of URLs after patroni:"},
-        {"patroni:db1:8008", "\"db1:8008\" is no URL that begins with http:// or https:// and a host name"},
+        {"consul:http://db1", "the value must begin with \"patroni:\""},
+        {"patroni:", "a list of URLs must follow \"patroni:\""},
+        {"patroni:http://a,,http://b", "a list of URLs must follow \"patroni:\""},
+        {"patroni:db1:8008", "\"db1:8008\" is not a valid URL: it must begin with http:// or https:// and a host name"},
         {"patroni:file:///etc/passwd",
-         "\"file:///etc/passwd\" is no URL that begins with http:// or https:// and a host name"},
-        {"patroni:http://", "\"http://\" is no URL that begins with http:// or https:// and a host name"},
+         "\"file:///etc/passwd\" is not a valid URL: it must begin with http:// or https:// and a host name"},
+        {"patroni:http://", "\"http://\" is not a valid URL: it must begin with http:// or https:// and a host name"},
         {"patroni:http://u:secret@db1",
-         "names a user, who belongs in backend_discovery_user and backend_discovery_password"},
-        {"patroni:http://db1?x", "\"http://db1?x\" has more than a host name, a port and a path"},
+         "a URL must not contain a login: use backend_discovery_user and backend_discovery_password"},
+        {"patroni:http://db1?x", "\"http://db1?x\" must contain only a host name, a port and a path"},
     };
     for (const auto &c : cases) {
         const auto urls = discovery_urls(c.text);

@@ -454,7 +454,7 @@ void log_levels_of_pgpool_are_understood(void **) {
     assert_string_equal(becomes("log_min_messages", "LOG").c_str(), "log");
     assert_string_equal(becomes("log_min_messages", "panic").c_str(), "fatal");
     assert_string_equal(complaint("log_min_messages", "debug6").c_str(),
-                        "is none of debug, info, notice, warning, error, log, fatal");
+                        "is not one of debug, info, notice, warning, error, log, fatal");
 }
 
 void secrets_are_masked_when_shown(void **) {
@@ -499,21 +499,20 @@ void unknown_names_get_a_suggestion(void **) {
         {"POOLMODE", ", did you mean \"pool_mode\"?"},
         {"backend_hostnam1", ", did you mean \"backend_hostname1\"?"},
         {"backend_wieght12", ", did you mean \"backend_weight12\"?"},
-        {"backend_hostname", ": it takes a node number, as in backend_hostname0"},
-        {"backend_hostname128", ": node numbers go from 0 to 127, as in backend_hostname0"},
-        {"backend_hostname01", ": node numbers go from 0 to 127, as in backend_hostname0"},
-        {"hostname", ": it takes the number of a pgbalancer, as in hostname0"},
-        {"wd_port16", ": numbers of pgbalancers go from 0 to 15, as in wd_port0"},
+        {"backend_hostname", ": the name must end in a node number, as in backend_hostname0"},
+        {"backend_hostname128", ": node numbers range from 0 to 127, as in backend_hostname0"},
+        {"backend_hostname01", ": node numbers range from 0 to 127, as in backend_hostname0"},
+        {"hostname", ": the name must end in the number of a pgbalancer, as in hostname0"},
+        {"wd_port16", ": pgbalancer numbers range from 0 to 15, as in wd_port0"},
         {"pgpool_port2", ", did you mean \"pgbalancer_port2\"?"},
         {"wd_hostname", ", did you mean \"hostname0\"?"},
-        {"enable_query_cache", " of pgpool-II: there is no query cache"},
+        {"enable_query_cache", " of pgpool-II: pgbalancer has no query cache"},
         {"server_tls_sslmode", ", did you mean \"backend_sslmode\"?"},
         {"other_wd_port1", ", did you mean \"wd_port1\"?"},
         // Near a name that does something else.
         {"failback_command",
-         " of pgpool-II: no command is run for a node that comes back: the REST API tells it as an event"},
-        {"pcp_listen_addresses",
-         " of pgpool-II: the REST API and bctl do what PCP did: rest_api_hostname is where they listen"},
+         " of pgpool-II: pgbalancer runs no command when a node comes back; the REST API reports an event instead"},
+        {"pcp_listen_addresses", " of pgpool-II: the REST API and bctl replace PCP: set rest_api_hostname instead"},
         {"white_function_list", ", did you mean \"read_only_function_list\"?"},
         {"x", ""},
     };

@@ -58,7 +58,7 @@ void what_is_wrong_is_said_of_the_variable(void **) {
     assert_non_null(strstr(said("PGBALANCER_CONF_PROT=1").c_str(), "PGBALANCER_CONF_PROT: error: unknown parameter"));
     assert_string_equal(
         said("PGBALANCER_CONF_AUTH_PASSWORD=a\nb").c_str(),
-        "PGBALANCER_CONF_AUTH_PASSWORD: error: the value has a control character, or more than one line");
+        "PGBALANCER_CONF_AUTH_PASSWORD: error: the value contains a control character or more than one line");
     assert_string_equal(
         said("PGBALANCER_CONF_AUTH_PASSWORD_FILE=/nowhere").c_str(),
         "PGBALANCER_CONF_AUTH_PASSWORD_FILE: error: cannot read \"/nowhere\": No such file or directory");
@@ -76,8 +76,9 @@ void a_file_may_hold_the_value(void **) {
     assert_true(load.config.has_value());
     assert_string_equal(load.config->health_check_password.c_str(), "secret");
     assert_string_equal(load.config->log_file.c_str(), "/var/log/x");
-    assert_string_equal(first_problem(twice).c_str(), "PGBALANCER_CONF_HEALTH_CHECK_PASSWORD_FILE: error: "
-                                                      "PGBALANCER_CONF_HEALTH_CHECK_PASSWORD sets the same");
+    assert_string_equal(first_problem(twice).c_str(),
+                        "PGBALANCER_CONF_HEALTH_CHECK_PASSWORD_FILE: error: PGBALANCER_CONF_HEALTH_CHECK_PASSWORD "
+                        "already sets this parameter");
 }
 
 } // namespace

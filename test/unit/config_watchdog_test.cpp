@@ -74,9 +74,9 @@ void yaml_has_a_sequence_of_peers(void **) {
                                       "  - {id: 16, hostname: c}\n"
                                       "  - {id: 4, hostname: d}\n"
                                       "  - {hostname4: e}\n");
-    assert_string_equal(problems_of(load).c_str(), "7: error: the id of a peer is a number from 0 to 15\n"
+    assert_string_equal(problems_of(load).c_str(), "7: error: the id of a peer must be a number from 0 to 15\n"
                                                    "8: error: peer 4 appears twice in peers\n"
-                                                   "9: error: in peers, names are written without a number\n"
+                                                   "9: error: in peers, names must not end in a number\n"
                                                    "9: error: peer 4 appears twice in peers\n");
     const ConfigLoad good = load_yaml("backends: [{hostname: db}]\nhealth_check_user: h\npool_passwd: p\n"
                                       "peers:\n"
@@ -97,14 +97,14 @@ void what_does_not_fit_is_told(void **) {
         std::string text;
         std::string problems;
     } cases[] = {
-        {"use_watchdog = on\n" + key,
-         "4: error: use_watchdog needs to know the pgbalancers: set hostname0 and so on, also for this one\n"},
+        {"use_watchdog = on\n" + key, "4: error: use_watchdog needs the list of pgbalancers, including this one: set "
+                                      "hostname0, hostname1 and so on\n"},
         {"use_watchdog = on\nhostname0 = a\n" + key,
-         "4: error: which hostnameN is this machine? Write the number into \"" + path + "\"\n"},
+         "4: error: could not determine which hostnameN is this machine: write the number into \"" + path + "\"\n"},
         {"use_watchdog = on\nhostname0 = a\npgbalancer_node_id = 3\n" + key,
          "6: error: this machine is pgbalancer 3, but there is no hostname3\n"},
         {"use_watchdog = on\nhostname0 = a\npgbalancer_node_id = 0\n",
-         "4: error: use_watchdog needs wd_authkey, the same on all machines, or wd_ssl\n"},
+         "4: error: use_watchdog needs wd_authkey (the same on all machines) or wd_ssl\n"},
         {"use_watchdog = on\nhostname0 = a\npgbalancer_node_id = 0\nwd_authkey = short\n",
          "7: error: wd_authkey is shorter than 16 bytes\n"},
         {three + "wd_former_authkey = short\n", "10: error: wd_former_authkey is shorter than 16 bytes\n"},
@@ -114,17 +114,16 @@ void what_does_not_fit_is_told(void **) {
         {three + "wd_ssl_key = k\n", "10: warning: wd_ssl_key is not used unless wd_ssl is on\n"},
         {three + "hostname4 = A\nhostname5 = a\nwd_port5 = 9001\n",
          "10: error: pgbalancers 0 and 4 have the same host name and wd_port\n"},
-        {three + "hostname3 = d\n",
-         "4: warning: of 4 pgbalancers the loss of 2 leaves no majority, and then nobody leads: one more helps, if "
-         "only as a witness (wd_witnessN)\n"},
+        {three + "hostname3 = d\n", "4: warning: with 4 pgbalancers, the loss of 2 leaves no majority and no leader: "
+                                    "add another pgbalancer or a witness (wd_witnessN)\n"},
         {three + "wd_port7 = 1\n", "10: error: wd_port7 is set but hostname7 is not\n"},
         {three + "pgbalancer_port1 = 1\n",
-         "10: warning: pgbalancer_port1 is 1, but this one serves clients at port 9999\n"},
+         "10: warning: pgbalancer_port1 is 1, but this pgbalancer serves clients on port 9999\n"},
         {three + "pgbalancer_port2 = 1\n", ""},
         {"use_watchdog = on\nhostname0 = 127.0.0.9\nhostname1 = 192.0.2.1\nhostname2 = c\npgbalancer_node_id = 1\n" +
              key,
-         "8: warning: this machine is pgbalancer 1 (192.0.2.1), but it has the address of pgbalancer 0 (127.0.0.9): is "
-         "pgbalancer_node_id right?\n"},
+         "8: warning: this machine is pgbalancer 1 (192.0.2.1), but it has the address of pgbalancer 0 (127.0.0.9): "
+         "check pgbalancer_node_id\n"},
         {three + "failover_when_quorum_exists = off\n",
          "10: warning: failover_when_quorum_exists = off has no effect: a minority never promotes a standby\n"},
         {three + "delegate_ip = pgsql\n", "10: error: delegate_ip: \"pgsql\" is not an IPv4 or IPv6 address\n"},
@@ -132,13 +131,13 @@ void what_does_not_fit_is_told(void **) {
          "10: warning: no client can connect to delegate_ip: listen_addresses is not '*'\n"},
         {three + "delegate_ip = 203.0.113.9\nlisten_addresses = '*'\n", ""},
         {three + "delegate_ip = 203.0.113.9\nlisten_addresses = '*'\nhostname2 = 203.0.113.9\n",
-         "10: error: delegate_ip moves from machine to machine, so it cannot be hostname2\n"
+         "10: error: delegate_ip moves between machines, so it must differ from hostname2\n"
          "12: warning: hostname2 is set again; line 7 has no effect\n"},
         {three + "backend_hostname0 = /run\n",
          "10: warning: backend_hostname0 is set again; line 1 has no effect\n"
-         "10: warning: backend_hostname0 is another server on each machine: the pgbalancers must know it by the same "
-         "address\n"},
-        {three + "if_up_cmd = 'x'\n", "10: error: if_up_cmd and if_down_cmd are only of use together\n"},
+         "10: warning: backend_hostname0 is a local address, so it means a different server on each machine: use an "
+         "address that all pgbalancers can reach\n"},
+        {three + "if_up_cmd = 'x'\n", "10: error: if_up_cmd and if_down_cmd must be set together\n"},
         {"delegate_ip = 203.0.113.9\nhostname0 = a\n",
          "4: warning: delegate_ip is not used unless use_watchdog is on\n"},
         {three + "wd_port1 = 9999\n", "10: error: port and wd_port1 are the same port, 9999\n"},
@@ -225,7 +224,7 @@ void where_it_is_not_built_in_that_is_said(void **) {
     const Directory directory;
     const ConfigLoad load =
         load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 1\n")));
-    const bool told = problems_of(load).find("this pgbalancer was built without it") != std::string::npos;
+    const bool told = problems_of(load).find("this build has no watchdog") != std::string::npos;
     assert_true(told);
     assert_false(load.config.has_value());
 }
@@ -264,7 +263,8 @@ void a_file_says_which_one_this_is(void **) {
 void two_numbers_are_an_error(void **) {
     skip_without_engine();
     const Directory directory;
-    const std::string readable = "0: warning: this file holds a password and can be read by everyone\n";
+    const std::string readable =
+        "0: warning: this file contains a password and is readable by all users: restrict its permissions\n";
     const std::string own = directory.write("pgbalancer_node_id", "2\n");
     const ConfigLoad load =
         load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 1\n")));
@@ -281,7 +281,8 @@ void what_is_changed_by_request_says_nothing_of_it(void **) {
     directory.write("pgbalancer_node_id", "2\n");
     const ConfigLoad load = load_config_file(directory.write("pgbalancer.conf", shared_text("")));
     const std::string problems = problems_of(load);
-    const bool told = problems.find("pgbalancer_node_id can be changed in the main file only") != std::string::npos;
+    const bool told =
+        problems.find("pgbalancer_node_id can only be changed in the configuration file") != std::string::npos;
     assert_true(told);
     assert_false(load.config.has_value());
 }

@@ -30,33 +30,35 @@ void forms_that_mean_something_else(void **) {
     const Case cases[] = {
         {"health_check_password = \xe2\x80\x98secret\xe2\x80\x99",
          "4: error: the value of \"health_check_password\" is in typographic quotes"},
-        {"cluster_admin_user = \"postgres\"", "4: error: cluster_admin_user: a text is enclosed in single quotes"},
-        {"port = `5432`", "4: error: port: a text is enclosed in single quotes"},
+        {"cluster_admin_user = \"postgres\"", "4: error: cluster_admin_user: only single quotes can enclose a value"},
+        {"port = `5432`", "4: error: port: only single quotes can enclose a value"},
         {"listen_addresses = \"localhost\"", ""},
-        {"health_check_password = \"secret\"", "4: warning: health_check_password: a text is enclosed"},
-        {"cluster_admin_user = postgres;", "4: warning: cluster_admin_user: the semicolon belongs to the value"},
+        {"health_check_password = \"secret\"", "4: warning: health_check_password: only single quotes can enclose"},
+        {"cluster_admin_user = postgres;",
+         "4: warning: cluster_admin_user: the final semicolon counts as part of the value"},
         {"health_check_password = pa#ss", "4: warning: health_check_password: the value ends at the #"},
         {"health_check_password = 'pa#ss' # good", ""},
         {"port = 5432# the shop's", ""},
-        {"cluster_admin_user = 'postgres '", "4: warning: cluster_admin_user: the space at an end"},
-        {"cluster_admin_user = 'postgres\xc2\xa0'", "4: warning: cluster_admin_user: the space at an end"},
+        {"cluster_admin_user = 'postgres '", "4: warning: cluster_admin_user: the value begins or ends with a space"},
+        {"cluster_admin_user = 'postgres\xc2\xa0'",
+         "4: warning: cluster_admin_user: the value begins or ends with a space"},
         {"cluster_admin_user = 'w\xe4"
          "chter'",
-         "4: warning: cluster_admin_user: the value is not in UTF-8"},
+         "4: warning: cluster_admin_user: the value is not valid UTF-8"},
         {"cluster_admin_user = 'w\xc3\xa4"
          "chter'",
          ""},
-        {"backend_hostname1 = 'db1:5432'", "4: error: backend_hostname1: \"db1:5432\" ends in a port"},
+        {"backend_hostname1 = 'db1:5432'", "4: error: backend_hostname1: \"db1:5432\" includes a port"},
         {"backend_hostname1 = '[::1]'", "4: error: backend_hostname1: \"[::1]\" is an address in brackets"},
         {"listen_addresses = 'localhost:9999'",
-         "4: error: listen_addresses: \"localhost:9999\" has an item that ends in a port"},
+         "4: error: listen_addresses: \"localhost:9999\" has an item that includes a port"},
         {"listen_addresses = '::1, fe80::1%eth0'", ""},
         {"backend_hostname1 = 'db1;db2'",
          "4: error: backend_hostname1: \"db1;db2\" is neither a host name nor an address"},
         {"backend_hostname1 = 10.0.0.300", "4: error: backend_hostname1: \"10.0.0.300\" is neither"},
         {"backend_hostname1 = 010.0.0.1", "4: error: backend_hostname1: \"010.0.0.1\" is neither"},
         {"listen_addresses = '*, my_host-1.example.com., 127.1'", ""},
-        {"health_check_password = '${PASSWORD}'", "4: warning: health_check_password: no variable is filled in"},
+        {"health_check_password = '${PASSWORD}'", "4: warning: health_check_password: variables are not expanded"},
     };
     check_all(cases);
 }
@@ -80,13 +82,14 @@ void habits_from_pgpool(void **) {
     const Case cases[] = {
         {"health_check_database = ''", "4: warning: health_check_database is empty"},
         {"health_check_password = ''", "4: warning: health_check_password is empty"},
-        {"health_check_password = 'TEXTsecret'", "4: warning: health_check_password: TEXT belongs to the password"},
+        {"health_check_password = 'TEXTsecret'",
+         "4: warning: health_check_password: TEXT at the start counts as part of the password"},
         {"failover_command = ''", ""},
         {second + "failover_command = ''", "6: warning: failover_command is empty"},
         {second + "backend_flag1 = DISALLOW_TO_FAILOVER\nfailover_command = ''", ""},
-        {"recovery_command = x\nrecovery_timeout = 90", "5: warning: recovery_timeout ends the whole"},
+        {"recovery_command = x\nrecovery_timeout = 90", "5: warning: recovery_timeout may be too short"},
         {"recovery_timeout = 90", ""},
-        {"sr_check_period = 10", "4: warning: sr_check_period is also how long"},
+        {"sr_check_period = 10", "4: warning: sr_check_period is long"},
     };
     check_all(cases);
 }
@@ -97,9 +100,9 @@ void yaml_says_what_nobody_sees(void **) {
          "chter\n",
          "2: error: not valid YAML: invalid trailing UTF-8 octet: save the file in UTF-8\n"},
         {"backends:\n\t- hostname: a\n",
-         "2: error: not valid YAML: found character that cannot start any token: there is a tab; indent with spaces\n"},
+         "2: error: not valid YAML: found character that cannot start any token: indent with spaces, not tabs\n"},
         {"health_check_user: \xe2\x80\x9ch\xe2\x80\x9d\n",
-         "1: error: the value of \"health_check_user\" is in typographic quotes\n"},
+         "1: error: the value of \"health_check_user\" is in typographic quotes: use plain single quotes (')\n"},
     };
     for (const auto &[text, expected] : cases) {
         const std::string problems = problems_of(load_yaml(text));
@@ -110,10 +113,10 @@ void yaml_says_what_nobody_sees(void **) {
 void files_of_other_programs_are_recognised(void **) {
     const std::string pgbouncer = problems_of(load_conf("; ours\n[databases]\n* = host=a\n"));
     const std::string pgpool = problems_of(load_after_least("child_life_time = 300"));
-    assert_string_equal(pgbouncer.c_str(),
-                        "0: error: this looks like a file of pgbouncer: \"pgbalancer import FILE\" makes "
-                        "a configuration of it\n");
-    assert_true(pgpool.starts_with("0: error: this looks like a file of pgpool-II"));
+    assert_string_equal(
+        pgbouncer.c_str(),
+        "0: error: this looks like a configuration file of pgbouncer: convert it with \"pgbalancer import FILE\"\n");
+    assert_true(pgpool.starts_with("0: error: this looks like a configuration file of pgpool-II"));
 }
 
 } // namespace

@@ -91,9 +91,9 @@ void misfits_are_reported_and_the_rest_is_read(void **) {
         {"- port\n- 1\n", "1 expected a mapping of parameter names to values\n", ""},
         {"port", "1 expected a mapping of parameter names to values\n", ""},
         {"a:\nb: ~\nc: null\nd: 1\n",
-         "1 parameter \"a\" has no value; an empty one is written ''\n"
-         "2 parameter \"b\" has no value; an empty one is written ''\n"
-         "3 parameter \"c\" has no value; an empty one is written ''\n",
+         "1 parameter \"a\" has no value; write '' for an empty value\n"
+         "2 parameter \"b\" has no value; write '' for an empty value\n"
+         "3 parameter \"c\" has no value; write '' for an empty value\n",
          "1 a unreadable\n2 b unreadable\n3 c unreadable\n4 d=<1>\n"},
         {"a: [x, [y, {z: 1}], {q: r}]\nb: 1\n",
          "1 the value of \"a\" is nested too deeply\n1 the value of \"a\" is nested too deeply\n",
@@ -107,22 +107,24 @@ void misfits_are_reported_and_the_rest_is_read(void **) {
          "1 anchors and aliases are not supported\n2 anchors and aliases are not supported\n",
          "1 a=<1>\n2 b unreadable\n3 c=<1>\n"},
         {"a: [x, *y]\n", "1 anchors and aliases are not supported\n", "1 a unreadable\n"},
-        {"port: 1\n---\nport: 2\n", "2 only one document is read\n", "1 port=<1>\n"},
-        {"backends: 3\nb: 1\n", "1 backends is a sequence of mappings\n", "2 b=<1>\n"},
-        {"backends: {hostname: a}\nb: 1\n", "1 backends is a sequence of mappings\n", "2 b=<1>\n"},
+        {"port: 1\n---\nport: 2\n", "2 the file must contain only one YAML document\n", "1 port=<1>\n"},
+        {"backends: 3\nb: 1\n", "1 backends must be a sequence of mappings\n", "2 b=<1>\n"},
+        {"backends: {hostname: a}\nb: 1\n", "1 backends must be a sequence of mappings\n", "2 b=<1>\n"},
         {"backends: [a, {hostname: b}, [c]]\n",
-         "1 backends is a sequence of mappings\n1 backends is a sequence of mappings\n", "1 backend_hostname1=<b>\n"},
+         "1 backends must be a sequence of mappings\n"
+         "1 backends must be a sequence of mappings\n",
+         "1 backend_hostname1=<b>\n"},
         {"backends:\n  - {id: 1, hostname: a}\n  - {hostname: b}\n", "3 backend 1 appears twice in backends\n",
          "2 backend_hostname1=<a>\n"},
         {"backends:\n  - {id: 128, hostname: a}\n  - {id: x}\n  - {id: [1]}\n  - {id: }\n",
-         "2 the id of a backend is a number from 0 to 127\n"
-         "3 the id of a backend is a number from 0 to 127\n"
+         "2 the id of a backend must be a number from 0 to 127\n"
+         "3 the id of a backend must be a number from 0 to 127\n"
          "4 the value of \"id\" is nested too deeply\n"
-         "4 the id of a backend is a number from 0 to 127\n"
-         "5 parameter \"id\" has no value; an empty one is written ''\n"
-         "5 the id of a backend is a number from 0 to 127\n",
+         "4 the id of a backend must be a number from 0 to 127\n"
+         "5 parameter \"id\" has no value; write '' for an empty value\n"
+         "5 the id of a backend must be a number from 0 to 127\n",
          ""},
-        {"backends:\n  - {hostname1: a, port: 1}\n", "2 in backends, names are written without a number\n",
+        {"backends:\n  - {hostname1: a, port: 1}\n", "2 in backends, names must not end in a number\n",
          "2 backend_port0=<1>\n"},
     };
     for (const Case &c : cases) {

@@ -152,7 +152,7 @@ void who_answers_may_take_no_new_connections(void **) {
         const NodeObservation again = f.after(3);
         assert_false(before);
         assert_true(refused.outcome == ProbeOutcome::answered && refused.refuses_logins);
-        assert_true(refused.last_error.view().starts_with("it takes no new connections: "));
+        assert_true(refused.last_error.view().starts_with("the server accepts no new connections: "));
         assert_true(again.outcome == ProbeOutcome::answered && !again.refuses_logins);
     }
 }

@@ -141,7 +141,7 @@ void silence_ends_with_the_time_out(void **) {
     // Whatever the hung connection was in, the next probe begins anew.
     const ProbeOutcome recovered = query.run({kLoggedIn, answer("f")});
     assert_true(during_login == ProbeOutcome::failed && during_query == ProbeOutcome::failed);
-    assert_non_null(strstr(why.c_str(), "query in time"));
+    assert_non_null(strstr(why.c_str(), "query timed out"));
     assert_true(recovered == ProbeOutcome::answered);
     assert_int_equal(query.server.connections, 2);
 }

@@ -78,9 +78,9 @@ void answers(void **) {
         {"another server's answer", R"({"status": "ok"})", "error: the answer has no list of members"},
         {"members that are no list", R"({"members": {"a": 1}})", "error: the answer has no list of members"},
         {"a list", "[1]", "error: the answer has no list of members"},
-        {"half an answer", R"({"members": [{"name": "a")", "error: the answer is no JSON"},
-        {"a page", "<html>", "error: the answer is no JSON"},
-        {"nothing", "", "error: the answer is no JSON"},
+        {"half an answer", R"({"members": [{"name": "a")", "error: the answer is not JSON"},
+        {"a page", "<html>", "error: the answer is not JSON"},
+        {"nothing", "", "error: the answer is not JSON"},
     };
     for (const auto &c : cases) {
         const std::string text = text_of(c.body);

@@ -43,7 +43,7 @@ void lines_are_heard_and_ends_told(void **) {
     assert_true(good.error.empty());
     assert_true((good.listener.lines == std::vector<std::string>{"given", "a 1%", "a 2%", "last"}));
     assert_string_equal(bad.error.c_str(), "ended with exit code 3");
-    assert_string_equal(killed.error.c_str(), "was ended by signal Terminated");
+    assert_string_equal(killed.error.c_str(), "was terminated by signal Terminated");
     assert_string_equal(unknown.error.c_str(), "ended with exit code 127");
 }
 
@@ -52,7 +52,7 @@ void late_ones_are_ended_with_what_they_started(void **) {
     const Run late("sleep 60 & echo $!; wait", 200ms);
     const auto took = monotonic_now() - began;
     const pid_t grandchild = late.listener.lines.empty() ? 0 : static_cast<pid_t>(std::stol(late.listener.lines[0]));
-    assert_string_equal(late.error.c_str(), "did not end within 200 ms");
+    assert_string_equal(late.error.c_str(), "did not finish within 200 ms");
     assert_true(took < 10s);
     // A zombie until its new parent has seen it: it must not be able to go on.
     assert_true(grandchild > 0);
@@ -67,7 +67,7 @@ void late_ones_are_ended_with_what_they_started(void **) {
 
 void one_can_be_given_up(void **) {
     const Run given_up("echo first; sleep 60", 0ms, 1);
-    assert_string_equal(given_up.error.c_str(), "was given up");
+    assert_string_equal(given_up.error.c_str(), "was canceled");
 }
 
 void what_stays_is_not_waited_for(void **) {

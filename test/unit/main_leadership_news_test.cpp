@@ -26,17 +26,17 @@ void each_change_is_told_once(void **) {
     } steps[] = {
         {0 * kSecond, -1, ""}, // nobody has led yet
         {9 * kSecond, -1, ""},
-        {10 * kSecond, 1, "pgbalancer 1 (h1) leads, term 10"},
+        {10 * kSecond, 1, "pgbalancer 1 (h1) is the leader, term 10"},
         {11 * kSecond, 1, ""},
         {12 * kSecond, -1, ""}, // an election
-        {13 * kSecond, 0, "this pgbalancer 0 (h0) leads, term 13"},
+        {13 * kSecond, 0, "this pgbalancer 0 (h0) is the leader, term 13"},
         {14 * kSecond, -1, ""}, // he is back at once
         {15 * kSecond, 0, ""},
         {16 * kSecond, -1, ""},
         {18 * kSecond, -1, ""},
-        {19 * kSecond, -1, "no pgbalancer leads the others: why"},
+        {19 * kSecond, -1, "the watchdog has no leader: why"},
         {30 * kSecond, -1, ""},
-        {31 * kSecond, 0, "this pgbalancer 0 (h0) leads, term 31"},
+        {31 * kSecond, 0, "this pgbalancer 0 (h0) is the leader, term 31"},
     };
     LeadershipChange change;
     for (const auto &step : steps) {

@@ -271,7 +271,7 @@ void other_pgbalancers_find_a_port_of_their_own(void **) {
     assert_string_equal(off.c_str(), "nothing");
     assert_string_equal(address.c_str(), ("127.0.0.1:" + std::to_string(config.peers[0].wd_port)).c_str());
     assert_non_null(strstr(name.c_str(), ("0.0.0.0:" + std::to_string(config.peers[1].wd_port)).c_str()));
-    assert_non_null(strstr(refused.c_str(), "watchdog: cannot listen on 127.0.0.1:"));
+    assert_non_null(strstr(refused.c_str(), "watchdog: could not listen on 127.0.0.1:"));
 }
 
 void what_cannot_be_had_is_said(void **) {

@@ -205,7 +205,7 @@ void a_second_primary_is_not_used(void **) {
     const NodeSnapshot returned = f.snapshot(0);
     assert_int_equal(kept, 0);
     assert_true(second.status == NodeStatus::quarantined);
-    assert_non_null(strstr(second.last_error.bytes, "primary as well"));
+    assert_non_null(strstr(second.last_error.bytes, "second primary"));
     assert_int_equal(without, -1);
     assert_int_equal(promoted, 1);
     assert_int_equal(f.shared.primary_node(), 1);

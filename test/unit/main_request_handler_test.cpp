@@ -149,7 +149,7 @@ void test_a_pause_that_holds(void **) {
     const Told told = f.answer(pause);
     assert_true(waited);
     assert_true(told.code == AnswerCode::done);
-    assert_string_equal(told.message.c_str(), "paused: nothing is under way");
+    assert_string_equal(told.message.c_str(), "paused: no transaction is running");
 }
 
 void test_a_pause_that_something_outlasts(void **) {
@@ -158,7 +158,7 @@ void test_a_pause_that_something_outlasts(void **) {
     const Told at_once = f.answer(f.ask(RequestKind::pause));
     assert_true(waited.code == AnswerCode::incomplete);
     assert_true(at_once.code == AnswerCode::done);
-    assert_non_null(strstr(waited.message.c_str(), "still under way"));
+    assert_non_null(strstr(waited.message.c_str(), "still running"));
 }
 
 // Workers comply with that there is nothing to hold.
@@ -210,7 +210,7 @@ void test_maintenance_is_turned_on_and_off(void **) {
     assert_non_null(strstr(on.message.c_str(), "maintenance: on since 20"));
     assert_string_equal(again.message.c_str(), on.message.c_str());
     assert_string_equal(shown.message.c_str(), on.message.c_str());
-    assert_non_null(strstr(late.message.c_str(), "under way goes on to its end"));
+    assert_non_null(strstr(late.message.c_str(), "in progress will still finish"));
     assert_string_equal(off.message.c_str(), "maintenance: off");
     assert_int_equal(events(EventType::maintenance_began), 1);
     assert_int_equal(events(EventType::maintenance_ended), 1);

@@ -305,7 +305,7 @@ void who_takes_it_next_is_no_rival(void **) {
              {.operation = ARPOP_REPLY, .from = {2, 0, 0, 0, 0, 7}, .own = address, .asked = address});
     instance.live(200ms);
     const bool accused = shell("grep -q 'another machine' " + log);
-    const bool told = shell("grep -q 'has gone' " + log);
+    const bool told = shell("grep -q 'was removed' " + log);
     const bool restored = log_configure({});
     assert_true(logs && told && restored);
     assert_false(accused);

@@ -94,7 +94,7 @@ void before_the_first_word_nothing_is_known(void **) {
     Scene scene;
     const WatchdogReport report = read_watchdog(scene.shared, true);
     assert_true(report.enabled());
-    assert_string_equal(report.reason.c_str(), "the watchdog process has not begun yet");
+    assert_string_equal(report.reason.c_str(), "the watchdog process has not started yet");
     assert_int_equal(report.peers.size(), 0);
 }
 

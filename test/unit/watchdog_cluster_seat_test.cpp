@@ -278,8 +278,8 @@ void other_numbers_for_the_same_servers(void **) {
     here.agree(opinion_of_others(), false);
     here.seat.ask_leader(detach, {}, who);
     assert_string_equal(told.c_str(),
-                        "db0:5432 is node 0 in the configuration here, and node 2 for the pgbalancer that leads");
-    assert_string_equal(refused.c_str(), ("it might concern another server: " + told).c_str());
+                        "db0:5432 is node 0 in this configuration, but node 2 in the leader's configuration");
+    assert_string_equal(refused.c_str(), ("the node number is ambiguous: " + told).c_str());
     assert_string_equal(gap().c_str(), "");
     assert_string_equal(who.heard.c_str(), ""); // it is on its way
 }

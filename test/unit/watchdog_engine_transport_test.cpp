@@ -204,8 +204,8 @@ void an_engine_is_called_by_its_own_address(void **) {
     const bool under_way = late.call("1/7") == 0;
     close_transport(pair.loop, *pair.a->network);
     close_transport(pair.loop, *pair.b->network);
-    const size_t not_running = pair.log.count("its consensus engine is not running");
-    const size_t another = pair.log.count("its consensus engine is member 1/7, not 1/6");
+    const size_t not_running = pair.log.count("the called peer's consensus engine is not running");
+    const size_t another = pair.log.count("the called peer's consensus engine is member 1/7, not 1/6");
     assert_true(met && asked && asked_again && under_way && other.stream == nullptr);
     assert_int_equal(early.status, RAFT_NOCONNECTION);
     assert_int_equal(former.status, RAFT_NOCONNECTION);

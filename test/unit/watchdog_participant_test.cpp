@@ -286,7 +286,7 @@ void who_lacks_the_leader_alone_says_so(void **) {
     world.run_for(5 * kSecondUs);
     const std::string reason(world[apart].view().reason.view());
     const std::string right = "pgbalancer " + std::to_string((leader + 2) % 3) + " follows pgbalancer " +
-                              std::to_string(leader) + ", which cannot be reached from here";
+                              std::to_string(leader) + ", which this pgbalancer cannot reach";
     assert_true(begun && world.leader() == leader);
     assert_string_equal(reason.c_str(), right.c_str());
 }
@@ -647,7 +647,9 @@ void requests_reach_the_leader_or_are_answered_in_time(void **) {
     const AnswerBody refusal = world[other].answers[in_vain];
     assert_true(answered && asked_leader && answer.code == AnswerCode::done && answer.operation == 7);
     assert_true(refused && refusal.code == AnswerCode::unavailable);
-    assert_string_equal(refusal.message, "no pgbalancer leads: it takes 2 of the 3 that vote, and 1 can be reached");
+    assert_string_equal(
+        refusal.message,
+        "the watchdog has no leader: a quorum needs 2 of the 3 voting pgbalancers, and 1 can be reached");
 }
 
 // Its own clock is the only one that it cannot doubt.

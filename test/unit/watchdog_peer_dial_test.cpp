@@ -56,7 +56,7 @@ void any_address_will_do(void **) {
     assert_string_equal(numeric.c_str(), port.c_str());
     assert_string_equal(second.c_str(), port.c_str());
     assert_string_equal(none.c_str(), "connection refused");
-    assert_non_null(strstr(unknown.c_str(), "no address of \"no..name\""));
+    assert_non_null(strstr(unknown.c_str(), "could not resolve \"no..name\""));
 }
 
 void who_is_not_interested_any_more_is_not_called(void **) {

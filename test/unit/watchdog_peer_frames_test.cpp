@@ -107,11 +107,11 @@ void hellos_are_judged(void **) {
     } cases[] = {
         {hello_from(0, 1), ""},
         {engine, ""},
-        {others_engine, "its consensus engine is not that of peer 0"},
-        {old, "it speaks version 7 of the peers' protocol, and peer 1 version 1"},
-        {hello_from(1, 1), "both say that they are peer 1"},
-        {hello_from(0, 4), "it wants peer 4, and this is peer 1"},
-        {hello_from(3, 1), "it says that it is peer 3, and peer 1 has no hostname3"},
+        {others_engine, "the caller's consensus engine does not belong to peer 0"},
+        {old, "the caller uses version 7 of the watchdog protocol, but peer 1 uses version 1"},
+        {hello_from(1, 1), "both sides claim to be peer 1"},
+        {hello_from(0, 4), "the caller wants peer 4, but reached peer 1"},
+        {hello_from(3, 1), "the caller claims to be peer 3, but the configuration of peer 1 has no hostname3"},
     };
     for (const auto &[hello, refusal] : cases) {
         const std::string got = judge_hello(hello, 1, peers);
@@ -158,7 +158,7 @@ void refusals_are_told_once_and_counted(void **) {
     assert_string_equal(second.c_str(), "");
     assert_string_equal(other.c_str(), "refused 10.0.0.2: no key");
     assert_string_equal(early.c_str(), "");
-    assert_string_equal(count.c_str(), "refused 10.0.0.1: no key (1 times since)");
+    assert_string_equal(count.c_str(), "refused 10.0.0.1: no key (1 more times)");
     assert_string_equal(anew.c_str(), "refused 10.0.0.1: no key");
     assert_in_range(said, 1, RefusalLog::kMostKinds);
 }

@@ -71,7 +71,7 @@ void two_with_the_same_number_do_not_take_turns(void **) {
     Peer twin(pair.loop, peer_config(0, {elsewhere.port, pair.two.port}), {elsewhere.fd.get()});
     good = good && pair.loop.until([&] {
         pair.a->network->send(1, "alive");
-        return pair.log.count("another peer 0 is connected, from 127.0.0.1") == 2; // both sides say so
+        return pair.log.count("another peer 0 is already connected, from 127.0.0.1") == 2; // both sides say so
     });
     assert_true(good && pair.b->has(0) && !twin.has(1));
     assert_int_equal(pair.b->count("lost"), 0);
@@ -94,7 +94,7 @@ void two_with_the_same_number_hear_of_each_other(void **) {
     const std::vector<uint16_t> ports{one.port, two.port};
     Peer right(loop, peer_config(1, ports), {two.fd.get()});
     Peer wrong(loop, peer_config(1, ports), {one.fd.get()});
-    constexpr std::string_view why = "both say that they are peer 1: is pgbalancer_node_id the same twice?";
+    constexpr std::string_view why = "both sides claim to be peer 1; check that each pgbalancer_node_id is unique";
     const bool told = loop.until([&] { return refusals(right, why) > 0 && refusals(wrong, why) > 0; });
     const size_t right_calls = refusals(right, "no connection to peer"); // it has met itself, and leaves it at that
     assert_true(told);
@@ -106,8 +106,8 @@ void another_key_is_told_to_both(void **) {
     pair.second.wd_authkey = "another horse";
     pair.start();
     const bool told = pair.loop.until([&] {
-        return refusals(*pair.a, "it does not take this one's wd_authkey") > 0 &&
-               refusals(*pair.b, "127.0.0.1 is refused: its wd_authkey is another one") > 0;
+        return refusals(*pair.a, "the peer rejects this pgbalancer's wd_authkey") > 0 &&
+               refusals(*pair.b, "127.0.0.1 was refused: the peer has a different wd_authkey") > 0;
     });
     assert_true(told);
 }
@@ -121,7 +121,7 @@ void who_only_goes_away_refuses_nobody(void **) {
     Peer peer(loop, peer_config(0, {one.port, two.port}), {one.fd.get()});
     const bool told = loop.until([&] {
         UniqueFd(accept4(two.fd.get(), nullptr, nullptr, SOCK_CLOEXEC | SOCK_NONBLOCK));
-        return log.count("it ends the handshake") > 0;
+        return log.count("the peer closed the connection during the handshake") > 0;
     });
     const size_t accused = log.count("wd_authkey") + peer.refusals.size();
     assert_true(told);
@@ -150,7 +150,7 @@ void the_key_is_changed_on_one_after_the_other(void **) {
     const std::string why = none ? "" : none.error().message;
     assert_true(good && closed);
     assert_int_equal(pair.a->count("lost"), lost + 1);
-    assert_non_null(strstr(why.c_str(), "set wd_authkey"));
+    assert_non_null(strstr(why.c_str(), "needs wd_authkey"));
 }
 
 void peers_come_and_go_with_the_configuration(void **) {

@@ -378,7 +378,7 @@ void the_survivor_goes_on_alone_if_told_to(void **) {
     assert_true(alone);
     assert_true(stays_alone);
     assert_int_equal(returns, Outcome::refused);
-    assert_true(why.ends_with("not what others have agreed on"));
+    assert_true(why.ends_with("conflicts with the log of the other pgbalancers"));
     assert_true(agrees);
     assert_true(nothing);
 }
@@ -429,7 +429,7 @@ void a_directory_that_cannot_be_used_is_an_error(void **) {
     const std::string still_damaged = why_not(loop, peer.directory);
     assert_true(founded);
     assert_true(missing.ends_with("No such file or directory"));
-    assert_true(used.ends_with("another process uses it"));
+    assert_true(used.ends_with("another process is using this directory"));
     assert_true(not_writable.find("\"/proc\"") != std::string::npos);
     assert_true(again);
     assert_true(damaged.find("0000") != std::string::npos);

@@ -19,7 +19,7 @@ using namespace pgbalancer::test;
 void another_key_is_refused(void **) {
     Pair pair;
     pair.second.wd_authkey = "battery staple";
-    const bool refused = pair.part({"refused 127.0.0.1: its wd_authkey is another one",
+    const bool refused = pair.part({"refused a watchdog connection from 127.0.0.1: the peer has a different wd_authkey",
                                     "no connection to peer 1 at 127.0.0.1:" + std::to_string(pair.relay.port())});
     assert_true(refused);
 }
@@ -29,11 +29,12 @@ void nobody_is_who_he_is_not(void **) {
     Pair elsewhere;
     elsewhere.second.peers.push_back({.id = 2, .hostname = "127.0.0.1", .wd_port = 1});
     elsewhere.second.pgbalancer_node_id = 2;
-    const bool wrong_place = elsewhere.part({"refused 127.0.0.1: it wants peer 1, and this is peer 2"});
+    const bool wrong_place =
+        elsewhere.part({"refused a watchdog connection from 127.0.0.1: the caller wants peer 1, but reached peer 2"});
     Pair unknown;
     unknown.second.peers.erase(unknown.second.peers.begin());
-    const bool not_configured =
-        unknown.part({"refused 127.0.0.1: it says that it is peer 0, and peer 1 has no hostname0"});
+    const bool not_configured = unknown.part({"refused a watchdog connection from 127.0.0.1: the caller claims to be "
+                                              "peer 0, but the configuration of peer 1 has no hostname0"});
     assert_true(wrong_place && not_configured);
 }
 
@@ -54,7 +55,7 @@ void a_key_speaks_for_one_number(void **) {
                   [&](const PeerCall::Outcome &outcome) { problem = outcome.problem; });
     pair.loop.until([&] { return !problem.empty(); });
     assert_true(met && !pair.b->has(2));
-    assert_string_equal(problem.c_str(), "it refuses: its key is that of peer 0");
+    assert_string_equal(problem.c_str(), "the peer refused the connection: the key presented belongs to peer 0");
 }
 
 void certificates_name_their_peers(void **) {
@@ -66,9 +67,11 @@ void certificates_name_their_peers(void **) {
     } const cases[] = {
         {"127.0.0.1", "IP:127.0.0.1", "IP:127.0.0.1", ""},
         {"localhost", "DNS:localhost", "DNS:db1.example, DNS:localhost", ""},
-        {"127.0.0.1", "DNS:127.0.0.1", "IP:127.0.0.1", "refused 127.0.0.1: its certificate does not name"},
+        {"127.0.0.1", "DNS:127.0.0.1", "IP:127.0.0.1",
+         "refused a watchdog connection from 127.0.0.1: the peer's certificate does not name"},
         {"127.0.0.1", "IP:127.0.0.1", "IP:127.0.0.2", "no connection to peer 1"},
-        {"localhost", "DNS:*.localhost, DNS:local*", "DNS:localhost", "refused 127.0.0.1: its certificate"},
+        {"localhost", "DNS:*.localhost, DNS:local*", "DNS:localhost",
+         "refused a watchdog connection from 127.0.0.1: the peer's certificate"},
     };
     std::string wrong;
     Authority authority;
@@ -114,7 +117,7 @@ void other_authorities_are_not_trusted(void **) {
     Pair pair;
     ours.certify(pair.first, "IP:127.0.0.1");
     theirs.certify(pair.second, "IP:127.0.0.1");
-    const bool refused = pair.part({"refused 127.0.0.1: it does not shake hands"});
+    const bool refused = pair.part({"refused a watchdog connection from 127.0.0.1: the handshake failed"});
     assert_true(refused);
 }
 
@@ -127,7 +130,7 @@ void a_recording_has_no_effect(void **) {
         Stranger again(pair.two.port, recording);
         good = pair.loop.until([&] { return again.is_out(); }) && again.heard() > 0;
     }
-    const size_t lines = pair.log.count("refused 127.0.0.1: it does not shake hands");
+    const size_t lines = pair.log.count("refused a watchdog connection from 127.0.0.1: the handshake failed");
     assert_true(good && pair.b->has(0));
     assert_int_equal(pair.b->told.size(), 2);
     assert_int_equal(lines, 1);
@@ -165,7 +168,7 @@ void strangers_have_no_effect(void **) {
     // What the test itself keeps does not count.
     const size_t heard = std::exchange(pair.b->told, {}).size();
     const size_t more = mallinfo2().uordblks - std::min(bytes, mallinfo2().uordblks);
-    const size_t lines = pair.log.count("refused 127.0.0.1");
+    const size_t lines = pair.log.count("refused a watchdog connection from 127.0.0.1");
     assert_true(met && told);
     assert_int_equal(messages, 10000);
     assert_int_equal(heard, 1 + messages);
@@ -202,7 +205,7 @@ void silence_does_not_keep_others_out(void **) {
     const bool all_gone = loop.until([&] { return left() == 0 && first.is_out(); });
     assert_true(few && stays && all_gone);
     assert_int_equal(porter.refused.size(), PeerDoor::kMostStrangers);
-    assert_string_equal(porter.refused[0].c_str(), "127.0.0.2: it does not say who it is");
+    assert_string_equal(porter.refused[0].c_str(), "127.0.0.2: the caller did not identify itself in time");
 }
 
 } // namespace

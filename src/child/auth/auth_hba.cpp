@@ -17,7 +17,7 @@ namespace {
 Result<std::vector<AddressRange>> local_interfaces() {
     ifaddrs *list = nullptr;
     if (getifaddrs(&list) != 0) {
-        return Error{std::string("cannot list the network interfaces: ") + strerror(errno), ""};
+        return Error{std::string("could not list the network interfaces: ") + strerror(errno), ""};
     }
     std::vector<AddressRange> out;
     for (const ifaddrs *i = list; i != nullptr; i = i->ifa_next) {
@@ -73,7 +73,7 @@ std::optional<IdentMaps> load_maps(const Config &config, FileProblems &problems)
                    : config.pool_ident_file;
     const AuthFiles::Text file = files.read(path);
     if (file.missing && is_default) {
-        problems.warnings.push_back(path + ": " + file.error + "; rules with map= let nobody in");
+        problems.warnings.push_back(path + ": " + file.error + "; rules with map= reject every client");
         return IdentMaps();
     }
     const size_t errors = problems.errors.size();
@@ -137,16 +137,16 @@ std::optional<HbaRules> HbaRules::load_rules(const Config &config, FileProblems 
     if (rules && config.ssl == ClientEncryption::off) {
         for (const HbaRule &rule : rules->rules_) {
             if (rule.connection == HbaRule::Connection::hostssl) {
-                problems.warnings.push_back(rule.place() + ": this fits nobody as long as ssl is off");
+                problems.warnings.push_back(rule.place() + ": this hostssl rule cannot match because ssl is off");
             }
         }
     }
     if (rules && config.ssl != ClientEncryption::off && config.ssl_ca_cert.empty()) {
         for (const HbaRule &rule : rules->rules_) {
             if (rule.method == HbaMethod::cert || rule.client_cert != HbaRule::ClientCert::off) {
-                problems.warnings.push_back(rule.place() +
-                                            ": this lets nobody in without ssl_ca_cert, by which clients' "
-                                            "certificates are judged");
+                problems.warnings.push_back(
+                    rule.place() +
+                    ": this rule rejects every client; set ssl_ca_cert so that client certificates can be verified");
             }
         }
     }

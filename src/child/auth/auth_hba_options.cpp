@@ -37,9 +37,8 @@ enum MethodBits : uint32_t {
     kAnyMethod = UINT32_MAX,
 };
 
-constexpr std::string_view kPasswordInstead = "write scram-sha-256, with the users' secrets in pool_passwd";
-constexpr std::string_view kCertInstead =
-    "write scram-sha-256, with the users' secrets in pool_passwd, or cert in a hostssl line";
+constexpr std::string_view kPasswordInstead = "use scram-sha-256 with passwords in pool_passwd";
+constexpr std::string_view kCertInstead = "use scram-sha-256 with passwords in pool_passwd, or cert in a hostssl line";
 
 constexpr MethodEntry kMethods[] = {
     {"reject", kNoOptions, HbaMethod::reject, {}},

@@ -28,10 +28,10 @@ IdentityCheck check_name(const char *kind, std::string_view what, std::string_vi
     if (match != HbaMatch::no) {
         return {.match = match};
     }
-    return not_by(
-        kind, request.user,
-        std::string(what) + " is \"" + std::string(name) + "\", " +
-            (rule.map.empty() ? "not the user's name" : "which map \"" + rule.map + "\" does not let in as this user"));
+    return not_by(kind, request.user,
+                  std::string(what) + " is \"" + std::string(name) + "\", " +
+                      (rule.map.empty() ? "which differs from the user name"
+                                        : "which map \"" + rule.map + "\" does not map to this user"));
 }
 
 struct CloseFile {
@@ -57,12 +57,13 @@ IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, 
     const std::string_view name = rule.client_name_is_dn ? request.client_cert_dn : request.client_cert_cn;
     return name.empty()
                ? not_by("certificate", request.user, "client certificate contains no user name")
-               : check_name("certificate", rule.client_name_is_dn ? "its DN" : "its CN", name, rule, request, maps);
+               : check_name("certificate", rule.client_name_is_dn ? "the certificate's DN" : "the certificate's CN",
+                            name, rule, request, maps);
 }
 
 IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const Result<std::string> &account,
                          const IdentMaps &maps) {
-    return account ? check_name("Peer", "its account", *account, rule, request, maps)
+    return account ? check_name("Peer", "the operating system user", *account, rule, request, maps)
                    : not_by("Peer", request.user, account.error().message);
 }
 
@@ -71,7 +72,7 @@ Result<std::string> account_of_peer(int socket) {
     ucred peer{};
     socklen_t size = sizeof peer;
     if (getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) != 0 || size != sizeof peer) {
-        return failure(std::string("the system does not tell whose process it is: ") + strerror(errno));
+        return failure(std::string("could not get peer credentials: ") + strerror(errno));
     }
     const std::unique_ptr<FILE, CloseFile> accounts(fopen("/etc/passwd", "re"));
     if (accounts == nullptr) {
@@ -85,7 +86,7 @@ Result<std::string> account_of_peer(int socket) {
             return std::string(entry.pw_name);
         }
     }
-    return failure("no account in /etc/passwd has the number " + std::to_string(peer.uid));
+    return failure("/etc/passwd has no user with ID " + std::to_string(peer.uid));
 }
 
 } // namespace pgbalancer

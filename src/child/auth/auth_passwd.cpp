@@ -42,19 +42,20 @@ bool says_nothing(std::string_view line) {
 // Whatever stands behind the colon is the password, and may have been meant otherwise.
 std::string doubt_about(std::string_view user, std::string_view secret) {
     if (!is_utf8(user) || !is_utf8(secret)) {
-        return "this line is not in UTF-8, as clients send it: save the file in this encoding";
+        return "this line is not valid UTF-8; save the file as UTF-8";
     }
     if (without_outer_blanks(user) != user) {
-        return "the space beside it belongs to the name";
+        return "the user name begins or ends with a space, which counts as part of the name";
     }
     if (without_outer_blanks(secret) != secret) {
-        return "the space at an end of the password belongs to it";
+        return "the password begins or ends with a space, which counts as part of the password";
     }
     if (secret.find(" #") != std::string_view::npos) {
-        return "what follows # belongs to the password: a comment has a line of its own";
+        return "the text after # counts as part of the password; put comments on separate lines";
     }
     const bool has_other_case = same_word(secret.substr(0, 4), "TEXT") && !secret.starts_with("TEXT");
-    return has_other_case ? "\"" + std::string(secret.substr(0, 4)) + "\" belongs to the password: only TEXT does not"
+    return has_other_case ? "\"" + std::string(secret.substr(0, 4)) +
+                                "\" counts as part of the password; write the prefix TEXT in capitals"
                           : "";
 }
 
@@ -84,8 +85,9 @@ Result<PasswordEntry> read_userlist_line(std::string_view line) {
         return wrong_line("expected \"user\" \"secret\", as in the other lines");
     }
     if (entry->secret.empty()) {
-        return PasswordEntry{
-            .user = std::move(entry->user), .secret = {}, .doubt = "without a password nobody can log in"};
+        return PasswordEntry{.user = std::move(entry->user),
+                             .secret = {},
+                             .doubt = "the password is empty, so this user cannot log in with a password"};
     }
     Result<Secret> secret = parse_secret(entry->secret.view());
     return secret ? Result(PasswordEntry{.user = std::move(entry->user), .secret = std::move(*secret)})
@@ -101,7 +103,7 @@ std::optional<PasswordFile> PasswordFile::load(const std::string &path, FileProb
         return std::nullopt;
     }
     if ((mode & (S_IRWXG | S_IRWXO)) != 0) {
-        problems.warnings.push_back(path + ": group or others have access to the passwords: its mode should be 0600");
+        problems.warnings.push_back(path + ": password file has group or world access; set its mode to 0600");
     }
     return parse(text->view(), path, problems);
 }
@@ -119,7 +121,7 @@ std::optional<PasswordFile> PasswordFile::parse(std::string_view text, std::stri
         }
         auto entry = of_pgbouncer ? read_userlist_line(line) : read_line(line);
         if (entry && !first_line.emplace(entry->user, number).second) {
-            entry = wrong_line("user \"" + entry->user + "\" is already in line " +
+            entry = wrong_line("user \"" + entry->user + "\" is already listed on line " +
                                std::to_string(first_line[entry->user]));
         }
         if (!entry) {

@@ -43,7 +43,7 @@ ClientAuthDecision decide_client_auth(ClientAuthMethod method, std::string_view 
         return doomed(exchange, quoted(user) + " has no entry in pool_passwd.");
     }
     if (exchange == LoginExchange::sasl_scram && std::holds_alternative<Md5Secret>(*secret)) {
-        return doomed(exchange, quoted(user) + " has an md5 hash for a password, which scram-sha-256 cannot use.");
+        return doomed(exchange, quoted(user) + " has an md5 password hash, which scram-sha-256 cannot use.");
     }
     if (exchange == LoginExchange::md5_password && std::holds_alternative<ScramVerifier>(*secret)) {
         exchange = LoginExchange::sasl_scram;
@@ -51,13 +51,11 @@ ClientAuthDecision decide_client_auth(ClientAuthMethod method, std::string_view 
     return {exchange, false, {}};
 }
 
-Status decide_server_auth(ServerAuthRequest request, std::string_view user, const Secret *secret,
-                          bool have_client_key) {
-    const auto impossible = [&](std::string_view why) {
-        return Error{"cannot log in to the server as user \"" + std::string(user) + "\": " + std::string(why), "28000"};
-    };
+Status decide_server_auth(ServerAuthRequest request, const Secret *secret, bool have_client_key) {
+    const auto impossible = [](std::string_view why) { return Error{std::string(why), "28000"}; };
     if (secret == nullptr) {
-        return impossible("the server asks for a password, and neither pool_passwd nor auth_query has told one");
+        return impossible(
+            "the server asks for a password, but neither pool_passwd nor auth_query has one for this user");
     }
     if (std::holds_alternative<PlainSecret>(*secret)) {
         return Ok{};
@@ -65,21 +63,22 @@ Status decide_server_auth(ServerAuthRequest request, std::string_view user, cons
     const bool verifier = std::holds_alternative<ScramVerifier>(*secret);
     switch (request) {
     case ServerAuthRequest::cleartext_password:
-        return impossible("the server asks for the clear-text password, of which only a hash is known");
+        return impossible("the server asks for the clear-text password, but pgbalancer has only a hash");
     case ServerAuthRequest::md5_password:
-        return verifier ? Status(impossible("the server asks for md5, which a SCRAM-SHA-256 verifier cannot answer"))
-                        : Ok{};
+        return verifier
+                   ? Status(impossible("the server asks for md5, but pgbalancer has only a SCRAM-SHA-256 verifier"))
+                   : Ok{};
     case ServerAuthRequest::sasl_scram:
         if (!verifier) {
-            return impossible("the server asks for SCRAM-SHA-256, which an md5 hash cannot answer");
+            return impossible("the server asks for SCRAM-SHA-256, but pgbalancer has only an md5 hash");
         }
         if (!have_client_key) {
-            return impossible("only a SCRAM-SHA-256 verifier is known, and no client has logged in by "
-                              "scram-sha-256 or password yet");
+            return impossible("the stored SCRAM-SHA-256 verifier is usable only after a client has logged in with the "
+                              "method scram-sha-256 or password");
         }
         return Ok{};
     }
-    return impossible("unknown request");
+    return impossible("the server sent an unknown authentication request");
 }
 
 } // namespace pgbalancer

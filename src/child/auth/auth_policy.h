@@ -34,6 +34,6 @@ ClientAuthDecision decide_client_auth(ClientAuthMethod method, std::string_view 
 // Can we answer what a server asks for? `secret` null: the user has no entry (a client let in by trust).
 // `have_client_key`: KeyCache::client_key() of the verifier is not null. The error says what is missing.
 enum class ServerAuthRequest : uint8_t { cleartext_password, md5_password, sasl_scram };
-Status decide_server_auth(ServerAuthRequest request, std::string_view user, const Secret *secret, bool have_client_key);
+Status decide_server_auth(ServerAuthRequest request, const Secret *secret, bool have_client_key);
 
 } // namespace pgbalancer

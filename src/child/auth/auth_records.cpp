@@ -30,7 +30,7 @@ class RecordReader {
             record.text = take_hba_line(text, lines);
             next += lines;
             if (record.text.find('\0') != std::string::npos) {
-                fail(std::move(record), "there is a zero byte: not a text in UTF-8", out);
+                fail(std::move(record), "this line contains a zero byte; save the file as UTF-8", out);
                 return; // nor is the rest
             }
             take(std::move(record), out);
@@ -54,7 +54,7 @@ class RecordReader {
             });
         };
         if (std::ranges::any_of(split.fields, has_wrong_quotes)) {
-            fail(std::move(record), "typographic quotes, as word processors make them: write \" instead", out);
+            fail(std::move(record), "this line contains typographic quotes; use \" instead", out);
             return;
         }
         record.unterminated = split.unterminated;
@@ -201,11 +201,11 @@ void check_encoding(const AuthRecord &record, FileProblems &problems) {
         });
     };
     if (has([](const std::string &text) { return !is_utf8(text); })) {
-        problems.warnings.push_back(record.place() +
-                                    ": this line is not in UTF-8, as clients send it: save the file in this encoding");
+        problems.warnings.push_back(record.place() + ": this line is not valid UTF-8; save the file as UTF-8");
     } else if (has([](const std::string &text) { return with_plain_spaces(text, '\0') != text; })) {
-        problems.warnings.push_back(record.place() +
-                                    ": a blank within quotes is no plain space, but one as web pages have it");
+        problems.warnings.push_back(
+            record.place() +
+            ": a quoted value contains a special Unicode space, such as a no-break space; use a plain space");
     }
 }
 

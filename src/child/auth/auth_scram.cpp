@@ -171,9 +171,9 @@ Result<std::string> ScramClient::on_mechanisms(std::string_view list) {
 Result<ScramKeys> ScramClient::keys_for(std::string_view salt, int iterations) {
     if (const auto *plain = std::get_if<PlainSecret>(&secret_)) {
         if (iterations < kMinIterationsForPassword) {
-            return Error{"server asks for " + std::to_string(iterations) + " SCRAM iterations, fewer than the " +
+            return Error{"the server asks for " + std::to_string(iterations) + " SCRAM iterations, but at least " +
                              std::to_string(kMinIterationsForPassword) +
-                             " that protect a clear-text password (put the server's verifier into pool_passwd)",
+                             " are required unless pool_passwd has the server's verifier",
                          "08P01"};
         }
         return cache_.keys(plain->password.view(), salt, iterations);
@@ -183,11 +183,12 @@ Result<ScramKeys> ScramClient::keys_for(std::string_view salt, int iterations) {
         return Error{"SCRAM authentication is not possible with an md5 hash", "28000"};
     }
     if (verifier->salt != salt || verifier->iterations != iterations) {
-        return Error{"the SCRAM-SHA-256 verifier that is known here is not the server's", "28000"};
+        return Error{"the stored SCRAM-SHA-256 verifier differs from the server's", "28000"};
     }
     const Key *client_key = cache_.client_key(*verifier);
     if (client_key == nullptr) {
-        return Error{"no client has proven its password for this SCRAM-SHA-256 verifier yet", "28000"};
+        return Error{"the stored SCRAM-SHA-256 verifier is usable only after a client has logged in with its password",
+                     "28000"};
     }
     return ScramKeys{*client_key, verifier->stored_key, verifier->server_key};
 }

@@ -20,15 +20,16 @@ CredentialProblems check_credentials(const Config &config) {
         if (users && config.password_command.empty()) {
             for (const ServerUserEntry &entry : config.server_user_map) {
                 if (entry.server_user != entry.user && users->find(entry.server_user) == nullptr) {
-                    problems.warnings.push_back("server_user_map: nobody knows the password of \"" + entry.server_user +
-                                                "\": it takes a line in pool_passwd, or password_command");
+                    problems.warnings.push_back("server_user_map: no password is known for user \"" +
+                                                entry.server_user +
+                                                "\"; add the user to pool_passwd, or set password_command");
                 }
             }
         }
         const bool asks = config.enable_pool_hba || config.client_auth_method != ClientAuthMethod::trust;
         if (users && users->size() == 0 && config.auth_user.empty() && asks) {
             problems.warnings.push_back(config.pool_passwd +
-                                        ": nobody can log in by a password: there are no users in it");
+                                        ": the file lists no users, so no client can log in with a password");
         }
     }
     if (config.enable_pool_hba) {

@@ -58,8 +58,7 @@ Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &clie
         } else if (match == HbaMatch::needs_members) {
             auto answer = ask_role_members(config);
             if (!answer) {
-                return Error{.message = rule->place() +
-                                        ": cannot tell who is a member of which role: " + answer.error().message,
+                return Error{.message = rule->place() + ": could not read role memberships: " + answer.error().message,
                              .sqlstate = {}};
             }
             members = std::move(*answer);

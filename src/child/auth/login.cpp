@@ -85,7 +85,7 @@ Login::Outcome Login::take_first_packet(std::string_view data, const Rules &rule
     if (!length) {
         const bool proxied = length.error().message == kProxyHeader;
         return refuse(length.error().sqlstate, length.error().message,
-                      proxied ? ", from an address that proxy_protocol_networks does not name" : "");
+                      proxied ? " from an address that is not in proxy_protocol_networks" : "");
     }
     if (data.size() < *length) {
         return Outcome::more;
@@ -146,10 +146,11 @@ Login::Outcome Login::go_on(const std::string *host_name, const Rules &rules, st
         host_name_ = *host_name;
     } else if (rules.members == nullptr) {
         // Whoever is let in by a later rule might be one whom this one rejects.
-        return refuse_account({.sqlstate = "57P03",
-                               .message = "the members of roles are not known yet",
-                               .detail = {},
-                               .log_detail = "pool_hba asks for them, and the primary has not said"});
+        return refuse_account(
+            {.sqlstate = "57P03",
+             .message = "role memberships are not loaded yet",
+             .detail = "A rule in pool_hba.conf needs the role memberships from the primary.",
+             .log_detail = "a pool_hba.conf rule uses +role or samerole, and the primary has not answered yet"});
     }
     return decide(rules, out);
 }
@@ -163,7 +164,7 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
         }
     } else if (method_ == ClientAuthMethod::trust && !trust_allowed(address_, rules.config.allow_trust_remote)) {
         return refuse_account(
-            {"28000", "trust authentication is allowed from this host only", {}, "allow_trust_remote is off"});
+            {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
     }
     if (external_) {
         append_authentication(out, kCleartextPassword);

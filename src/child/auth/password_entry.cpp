@@ -16,10 +16,10 @@ Error complaint(std::string text) { return {.message = std::move(text), .sqlstat
 
 Status check_name(std::string_view user) {
     if (user.empty() || user.size() > kMostNameBytes) {
-        return complaint("a user's name has 1 to 63 bytes");
+        return complaint("a user name must be 1 to 63 bytes long");
     }
     if (user.front() == '#' || user.find_first_of(std::string_view(":\r\n\0", 4)) != std::string_view::npos) {
-        return complaint("pool_passwd cannot list a user whose name begins with # or contains a colon or a line end");
+        return complaint("pool_passwd cannot list a user whose name begins with # or contains a colon or a line break");
     }
     return Ok{};
 }
@@ -31,7 +31,7 @@ Result<Secret> make_secret(PasswordNotation notation, std::string_view user, std
         return complaint("empty password");
     }
     if (password.find_first_of(std::string_view("\r\n\0", 3)) != std::string_view::npos) {
-        return complaint("a password is one line, without control characters that end one");
+        return complaint("a password must not contain a line break or a zero byte");
     }
     if (notation == PasswordNotation::plain) {
         return Secret(PlainSecret{SecretText(password)});
@@ -55,9 +55,8 @@ Result<SecretText> with_password_entry(std::string_view text, std::string_view u
         return good.error();
     }
     if (is_userlist(text)) {
-        return complaint(
-            "this is pgbouncer's userlist.txt, which is only read: \"pgbalancer import\" makes a pool_passwd of "
-            "it (--output-directory)");
+        return complaint("cannot change a file in pgbouncer's userlist.txt format; convert the file with \"pgbalancer "
+                         "import --output-directory\"");
     }
     const std::string before = std::string(user) + ":";
     size_t at = text.size(); // of the line, and its size without its end
@@ -66,7 +65,7 @@ Result<SecretText> with_password_entry(std::string_view text, std::string_view u
         const std::string_view line = text.substr(begin, text.find('\n', begin) - begin);
         if (line.starts_with(before)) {
             if (at != text.size()) {
-                return complaint("user \"" + std::string(user) + "\" has two lines: delete one of them");
+                return complaint("user \"" + std::string(user) + "\" is listed twice; delete one of the lines");
             }
             at = begin;
             size = line.size() - (line.ends_with('\r') ? 1 : 0);

@@ -50,7 +50,7 @@ void AuthQuery::take_configuration() {
     } else {
         secrets_.clear();
         answer_those([](const Question &) { return true; },
-                     {.secret = {}, .why_not = "auth_query has been configured otherwise meanwhile"});
+                     {.secret = {}, .why_not = "the auth_query settings changed during the login"});
     }
     soon();
 }
@@ -183,7 +183,7 @@ void AuthQuery::on_time_over() {
     const NodeConnection::Stage stage = connection_.stage();
     connection_.close();
     if (stage == NodeConnection::Stage::connecting || stage == NodeConnection::Stage::asking) {
-        attempt_failed("no answer in time", {});
+        attempt_failed("the server did not respond in time", {});
     }
 }
 
@@ -205,7 +205,7 @@ void AuthQuery::end_round(bool any_node) {
     const bool again = std::exchange(may_pass_, false) || !any_node;
     tried_.clear();
     const FetchedSecret refusal{
-        .secret = {}, .why_not = "auth_query cannot be asked: " + why_, .may_log_in = true, .no_server = !any_node};
+        .secret = {}, .why_not = "could not run auth_query: " + why_, .may_log_in = true, .no_server = !any_node};
     if (again) {
         const int64_t before_ms = now_ms - lookup_patience_ms(worker_.config(), any_node);
         answer_those([before_ms](const Question &question) { return question.since_ms <= before_ms; }, refusal);

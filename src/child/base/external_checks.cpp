@@ -69,13 +69,16 @@ void ExternalChecks::Check::on_answer(short) {
     if (size < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
-    owner_.end(*this, size > 0 ? read_answer({packet.data(), static_cast<size_t>(size)})
-                               : LoginAnswer{.right = false, .why_not = "the process that was to ask has ended"});
+    owner_.end(*this,
+               size > 0
+                   ? read_answer({packet.data(), static_cast<size_t>(size)})
+                   : LoginAnswer{.right = false,
+                                 .why_not = "the process that checks LDAP and PAM passwords exited without an answer"});
 }
 
 void ExternalChecks::Check::on_time_over() {
     owner_.end(*this, {.right = false,
-                       .why_not = under_way() ? "no answer in time from " + kind_
+                       .why_not = under_way() ? "timed out waiting for " + kind_
                                               : "too many logins were waiting for an answer from " + kind_});
 }
 

@@ -72,7 +72,7 @@ void Worker::load_certificate(FileProblems &problems) {
 
 void Worker::watch_certificate() {
     if (tls_ && certificate_watch_.must_warn(tls_->begins_s(), tls_->expires_s(), now_us_ / 1000000)) {
-        log_at(LogLevel::warning, "%s: the certificate that clients are shown expires on %s",
+        log_at(LogLevel::warning, "%s: the certificate expires on %s; replace the file and reload pgbalancer",
                context_.config.ssl_cert.c_str(), utc_time(tls_->expires_s() * 1000000).c_str());
     }
 }

@@ -49,21 +49,26 @@ void WriteLease::look() {
 void WriteLease::tell(const WriteRightFacts &facts, int64_t now_us) {
     if (right_ == WriteRight::lost && (facts.until_us != 0 || now_us >= began_us_ + kOrdinaryStartUs)) {
         told_ = true;
-        log_at(LogLevel::warning, "%s", why_over().c_str());
+        const ClientError why = why_over();
+        log_at(LogLevel::warning, "%s; the primary is not used until this pgbalancer is part of a quorum",
+               why.message.c_str());
     } else if (right_ == WriteRight::held) {
         told_ = false;
-        log_at(LogLevel::log, "the primary is used again: no other pgbalancer can have replaced it");
+        log_at(LogLevel::log, "this pgbalancer is part of a quorum and uses the primary again");
     }
 }
 
-std::string WriteLease::why_over() const {
+ClientError WriteLease::why_over() const {
+    constexpr const char *kHint = "Try again in a moment, or connect to another pgbalancer.";
     if (worker_.shared().watchdog().writes_until_us.load(std::memory_order_relaxed) == 0) {
-        return "this pgbalancer does not know yet what the others have agreed on";
+        return {"57P03", "this pgbalancer has not joined the other pgbalancers yet",
+                "This pgbalancer has not received the cluster state since it started.", kHint};
     }
-    return right_ == WriteRight::awaited
-               ? "the pgbalancers are agreeing on who leads them"
-               : "this pgbalancer has lost touch with most of the others, which may have made another server the "
-                 "primary";
+    if (right_ == WriteRight::awaited) {
+        return {"57P03", "the pgbalancers are electing a leader", {}, kHint};
+    }
+    return {"57P03", "this pgbalancer has lost contact with the majority of pgbalancers",
+            "The other pgbalancers may have promoted another node to primary.", "Connect to another pgbalancer."};
 }
 
 } // namespace pgbalancer

@@ -9,6 +9,7 @@
 // nothing blocks.
 #pragma once
 
+#include "child/protocol/wire.h"
 #include "child/state/write_right_policy.h"
 #include "common/event_loop.h"
 
@@ -26,8 +27,8 @@ class WriteLease {
     WriteRight right() const { return right_; }
     // Reads the clock. Where that changes anything, it has been done when this returns.
     void look();
-    // For whom is refused.
-    std::string why_over() const;
+    // The error for a session that needs the primary while the lease is over.
+    ClientError why_over() const;
 
   private:
     void tell(const WriteRightFacts &facts, int64_t now_us);

@@ -27,7 +27,7 @@ constexpr std::string_view kMaintenanceColumns[] = {"maintenance", "since", "des
 PoolerRows maintenance_rows(const Asker &asker, std::string_view) {
     const SharedState &shared = asker.worker.shared();
     return {{shared.in_maintenance() ? "on" : "off", time_text(shared.maintenance_since_us()),
-             "while it is on, " + std::string(kMaintenanceMeaning)}};
+             "in maintenance mode, " + std::string(kMaintenanceMeaning)}};
 }
 
 constexpr std::string_view kVersionColumns[] = {"pool_version"};

@@ -338,7 +338,7 @@ void Pools::tick(int64_t now_ms) {
             retire(*server);
         } else if (state < ServerConnection::State::idle && connect_limit > 0 &&
                    now_ms - server->opened_ms() >= connect_limit) {
-            server->give_up_login("connect_timeout: the server did not answer in time");
+            server->give_up_login("server did not respond within connect_timeout");
         } else if (state < ServerConnection::State::idle && now_ms - server->opened_ms() >= kSlowLoginMs &&
                    now_ms - slow_login_ms_ >= kSlowLoginMs) {
             slow_login_ms_ = now_ms;
@@ -411,9 +411,11 @@ void Pools::fail_late_waiters(Lane &lane, int64_t now_ms) {
             late.push_back(waiter);
         }
     }
-    const std::string message = "no connection to a server: " + lane.last_error;
+    const ClientError error{"08001", "could not open a server connection within connect_timeout",
+                            "The last attempt failed: " + lane.last_error + ".",
+                            "Check the nodes with \"pgbalancer ctl nodes\", and see the server's log."};
     for (Waiter *waiter : late) {
-        waiter->give_up_waiting("08001", message);
+        waiter->give_up_waiting(error);
     }
 }
 

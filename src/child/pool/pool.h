@@ -144,8 +144,8 @@ class Pools final : public Lender {
     int64_t back_since_ms() const { return back_since_ms_; }
     // Where the primary cannot tell what to report to who logs in, a standby can. -1: nobody need ask one.
     int node_for_logins() const;
-    // For whom waits in vain.
-    std::string why_away() const;
+    // The error for a session that cannot wait any longer. `limit` is a sentence for the detail: the limit it has met.
+    ClientError why_away(std::string_view limit = {}) const;
     // This instance may not use the primary; see write_lease.h.
     bool isolated() const { return (hold_ & kHoldIsolated) != 0; }
     // And that will not change soon.

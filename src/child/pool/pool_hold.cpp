@@ -13,24 +13,27 @@
 
 namespace pgbalancer {
 
-std::string Pools::why_away() const {
+ClientError Pools::why_away(std::string_view limit) const {
+    ClientError error{.sqlstate = "57P03", .message = {}, .detail = {}, .hint = "Try again in a moment."};
     if (isolated()) {
-        return worker_.write_lease().why_over();
+        error = worker_.write_lease().why_over();
+    } else if ((hold_ & kHoldPause) != 0) {
+        error.message = "pgbalancer is paused";
+        error.hint = "An administrator can end the pause with \"pgbalancer ctl resume\".";
+    } else if ((hold_ & kHoldSwitchover) != 0) {
+        error.message = "the primary is unavailable during a switchover";
+    } else if ((hold_ & kHoldRestart) != 0) {
+        error.message = "the primary is being restarted";
+    } else if ((hold_ & kHoldFailover) != 0) {
+        error.message = "the primary is unavailable during a failover";
+    } else {
+        error.message = "no primary is available";
+        error.detail =
+            worker_.shared().in_maintenance() ? "Maintenance mode is on, so there is no automatic failover." : "";
+        error.hint = "Check the nodes with \"pgbalancer ctl nodes\".";
     }
-    if ((hold_ & kHoldPause) != 0) {
-        return "the service is paused";
-    }
-    if ((hold_ & kHoldSwitchover) != 0) {
-        return "another server is being made the primary";
-    }
-    if ((hold_ & kHoldRestart) != 0) {
-        return "the primary server is being restarted";
-    }
-    if ((hold_ & kHoldFailover) != 0) {
-        return "the primary server is lost and being replaced";
-    }
-    return worker_.shared().in_maintenance() ? "no primary server is known to be up, and maintenance is on"
-                                             : "no primary server is known to be up";
+    error.detail.append(error.detail.empty() || limit.empty() ? "" : " ").append(limit);
+    return error;
 }
 
 bool Pools::stays_away(int node) const {
@@ -196,7 +199,7 @@ void Pools::admit_newcomers() {
                 continue;
             }
             if (cut_off() && waiter->wanted_node() == primary_) {
-                waiter->give_up_waiting("57P03", why_away());
+                waiter->give_up_waiting(why_away());
                 continue;
             }
             bump(worker_.counters().held_bytes, waiter->buffered_bytes());
@@ -211,7 +214,9 @@ void Pools::admit_newcomers() {
             const bool much = config.failover_hold_max_size > 0 && bytes > config.failover_hold_max_size;
             if (many || much) {
                 drop(worker_.counters().held_bytes, waiter->buffered_bytes());
-                waiter->give_up_waiting("57P03", why_away() + ", and too many wait for it already");
+                waiter->give_up_waiting(
+                    why_away(many ? "Too many clients are already waiting (failover_hold_max_clients)."
+                                  : "The waiting clients have sent too much data (failover_hold_max_size)."));
             }
         }
     }

@@ -111,7 +111,8 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
                           found.functions.digest == inspection.question.known_digest;
     if (error != nullptr) {
         log_at(LogLevel::warning, "node %d, database %s: could not check %s: %s", server.node_number(),
-               server.account().database().c_str(), inspection.question ? "the functions" : "a new connection",
+               server.account().database().c_str(),
+               inspection.question ? "whether functions have changed" : "the state of a new server connection",
                error->message.c_str());
     }
     if (!inspection.question) {

@@ -235,7 +235,7 @@ void Pools::watch_checks(int64_t now_ms) {
         } else if (check.stage == LoginCheck::Stage::logs_in) {
             if (worker_.topology()[lane->node].refuses_logins ||
                 (limit_ms > 0 && now_ms - check.began_ms >= limit_ms)) {
-                check.connection->give_up_login("the server did not answer a login in time");
+                check.connection->give_up_login("server did not respond to a login check in time");
             } else if (now_ms - check.began_ms >= kSlowLoginMs && now_ms - slow_login_ms_ >= kSlowLoginMs) {
                 slow_login_ms_ = now_ms;
                 worker_.report_suspect(lane->node);

@@ -85,7 +85,7 @@ void Pools::lose(int node) {
             continue;
         }
         if (server->state() < ServerConnection::State::idle) {
-            server->give_up_login("the server is not used any more");
+            server->give_up_login("connection attempt canceled because the node is no longer in use");
         } else {
             server->give_up();
         }

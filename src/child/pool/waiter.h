@@ -34,7 +34,7 @@ class Waiter : public Lessee {
     // It waited for a node that is not the one any more: asks again, without losing its time.
     void look_again();
     // It waits no longer: its statement, or its login, fails.
-    void give_up_waiting(std::string_view sqlstate, std::string_view message);
+    void give_up_waiting(const ClientError &error);
     // What was held may go on.
     void on_released();
     // No server connection can be had: `report` is the server's or our own ErrorResponse body.

@@ -58,11 +58,11 @@ std::string describe_refused(uint8_t type, uint8_t said) {
         return std::string("TLS alert ") + SSL_alert_desc_string_long(said);
     }
     if (type == kData) {
-        return "a TLS record cannot be decrypted";
+        return "could not decrypt a TLS record";
     }
     return type == kHandshake && said == kKeyUpdate
-               ? "TLS key update, which takes ssl_ktls = off"
-               : "TLS record of type " + std::to_string(type) + ", which takes ssl_ktls = off";
+               ? "a TLS key update requires ssl_ktls = off"
+               : "a TLS record of type " + std::to_string(type) + " requires ssl_ktls = off";
 }
 
 ssize_t KernelTls::read(std::span<char> room) {
@@ -141,13 +141,14 @@ std::string KernelTls::description() const { return std::string(terms_.view()) +
 
 std::string missing_for_kernel_tls(unsigned long openssl, int refusal) {
     if (openssl < kOpenSslNeeded) {
-        return std::string("it takes OpenSSL 3.5.7 or later, and this is ") + OpenSSL_version(OPENSSL_VERSION_STRING);
+        return std::string("OpenSSL 3.5.7 or later is required, but pgbalancer uses ") +
+               OpenSSL_version(OPENSSL_VERSION_STRING);
     }
     if (refusal == ENOENT) {
-        return "the kernel's module tls is not loaded: modprobe tls, and a line \"tls\" in "
+        return "the kernel module tls is not loaded; run \"modprobe tls\" and add the line \"tls\" to "
                "/etc/modules-load.d/tls.conf";
     }
-    return refusal == ENOTCONN ? std::string() : std::string("the kernel refuses it: ") + strerror(refusal);
+    return refusal == ENOTCONN ? std::string() : std::string("could not enable kernel TLS: ") + strerror(refusal);
 }
 
 std::string kernel_tls_obstacle(const Config &config) {
@@ -157,7 +158,8 @@ std::string kernel_tls_obstacle(const Config &config) {
     const UniqueFd probe(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     const int refusal = setsockopt(probe.get(), SOL_TCP, TCP_ULP, "tls", sizeof "tls") == 0 ? 0 : errno;
     const std::string missing = missing_for_kernel_tls(OpenSSL_version_num(), refusal);
-    return missing.empty() ? missing : "ssl_ktls: clients are encrypted by OpenSSL, not by the kernel: " + missing;
+    return missing.empty() ? missing
+                           : "ssl_ktls: client connections are encrypted by OpenSSL, not by the kernel: " + missing;
 }
 
 } // namespace pgbalancer

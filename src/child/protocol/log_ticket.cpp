@@ -43,10 +43,10 @@ Result<LogTicket> read_ticket(std::string_view text, uint64_t system_identifier)
     ticket.lsn = take_field<uint64_t>(rest);
     // There is one way to write it: what is left over or was cut shows.
     if (!ticket || !same_word(ticket_text(ticket), text) || ticket.system_identifier == 0 || ticket.timeline == 0) {
-        return refused(text, "it is none that SHOW POOL_TICKET has given");
+        return refused(text, "not a value returned by SHOW POOL_TICKET");
     }
     if (system_identifier != 0 && ticket.system_identifier != system_identifier) {
-        return refused(text, "it was given by another cluster, with the system identifier " +
+        return refused(text, "issued by another cluster, with system identifier " +
                                  std::to_string(ticket.system_identifier) + " instead of " +
                                  std::to_string(system_identifier));
     }

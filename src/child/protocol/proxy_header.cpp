@@ -42,13 +42,13 @@ Result<ProxyHeader> read_line(std::string_view line, size_t size) {
         return ProxyHeader{.size = size, .client = {}};
     }
     if (words[0] != "TCP4" && words[0] != "TCP6") {
-        return invalid("it is about neither TCP4 nor TCP6");
+        return invalid("protocol is neither TCP4 nor TCP6");
     }
     const bool six = words[0] == "TCP6";
     const auto source = read_address(words[1], six);
     const auto source_port = read_port(words[3]);
     if (!source || !source_port || !read_address(words[2], six) || !read_port(words[4])) {
-        return invalid("its addresses and ports are none");
+        return invalid("invalid address or port");
     }
     return ProxyHeader{.size = size, .client = PeerSocket{.address = *source, .port = *source_port}};
 }
@@ -57,13 +57,13 @@ Result<ProxyHeader> read_text(std::string_view bytes) {
     const std::string_view seen = bytes.substr(0, kMaxTextBytes);
     const auto end = static_cast<size_t>(std::ranges::find_if(seen, [](char c) { return c < ' '; }) - seen.begin());
     if (end + 2 > kMaxTextBytes) {
-        return invalid("its line does not end");
+        return invalid("line is too long");
     }
     if (end == seen.size() || (end + 1 == seen.size() && seen[end] == '\r')) {
         return ProxyHeader{};
     }
     if (seen.substr(end, 2) != "\r\n") {
-        return invalid("its line does not end as it should");
+        return invalid("line does not end with CR LF");
     }
     return read_line(seen.substr(kTextBegin.size(), end - kTextBegin.size()), end + 2);
 }
@@ -106,7 +106,7 @@ Result<ProxyHeader> read_binary(std::string_view bytes) {
         return invalid("unknown protocol or address family");
     }
     if (size > kMaxProxyHeaderBytes) {
-        return invalid("it is longer than " + std::to_string(kMaxProxyHeaderBytes) + " bytes");
+        return invalid("longer than " + std::to_string(kMaxProxyHeaderBytes) + " bytes");
     }
     if (bytes.size() < size) {
         return ProxyHeader{};
@@ -119,7 +119,7 @@ Result<ProxyHeader> read_binary(std::string_view bytes) {
     }
     const std::string_view addresses = bytes.substr(kBinaryBytes, size - kBinaryBytes);
     if (addresses.size() < (protocol == kTcp4 ? kTcp4Bytes : kTcp6Bytes)) {
-        return invalid("it is too short for its addresses");
+        return invalid("too short for its addresses");
     }
     header.client = protocol == kTcp4 ? read_tcp4(addresses) : read_tcp6(addresses);
     return header;

@@ -28,7 +28,7 @@ Result<std::shared_ptr<SocketRing>> SocketRing::make() {
     }
     if (!can_send_and_receive(*ring)) {
         io_uring_queue_exit(ring.get());
-        return Error{.message = "the kernel does not offer it for sockets", .sqlstate = {}};
+        return Error{.message = "the kernel does not support io_uring for sockets", .sqlstate = {}};
     }
     return std::shared_ptr<SocketRing>(new SocketRing(std::move(ring)));
 }

@@ -43,7 +43,7 @@ using FirstPacket = std::variant<EncryptionRequest, CancelRequest, StartupMessag
 // somebody is there send such things, and drivers that have changed their mind a Terminate.
 
 // The message where somebody begins as only trusted proxies may.
-inline constexpr std::string_view kProxyHeader = "a PROXY protocol header";
+inline constexpr std::string_view kProxyHeader = "received a PROXY protocol header";
 
 // Length of the packet beginning at `bytes` (at least 4 of them), checked; includes itself.
 Result<uint32_t> startup_length(std::string_view bytes);

@@ -28,7 +28,7 @@ std::string set_list(SSL_CTX *context, SetList set, const char *name, const std:
     const auto trial = make_tls_context();
     const bool usable = list.empty() || (trial && set(trial->get(), list.c_str()) == 1);
     if (!usable) {
-        errors.push_back(std::string(name) + ": \"" + list + "\" is of no use (" + tls_problem() + ")");
+        errors.push_back(std::string(name) + ": \"" + list + "\" is not a valid value (" + tls_problem() + ")");
     }
     const std::string &chosen = usable ? list : former;
     if (!chosen.empty()) {
@@ -47,7 +47,7 @@ Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &p
     const CHandle<BIO, BIO_free_all> reader(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
     CHandle<EVP_PKEY, EVP_PKEY_free> parameters(PEM_read_bio_Parameters(reader.get(), nullptr));
     if (!parameters) {
-        return Error{.message = path + ": no DH parameters to use (" + tls_problem() + ")", .sqlstate = {}};
+        return Error{.message = path + ": could not load DH parameters (" + tls_problem() + ")", .sqlstate = {}};
     }
     return parameters;
 }
@@ -124,7 +124,7 @@ TlsContext context_with_certificate(const Config &config, const TlsAcceptor &for
     if (expires_s > now_s || former.expires_s() <= now_s) {
         return std::move(*context);
     }
-    errors.push_back(config.ssl_cert + ": an expired certificate does not take the place of one that is still valid");
+    errors.push_back(config.ssl_cert + ": the new certificate has expired; the previous certificate stays in use");
     auto kept = make_tls_context();
     return kept && copy_identity(**kept, *former.context()) ? std::move(*kept) : nullptr;
 }
@@ -218,7 +218,7 @@ void TlsAcceptor::set_dh_parameters(const std::string &path, const TlsAcceptor &
         dh_parameters_ = std::move(*read);
         return;
     }
-    errors.push_back(read ? path + ": no DH parameters to use (" + tls_problem() + ")" : read.error().message);
+    errors.push_back(read ? path + ": could not load DH parameters (" + tls_problem() + ")" : read.error().message);
     if (former.dh_parameters_ && use_dh_parameters(context_.get(), former.dh_parameters_.get())) {
         dh_parameters_.reset(EVP_PKEY_dup(former.dh_parameters_.get()));
     }
@@ -231,14 +231,15 @@ void TlsAcceptor::judge_certificate(const std::string &path, std::vector<std::st
     expires_s_ = seconds_of(X509_get0_notAfter(certificate));
     const int64_t now_s = time(nullptr);
     if (expires_s_ <= now_s) {
-        warnings.push_back(path + ": the certificate has expired on " + utc_time(expires_s_ * 1000000));
+        warnings.push_back(path + ": the certificate expired on " + utc_time(expires_s_ * 1000000));
     } else if (begins_s_ > now_s) {
         warnings.push_back(path + ": the certificate is not valid yet");
     }
     const EVP_PKEY *key = SSL_CTX_get0_privatekey(context_.get());
     if (EVP_PKEY_is_a(key, "RSA") == 1 && EVP_PKEY_get_bits(key) > kSlowRsaBits) {
-        warnings.push_back(path + ": an RSA key of " + std::to_string(EVP_PKEY_get_bits(key)) +
-                           " bits takes milliseconds for each login; P-256 takes a twentieth of that");
+        warnings.push_back(
+            path + ": an RSA key of " + std::to_string(EVP_PKEY_get_bits(key)) +
+            " bits costs milliseconds of CPU time per login; an ECDSA P-256 key is about 20 times faster");
     }
 }
 

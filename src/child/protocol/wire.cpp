@@ -72,6 +72,10 @@ void append_error(std::string &out, std::string_view severity, std::string_view 
     append_report(out, 'E', severity, sqlstate, message, detail, hint);
 }
 
+void append_error(std::string &out, std::string_view severity, const ClientError &error) {
+    append_error(out, severity, error.sqlstate, error.message, error.detail, error.hint);
+}
+
 void append_notice(std::string &out, std::string_view severity, std::string_view sqlstate, std::string_view message) {
     append_report(out, 'N', severity, sqlstate, message, {}, {});
 }

@@ -174,8 +174,18 @@ struct ServerReport {
 };
 ServerReport read_report(std::string_view body);
 
+// An error that pgbalancer itself reports to a client. As in PostgreSQL, the message says what failed, the detail says
+// why, and the hint says what to do. Detail and hint are whole sentences, or empty.
+struct ClientError {
+    std::string sqlstate;
+    std::string message;
+    std::string detail = {};
+    std::string hint = {};
+};
+
 void append_error(std::string &out, std::string_view severity, std::string_view sqlstate, std::string_view message,
                   std::string_view detail = {}, std::string_view hint = {});
+void append_error(std::string &out, std::string_view severity, const ClientError &error);
 void append_notice(std::string &out, std::string_view severity, std::string_view sqlstate, std::string_view message);
 // The server's own ErrorResponse body with another severity: what a client must see when the error ends its session
 // although it did not end the server's, or the other way round.

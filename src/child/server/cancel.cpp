@@ -31,11 +31,11 @@ bool CancelCourier::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorR
     }
     UniqueFd fd(socket(storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
     if (!fd) {
-        log_at(LogLevel::warning, "cancel request not forwarded: no socket");
+        log_at(LogLevel::warning, "could not forward a cancel request: could not create a socket");
         return false;
     }
     if (connect(fd.get(), reinterpret_cast<const sockaddr *>(&storage), size) != 0 && errno != EINPROGRESS) {
-        log_at(LogLevel::warning, "cancel request not forwarded: could not connect to the server");
+        log_at(LogLevel::warning, "could not forward a cancel request: could not connect to the server");
         return false;
     }
     Errand &errand = errands_.emplace_back();
@@ -89,7 +89,7 @@ void CancelCourier::Errand::encrypt() {
     case TlsOpening::Step::lost:
     case TlsOpening::Step::failed: break;
     }
-    log_at(LogLevel::warning, "cancel request not forwarded: %s", encryption->problem().c_str());
+    log_at(LogLevel::warning, "could not forward a cancel request: %s", encryption->problem().c_str());
     courier->finish(*this);
 }
 

@@ -27,7 +27,8 @@ void Departures::add(int slot, const Process &process, UniqueFd fd) {
     place->fd = std::move(fd);
     count_++;
     log_at(LogLevel::debug, "node %d: server process %u %s", process.node, process.pid,
-           process.cancelled ? "is cancelled, as nobody waits for it" : "goes on, though nobody waits for it");
+           process.cancelled ? "is canceled because its client has disconnected"
+                             : "keeps running although its client has disconnected");
     if (process.cancelled) {
         cancel(*place);
     }

@@ -95,7 +95,7 @@ class Lessee : public Endpoint {
     void on_server_ending();
     void on_server_closed(ServerConnection &server, std::string_view why);
     // Ends the session: an ErrorResponse with severity FATAL, then close.
-    void end(std::string_view sqlstate, std::string_view message);
+    void end(const ClientError &error);
 
   protected:
     Lessee(uint32_t index, uint64_t identity, const ParameterSetRef &no_settings)

@@ -56,7 +56,7 @@ LoginToServer::Outcome LoginToServer::take(char type, std::string_view body, std
     case 'E': return Outcome::refused;
     case 'N':
     case 'v': return Outcome::go_on;
-    case 'Z': return lacks_proof() ? violate("login finished without a proof of the server") : Outcome::done;
+    case 'Z': return lacks_proof() ? violate("login finished before the server proved its identity") : Outcome::done;
     default: return violate("unexpected message during login");
     }
 }
@@ -71,7 +71,7 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
     const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
     const bool have_key = verifier != nullptr && keys_.client_key(*verifier) != nullptr;
     const auto able = [&](ServerAuthRequest request) {
-        const Status decision = decide_server_auth(request, user_, secret, have_key);
+        const Status decision = decide_server_auth(request, secret, have_key);
         if (!decision) {
             (void)fail(decision.error().message, "28000");
         }
@@ -79,7 +79,9 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
     };
     MessageWriter w(answer);
     switch (code) {
-    case kAuthOk: return lacks_proof() ? violate("AuthenticationOk without a proof of the server") : Outcome::go_on;
+    case kAuthOk:
+        return lacks_proof() ? violate("AuthenticationOk received before the server proved its identity")
+                             : Outcome::go_on;
     case kAuthCleartextPassword:
         if (!able(ServerAuthRequest::cleartext_password)) {
             return Outcome::failed;
@@ -111,7 +113,7 @@ LoginToServer::Outcome LoginToServer::on_authentication(std::string_view body, s
         [[fallthrough]];
     case kAuthSaslContinue:
     case kAuthSaslFinal: return on_sasl(code, fields.rest(), answer);
-    default: return fail("server asks for an authentication method that is not supported", "28000");
+    default: return fail("the server asks for an authentication method that is not supported", "28000");
     }
 }
 

@@ -64,7 +64,7 @@ void OwedReplies::confirm(uint32_t note, ClientStatements *client) {
 
 OwedReplies::Violation OwedReplies::describe(char type, std::string_view body, ClientStatements *client) {
     if (expected_.empty()) {
-        return "description of nothing";
+        return "description received while no request was pending";
     }
     const Expectation described = expected_.front();
     if (described.reply == Reply::describe_portal && type != 't') {
@@ -120,7 +120,7 @@ OwedReplies::Violation OwedReplies::end_statement(std::string_view tag) {
         return nullptr;
     }
     if (expected_.empty() || expected_.front().reply != Reply::query) {
-        return "completion of nothing";
+        return "command completion received while no statement was pending";
     }
     completed_++;
     return nullptr;

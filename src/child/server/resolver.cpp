@@ -103,7 +103,7 @@ void Resolver::resolve(const std::string &host, uint16_t port, ServerConnection 
     }
     evdns_base *dns = names_.current();
     if (dns == nullptr) {
-        asker.on_resolved(nullptr, "no resolver for host name " + host);
+        asker.on_resolved(nullptr, "no DNS resolver is available for host name " + host);
         return;
     }
     evutil_addrinfo hints{};

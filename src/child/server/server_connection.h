@@ -286,7 +286,9 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void on_password(short what);
     bool try_another_password(std::string_view sqlstate, std::string_view refusal);
     size_t process_login(std::string_view data);
-    void fail_login(const std::string &message, std::string_view sqlstate);
+    // `cause` follows the message in the log, and is the detail for the client.
+    void fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause = {},
+                    std::string_view hint = {});
     void login_refused(std::string_view report);
     void logged_in();
 

@@ -27,6 +27,14 @@ bool is_startup_field(std::string_view name) {
            name.starts_with("_pq_.");
 }
 
+std::string as_sentence(std::string text) {
+    if (!text.empty()) {
+        text.front() = static_cast<char>(::toupper(static_cast<unsigned char>(text.front())));
+        text += '.';
+    }
+    return text;
+}
+
 } // namespace
 
 void ServerConnection::begin_opening(const NodeSnapshot &node) {
@@ -186,7 +194,9 @@ void ServerConnection::start_connect(const ResolvedAddress &address) {
 void ServerConnection::on_connected() {
     const bool network = address_.family() != AF_UNIX;
     if (network && opening_->connector == nullptr) {
-        fail_login("no connection, as a file that backend_ssl parameters name cannot be used", "F0000");
+        fail_login("could not set up SSL for the server connection", "F0000",
+                   "a file named in a backend_ssl parameter could not be loaded",
+                   "Run \"pgbalancer check\" to find the file.");
     } else if (network && opening_->encrypts) {
         state_ = State::encrypting;
         opening_->encryption = std::make_unique<TlsOpening>(*opening_->connector, fd_.get());
@@ -237,17 +247,19 @@ bool ServerConnection::try_otherwise(std::string_view refusal) {
 
 void ServerConnection::give_up_login(const char *why) {
     if (state_ < State::idle && opening_->asking.armed()) {
-        fail_login("password_command has not ended within connect_timeout", "28000");
+        fail_login("password_command did not finish within connect_timeout", "28000");
     } else if (state_ < State::idle) {
         fail_login(why, "08001");
     }
 }
 
-void ServerConnection::fail_login(const std::string &message, std::string_view sqlstate) {
-    log_at(LogLevel::warning, "node %d (%s:%u), database %s, user %s: %s", node_number(), node_host_.c_str(),
-           node_port_, account_.database().c_str(), account_.user().c_str(), message.c_str());
+void ServerConnection::fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause,
+                                  std::string_view hint) {
+    log_at(LogLevel::warning, "node %d (%s:%u), database %s, user %s: %s%s%s", node_number(), node_host_.c_str(),
+           node_port_, account_.database().c_str(), account_.user().c_str(), message.c_str(), cause.empty() ? "" : ": ",
+           cause.c_str());
     std::string report;
-    append_error(report, "FATAL", sqlstate, message);
+    append_error(report, "FATAL", sqlstate, message, as_sentence(cause), hint);
     // Only what the network said puts the node under suspicion: a secret we lack is our own trouble.
     const bool unreachable = sqlstate == "08001" || sqlstate == "08006";
     if (unreachable) {
@@ -258,7 +270,7 @@ void ServerConnection::fail_login(const std::string &message, std::string_view s
 
 void ServerConnection::login_refused(std::string_view report) {
     const ServerReport said = read_report(report);
-    log_at(LogLevel::warning, "node %d (%s:%u), database %s, user %s: server says: %.*s", node_number(),
+    log_at(LogLevel::warning, "node %d (%s:%u), database %s, user %s: server refused the login: %.*s", node_number(),
            node_host_.c_str(), node_port_, account_.database().c_str(), account_.user().c_str(),
            static_cast<int>(said.message.size()), said.message.data());
     lender_.on_open_failed(*this, report, false);
@@ -269,7 +281,7 @@ size_t ServerConnection::process_login(std::string_view data) {
     while (state_ == State::authenticating && data.size() - pos >= kHeaderBytes) {
         const MessageHeader header = read_header(data.data() + pos);
         if (header.length < 4 || header.length > kMaxLoginMessageBytes) {
-            protocol_violation("impossible message length during login");
+            protocol_violation("invalid message length during login");
             return pos;
         }
         if (data.size() - pos < header.total()) {
@@ -299,7 +311,9 @@ size_t ServerConnection::process_login(std::string_view data) {
         }
         case LoginToServer::Outcome::failed: {
             const Error &why = opening_->login.failure();
-            fail_login(why.message, why.sqlstate);
+            fail_login(
+                "could not log in to the server as user \"" + account_.user() + "\"", why.sqlstate, why.message,
+                "Check the user's password in pool_passwd, and the authentication method in the server's pg_hba.conf.");
             return pos;
         }
         case LoginToServer::Outcome::violation:

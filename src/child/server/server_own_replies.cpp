@@ -123,8 +123,8 @@ void ServerConnection::on_facts(bool failed) {
     if (failed) {
         known.abandon_facts();
         known.retry_ms = worker_.now_ms() + 1000;
-        log_at(LogLevel::warning, "database %s: catalog facts could not be read: %s", account_.database().c_str(),
-               own_answer_.error().message.c_str());
+        log_at(LogLevel::warning, "database %s: could not read the system catalogs for routing: %s",
+               account_.database().c_str(), own_answer_.error().message.c_str());
     } else {
         const std::string before(known.facts.function_of_all());
         known.finish_facts(worker_.now_ms());

@@ -47,7 +47,7 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
         release_held();
         return false;
     }
-    log_at(LogLevel::debug, "node %d: a read is run again on the primary: %.*s", node_number(),
+    log_at(LogLevel::debug, "node %d: retrying a read on the primary after this error: %.*s", node_number(),
            static_cast<int>(report.message.size()), report.message.data());
     guard_->refuse(ours ? Refusal::passing : refusal);
     return true;

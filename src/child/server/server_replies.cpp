@@ -82,7 +82,7 @@ size_t ServerConnection::take_message(std::string_view data) {
     }
     const MessageHeader header = read_header(data.data());
     if (header.length < 4 || header.length > kMaxMessageLength) {
-        protocol_violation("impossible message length");
+        protocol_violation("invalid message length");
         return 0;
     }
     const bool whole = data.size() >= header.total();
@@ -134,12 +134,15 @@ size_t ServerConnection::take_message(std::string_view data) {
 
 size_t ServerConnection::let_pass(MessageHeader header, std::string_view data, bool for_client) {
     if (expected().empty() && !is_news(header.type)) {
-        protocol_violation("data that nobody asked for");
+        protocol_violation("data received while no request was pending");
         return 0;
     }
     if (for_client && header.type == 'D' && header.length > lessee_->most_row_bytes()) {
         forward_rest_ = false;
-        lessee_->end("54000", "a row is larger than pgbalancer.max_row_size");
+        lessee_->end({"54000",
+                      "a row is larger than pgbalancer.max_row_size",
+                      {},
+                      "Select fewer or shorter columns, or raise pgbalancer.max_row_size."});
         return 0;
     }
     unanswered_ = unanswered_ && (!for_client || is_news(header.type));
@@ -313,8 +316,8 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
         return on_last_words(report, body);
     }
     if (expected().empty()) {
-        log_at(LogLevel::warning, "node %d: error out of the blue from server process %u: %.*s", node_number(),
-               server_pid_, static_cast<int>(report.message.size()), report.message.data());
+        log_at(LogLevel::warning, "node %d: server process %u sent an error while no request was pending: %.*s",
+               node_number(), server_pid_, static_cast<int>(report.message.size()), report.message.data());
         return for_client;
     }
     const Expectation failed = fail_first();
@@ -355,7 +358,7 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
     bump(report.severity == "PANIC" ? counters.panics : counters.fatals);
     const bool outlived = report.goes_down() && lessee_->outlives_server();
     if (outlived) {
-        log_at(LogLevel::info, "node %d: server process %u says: %.*s", node_number(), server_pid_,
+        log_at(LogLevel::info, "node %d: server process %u is exiting: %.*s", node_number(), server_pid_,
                static_cast<int>(report.message.size()), report.message.data());
     }
     if (outlived && report.sqlstate == "57P01") {

@@ -16,27 +16,37 @@ constexpr int64_t kPatienceMs = 1000;
 constexpr size_t kLooks = 64;
 
 // What the client wants has not been read, but this answers anything, a request for encryption too.
-void refuse_unheard(const UniqueFd &fd, const std::string &message) {
+void refuse_unheard(const UniqueFd &fd, const ClientError &error) {
     char unread[1024]; // would turn the close into a reset, which can overtake the message
     (void)recv(fd.get(), unread, sizeof unread, MSG_DONTWAIT);
     std::string out;
-    append_error(out, "FATAL", "53300", message);
+    append_error(out, "FATAL", error);
     (void)send(fd.get(), out.data(), out.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
     shutdown(fd.get(), SHUT_WR);
 }
 
+ClientError too_many_logins() {
+    return {"53300", "sorry, too many clients are logging in already",
+            "pgbalancer has reached max_login_connections or max_client_conn.", "Try again later."};
+}
+
 } // namespace
+
+ClientError too_many_clients() {
+    return {"53300", "sorry, too many clients already", "pgbalancer has reached max_client_conn.",
+            "Close unused connections, or raise max_client_conn."};
+}
 
 void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
     bump(counters().connections);
     const bool proxied = this->proxied().trusts(address); // whose limits count is not known yet
-    std::string full = proxied ? std::string() : too_many_from(address);
-    if (full.empty() && !has_room_at_door()) {
-        full = "sorry, too many clients are logging in already";
+    std::optional<ClientError> full = proxied ? std::nullopt : too_many_from(address);
+    if (!full && !has_room_at_door()) {
+        full = too_many_logins();
     }
-    const auto index = full.empty() ? find_place() : std::nullopt;
+    const auto index = !full ? find_place() : std::nullopt;
     if (!index) {
-        refuse_unheard(fd, full.empty() ? "sorry, too many clients already" : full);
+        refuse_unheard(fd, full ? *full : too_many_clients());
         bump(counters().disconnections);
         return;
     }
@@ -56,13 +66,14 @@ std::unique_ptr<Login> ServingWorker::make_login(const PeerAddress &address, boo
     return login;
 }
 
-std::string ServingWorker::too_many_from(const PeerAddress &address) {
+std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &address) {
     const int most = config().max_login_connections_per_address;
     if (most == 0 || clients_at_door(shared(), address) < static_cast<uint64_t>(most)) {
-        return {};
+        return std::nullopt;
     }
     note_refusal("max_login_connections_per_address", address);
-    return "too many connections from " + address.text() + " are logging in";
+    return ClientError{"53300", "too many connections from " + address.text() + " are logging in",
+                       "The address has reached pgbalancer's max_login_connections_per_address.", "Try again later."};
 }
 
 bool ServingWorker::is_door_full() {
@@ -89,7 +100,7 @@ bool ServingWorker::relieve_door(bool counted) {
         if (session != nullptr && session->is_stranger() && now_ms() - session->came_ms() >= kPatienceMs &&
             (!counted || session->is_authenticating())) {
             note_refusal(counted ? "max_client_conn" : "max_login_connections", PeerAddress());
-            session->end("53300", "sorry, too many clients are logging in already");
+            session->end(too_many_logins());
             return true;
         }
     }
@@ -99,9 +110,8 @@ bool ServingWorker::relieve_door(bool counted) {
 void ServingWorker::note_refusal(const char *limit, const PeerAddress &address) {
     bump(counters().door_refusals);
     if (refusals_.allow()) {
-        log_at(LogLevel::warning, "%s: clients that are logging in are sent away%s%s (%lu so far)", limit,
-               address.is_local_socket() ? "" : ", now one from ",
-               address.is_local_socket() ? "" : address.text().c_str(),
+        log_at(LogLevel::warning, "%s reached: refused a client%s%s before login (%lu refused so far)", limit,
+               address.is_local_socket() ? "" : " from ", address.is_local_socket() ? "" : address.text().c_str(),
                counters().door_refusals.load(std::memory_order_relaxed));
     }
 }

@@ -92,7 +92,7 @@ bool ServingWorker::pass_cancel(CancelBody request) {
     if (owner->worker == index()) {
         on_cancel_message(request);
     } else if (!control().send_body(ControlType::cancel, request)) {
-        log_at(LogLevel::warning, "a cancel request could not be passed on");
+        log_at(LogLevel::warning, "could not forward a cancel request to another worker");
         on_cancel_done(request.sender);
     }
     return true;

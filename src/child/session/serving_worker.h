@@ -37,8 +37,8 @@ class ServingWorker : public Worker {
 
     // -- At the door (admission.cpp).
     void add_client(UniqueFd fd, const PeerAddress &address);
-    // Why one more may not log in from there now; empty: he may.
-    std::string too_many_from(const PeerAddress &address);
+    // The error if no further client may log in from this address now.
+    std::optional<ClientError> too_many_from(const PeerAddress &address);
     // One more gets in only if somebody who is logging in goes, of whichever worker.
     bool is_full();
     // Somebody who takes his time to log in has to go. `counted`: one who has a place of max_client_conn. False: there
@@ -146,5 +146,8 @@ class ServingWorker : public Worker {
     bool wants_offers_ = false;
     bool draining_ = false;
 };
+
+// The error of a client that exceeds max_client_conn.
+ClientError too_many_clients();
 
 } // namespace pgbalancer

@@ -246,7 +246,7 @@ size_t Session::process(std::string_view data) {
         const size_t taken = process_login(data);
         if (phase_ != Phase::ready) {
             if (data.size() - taken > kMaxLoginBytes) {
-                end("08P01", "too much data before authentication");
+                end("08P01", "client sent too much data before authentication");
             }
             return taken;
         }
@@ -387,8 +387,12 @@ void Session::close() {
 }
 
 void Session::end(std::string_view sqlstate, std::string_view message) {
+    end({std::string(sqlstate), std::string(message)});
+}
+
+void Session::end(const ClientError &error) {
     std::string out;
-    append_error(out, "FATAL", sqlstate, message);
+    append_error(out, "FATAL", error);
     end_with(out);
 }
 
@@ -434,7 +438,7 @@ void Session::protocol_violation(std::string_view message) { end("08P01", messag
 bool Session::cancel(const CancelSender &sender) {
     bump(worker_.counters().cancels);
     if (is_kept_waiting() && phase_ == Phase::ready) {
-        give_up_waiting("57014", "canceling statement due to user request");
+        give_up_waiting({"57014", "canceling statement due to user request"});
         return false;
     }
     if (lease_.exchange.held_ready() != 0) {

@@ -100,6 +100,7 @@ class Session final : public Waiter {
     void start_proxied();
     // Ends the session: an ErrorResponse with severity FATAL, then close.
     void end(std::string_view sqlstate, std::string_view message);
+    void end(const ClientError &error);
     void end_with(std::string_view messages);
     void close();
     // Cancel request: forwarded, or answered here when the session only waits. True: it is on its way to a server, and
@@ -147,7 +148,7 @@ class Session final : public Waiter {
     size_t buffered_bytes() const { return intake_.size(); }
     void on_lease(ServerConnection &server);
     void look_again();
-    void give_up_waiting(std::string_view sqlstate, std::string_view message);
+    void give_up_waiting(ClientError error);
     void on_released() { resume(Wait::hold); }
     void on_lease_failed(std::string_view report_body);
     bool asks_numbers() const { return asks_numbers_ || asks_sequences(); }
@@ -357,8 +358,8 @@ class Session final : public Waiter {
     void send_deferred_begin();
     void fail_on_server();
     bool look_at_refused(MessageHeader header, std::string_view data);
-    bool refuse_transaction(bool more, std::string_view sqlstate, std::string_view message);
-    void fail_locally(std::string_view sqlstate, std::string_view message);
+    bool refuse_transaction(bool more, const ClientError &error);
+    void fail_locally(const ClientError &error);
 
     // session_settings.cpp: the settings that are pgbalancer's own, and the ticket of the last commit
     enum class OwnOutcome : uint8_t { done, failed, waits };

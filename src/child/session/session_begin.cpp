@@ -136,20 +136,20 @@ bool Session::look_at_refused(MessageHeader header, std::string_view data) {
 
 // A transaction that could not begin counts as a failed one: what the client has sent behind it is meant for it. One
 // that is tied to its server connection cannot have such; it ends where there is `more`. False: it has ended.
-bool Session::refuse_transaction(bool more, std::string_view sqlstate, std::string_view message) {
+bool Session::refuse_transaction(bool more, const ClientError &error) {
     if (server_ == nullptr) {
         virtual_.fail_here();
     } else if (more) {
-        end(sqlstate, message);
+        end(error);
         return false;
     }
     return true;
 }
 
 // An error of ours in the place of the server's, while the session waits for a server connection.
-void Session::fail_locally(std::string_view sqlstate, std::string_view message) {
+void Session::fail_locally(const ClientError &error) {
     if (phase_ != Phase::ready || intake_.empty()) {
-        end(sqlstate, message);
+        end(error);
         return;
     }
     bump(worker_.counters().errors);
@@ -160,16 +160,16 @@ void Session::fail_locally(std::string_view sqlstate, std::string_view message) 
         virtual_.fail_here();
     }
     std::string out;
-    append_error(out, "ERROR", sqlstate, message);
+    append_error(out, "ERROR", error);
     const MessageHeader header = read_header(intake_.kept().data());
     if (header.type == 'Q' && virtual_.none()) {
         if (intake_.size() < header.total()) {
-            end(sqlstate, message); // what the rest of a long text would do cannot be told
+            end(error); // what the rest of a long text would do cannot be told
             return;
         }
         const std::string_view text = until_nul(intake_.kept().substr(kHeaderBytes, header.body()));
         if (worker_.statements().classify(text, lex_rules())->what().opens_transaction &&
-            !refuse_transaction(intake_.size() > header.total(), sqlstate, message)) {
+            !refuse_transaction(intake_.size() > header.total(), error)) {
             return;
         }
     }

@@ -33,7 +33,7 @@ int Session::wanted_node() const {
     return standby >= 0 ? standby : worker_.pools().primary();
 }
 
-void Session::give_up_waiting(std::string_view sqlstate, std::string_view message) {
+void Session::give_up_waiting(ClientError error) {
     if (phase_ != Phase::ready && phase_ != Phase::login) {
         return;
     }
@@ -42,9 +42,11 @@ void Session::give_up_waiting(std::string_view sqlstate, std::string_view messag
     }
     intake_.over(Wait::lease);
     intake_.over(Wait::hold);
-    // It may name a database or a host. Before the login is complete, PostgreSQL converts nothing either.
-    fail_locally(sqlstate, phase_ == Phase::ready ? in_client_encoding(message, settings_.client_encoding())
-                                                  : std::string(message));
+    // The detail may name a database or a host. Before the login is complete, PostgreSQL converts nothing either.
+    if (phase_ == Phase::ready) {
+        error.detail = in_client_encoding(error.detail, settings_.client_encoding());
+    }
+    fail_locally(error);
 }
 
 bool Session::leaves_unknown_state() const {

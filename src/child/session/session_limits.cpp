@@ -71,7 +71,9 @@ void Session::check_limits(int64_t now_ms) {
         if (is_kept_waiting()) {
             limit_waiting(now_ms);
         } else if (server_ != nullptr && is_over(now_ms, waiting_since_ms_, config.query_wait_timeout)) {
-            end("08006", "the server does not answer"); // to the settings the client asked for
+            end({"08006", "server did not respond during login",
+                 "The server did not apply the session's settings within query_wait_timeout.",
+                 "Check the server's load, and connect again."});
         }
         break;
     case Phase::ready:
@@ -107,16 +109,23 @@ void Session::limit_waiting(int64_t now_ms) {
     }
     const Config &config = worker_.config();
     const Pools &pools = worker_.pools();
-    const auto too_long = [&](int64_t since_ms, std::chrono::milliseconds limit) {
+    const int64_t away = pools.away_since_ms(server_ != nullptr ? server_->node() : wanted_node());
+    const int64_t since_ms = std::max(waiting_since_ms_, away != 0 ? away : pools.back_since_ms());
+    const auto too_long = [&](std::chrono::milliseconds limit) {
         return is_over(now_ms, since_ms, limit) || now_ms - since_ms >= wishes().most_wait_ms;
     };
-    const int64_t away = pools.away_since_ms(server_ != nullptr ? server_->node() : wanted_node());
+    const auto expired = [&](const char *limit) {
+        const bool own = now_ms - since_ms >= wishes().most_wait_ms;
+        return std::string("The session waited as long as ") + (own ? "pgbalancer.max_wait" : limit) + " allows.";
+    };
     if (away != 0) {
-        if (too_long(std::max(waiting_since_ms_, away), config.failover_hold_timeout)) {
-            give_up_waiting("57P03", "failover_hold_timeout: " + pools.why_away());
+        if (too_long(config.failover_hold_timeout)) {
+            give_up_waiting(pools.why_away(expired("failover_hold_timeout")));
         }
-    } else if (too_long(std::max(waiting_since_ms_, pools.back_since_ms()), config.query_wait_timeout)) {
-        give_up_waiting("53300", "query_wait_timeout: no server connection became free in time");
+    } else if (too_long(config.query_wait_timeout)) {
+        give_up_waiting({"53300", "timed out waiting for a free server connection", expired("query_wait_timeout"),
+                         "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or "
+                         "raise max_pool."});
     }
 }
 
@@ -134,7 +143,7 @@ void Session::limit_silence(int64_t now_ms) {
             end("57P05", "terminating connection due to idle-session timeout");
         }
     } else if (server_ != nullptr && lasts(kMissedAfter) && has_vanished()) {
-        log_at(LogLevel::info, "session %u: its client has gone while a statement was under way", index_);
+        log_at(LogLevel::info, "session %u: client disconnected while a statement was running", index_);
         close();
     } else if (in_open_batch() && lasts(kFlushAfter)) {
         flush_open_batch();

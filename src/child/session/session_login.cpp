@@ -136,7 +136,7 @@ void Session::begin_authentication() {
     }
     const Pools &pools = worker_.pools();
     if ((pools.isolated() && login_->startup().replication) || (pools.cut_off() && !worker_.topology().any_standby())) {
-        end("57P03", worker_.pools().why_away()); // drivers that know of several hosts try the next
+        end(worker_.pools().why_away()); // drivers that know of several hosts try the next
         return;
     }
     if (!take_place()) {
@@ -164,7 +164,7 @@ void Session::on_fetched(const FetchedSecret &answer) {
         return;
     }
     if (answer.no_server) {
-        end("57P03", worker_.pools().why_away()); // drivers that know of several hosts try the next
+        end(worker_.pools().why_away()); // drivers that know of several hosts try the next
         return;
     }
     std::string out;
@@ -198,7 +198,8 @@ void Session::on_looked_up(const std::string *host_name) {
 void Session::check_password() {
     intake_.await(Wait::exchange);
     if (!worker_.checks().ask(login_->question(), index_, identity())) {
-        end("53300", "too many logins wait for their passwords to be checked");
+        end({"53300", "too many logins are waiting for a password check",
+             "The LDAP server or PAM service is slow or does not respond.", "Try again later."});
     }
 }
 
@@ -224,7 +225,7 @@ bool Session::take_place() {
     // Those that only begin to log in keep nobody out.
     if (!registration_.take_place(kAllClients, most) &&
         !(worker_.relieve_door(true) && registration_.take_place(kAllClients, most))) {
-        end("53300", "sorry, too many clients already");
+        end(too_many_clients());
         return false;
     }
     return true;
@@ -239,10 +240,13 @@ bool Session::take_own_places() {
         const std::string &name;
         int limit;
         const char *message;
+        const char *detail;
     };
     const Limit limits[] = {
-        {LimitKind::user, startup.user, config.max_user_client_connections, "too many connections for role "},
-        {LimitKind::database, startup.database, config.max_db_client_connections, "too many connections for database "},
+        {LimitKind::user, startup.user, config.max_user_client_connections, "too many connections for role ",
+         "The user has reached pgbalancer's max_user_client_connections."},
+        {LimitKind::database, startup.database, config.max_db_client_connections, "too many connections for database ",
+         "The database has reached pgbalancer's max_db_client_connections."},
     };
     for (const Limit &limit : limits) {
         if (limit.limit == 0) {
@@ -251,10 +255,13 @@ bool Session::take_own_places() {
         const int slot = registration_.take_named_place(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
         if (slot < 0) {
             registration_.give_places_back(); // not when the client has read why
-            end("53300", slot == SharedState::kLimitReached
-                             ? limit.message + ("\"" + limit.name + "\"")
-                             : "max_user_client_connections and max_db_client_connections can count the clients of " +
-                                   std::to_string(kMostLimitedNames) + " users and databases at a time");
+            if (slot == SharedState::kLimitReached) {
+                end({"53300", limit.message + ("\"" + limit.name + "\""), limit.detail});
+            } else {
+                end({"53300", "too many different users and databases are connected",
+                     "With max_user_client_connections or max_db_client_connections, at most " +
+                         std::to_string(kMostLimitedNames) + " users and databases can be connected at a time."});
+            }
             return false;
         }
     }
@@ -288,7 +295,9 @@ void Session::start_replication(const std::string &server_user) {
     w.u8(0).end();
     if (worker_.pools().open_replication(*this, std::move(packet)) == nullptr) {
         pins_ = kNotPinned;
-        end("53300", "no server connection is free for replication");
+        end({"53300", "no server connection is free for replication",
+             "All server connections of this worker are in use, or there is no primary.",
+             "Try again, or raise max_pool."});
         return;
     }
     intake_.await(Wait::lease);

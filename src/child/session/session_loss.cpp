@@ -18,9 +18,6 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr std::string_view kRolledBack = "the server was lost, and the transaction with it";
-constexpr std::string_view kTryAgain = "Nothing of it was committed: it can be run again.";
-
 // A reply that says nothing but that all is well.
 void append_success(std::string &out, Reply reply, std::string_view tag) {
     switch (reply) {
@@ -143,7 +140,8 @@ void Session::on_server_lost(const ServerConnection &server) {
         return;
     }
     const Interrupted was = interrupted(server, owed);
-    log_at(LogLevel::debug, "session %u: its server connection is lost (%d)", index_, static_cast<int>(was.loss));
+    log_at(LogLevel::debug, "session %u: server connection lost (kind of loss: %d)", index_,
+           static_cast<int>(was.loss));
     if (was.loss == Loss::session) {
         end_with_server(was.several);
         return;
@@ -171,12 +169,15 @@ void Session::on_server_lost(const ServerConnection &server) {
 
 // `several`: transactions were under way, and nobody can say what became of which.
 void Session::end_with_server(bool several) {
+    constexpr const char *kMessage = "terminating connection because the server connection was lost";
     if (several) {
-        end("57P01", "terminating connection: the server is lost, with several transactions under way");
+        end({"57P01", kMessage, "Several transactions were in progress, and each may or may not have been committed.",
+             "Reconnect, and check which changes exist before you retry the transactions."});
         return;
     }
     const std::string why = pins_ != kNotPinned ? " (" + std::string(pin_reason_text(pins_)) + ")" : std::string();
-    end("57P01", "terminating connection: the server that held the session's state" + why + " is lost");
+    end({"57P01", kMessage, "The server connection held session state that cannot be restored" + why + ".",
+         "Reconnect. If a transaction was in progress, check whether it was committed."});
 }
 
 // What the client's transaction is from now on.
@@ -227,7 +228,9 @@ void Session::try_elsewhere() {
     const int64_t limit = worker_.config().connect_timeout.count();
     const bool wants = phase_ == Phase::login || !intake_.empty();
     if (wants && limit > 0 && worker_.now_ms() - waiting_since_ms_ >= limit) {
-        fail_locally("08006", "server closed the connection unexpectedly"); // each time
+        fail_locally({"08006", "server closed the connection unexpectedly",
+                      "Every server connection tried within connect_timeout was closed before the statement was sent.",
+                      "See the server's log."});
         return;
     }
     asks_again_ = true;
@@ -249,14 +252,18 @@ void Session::append_loss(std::string &out, Loss loss) {
     bump(worker_.counters().errors);
     switch (loss) {
     case Loss::unknown:
-        append_error(out, "ERROR", "08007", "the server was lost before it said whether it has committed",
-                     "What was sent may have been done or not: look before it is run again.");
+        append_error(out, "ERROR", "08007", "server connection was lost before the commit was confirmed",
+                     "The transaction may or may not have been committed.",
+                     "Check whether the changes exist before you retry the transaction.");
         break;
     case Loss::aborted:
         append_error(out, "ERROR", "25P02",
                      "current transaction is aborted, commands ignored until end of transaction block");
         break;
-    default: append_error(out, "ERROR", "40001", kRolledBack, kTryAgain); break;
+    default:
+        append_error(out, "ERROR", "40001", "transaction was rolled back because the server connection was lost",
+                     "Nothing in the transaction was committed.", "Retry the transaction.");
+        break;
     }
 }
 

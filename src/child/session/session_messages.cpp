@@ -91,8 +91,10 @@ std::optional<size_t> Session::handle_behind_error(MessageHeader header, std::st
     }
     const auto refused = std::move(refused_);
     if (refused && refused->leaves_open() &&
-        !refuse_transaction(data.size() > header.total(), "57P01",
-                            "terminating connection: a transaction could not begin, and more was sent for it")) {
+        !refuse_transaction(data.size() > header.total(),
+                            {"57P01", "terminating connection because a transaction could not begin",
+                             "The client had already sent more statements for that transaction.",
+                             "Reconnect and retry the transaction."})) {
         return 0;
     }
     return virtual_.refuses() ? refuse_in_failed_transaction(header, data) : std::nullopt;

@@ -50,8 +50,8 @@ void Session::take_proxy_header(const ProxyHeader &header) {
     if (const PeerSocket *client = client_behind(login_->address(), header)) {
         worker_.proxied().add(index_, *client);
         login_->came_from(client->address);
-        if (const std::string full = worker_.too_many_from(client->address); !full.empty()) {
-            end("53300", full);
+        if (const auto full = worker_.too_many_from(client->address)) {
+            end(*full);
             return;
         }
         login_->enter(

@@ -147,17 +147,18 @@ Session::Rest Session::rest_of_batch(std::string_view data, size_t pos) {
 // The server is made to fail in the statement's place.
 void Session::refuse_reset() {
     if (pins_ != kNotPinned) {
-        force_error(*server_, "0A000",
-                    "cannot reset settings within a statement while the session is tied to its server connection (" +
-                        std::string(pin_reason_text(pins_)) + ")",
-                    "The server connection was not started with the session's settings, so what follows the reset "
-                    "would see other values.",
-                    "RESET works as a statement of its own.");
+        force_error(*server_, "0A000", "cannot reset settings inside a statement while the session is pinned",
+                    "The session is pinned (" + std::string(pin_reason_text(pins_)) +
+                        ") to a server connection that was opened with other settings. The reset would restore the "
+                        "wrong values.",
+                    "Send RESET as a separate statement.");
         return;
     }
-    force_error(*server_, "40001", "the transaction must be retried on another server connection",
-                "It resets settings, and the server connection it began on was not started with those of the session.",
-                "Retry the transaction: the session uses server connections started with its settings from now on.");
+    force_error(
+        *server_, "40001", "the transaction must be retried on another server connection",
+        "The transaction resets settings, but its server connection was not opened with the session's startup "
+        "settings.",
+        "Retry the transaction. From now on, the session uses server connections that are opened with its settings.");
 }
 
 } // namespace pgbalancer

@@ -207,9 +207,9 @@ std::string_view Session::hint_on(const ServerReport &report) const {
         drawn_->told.empty()) {
         return {};
     }
-    return "A function, view or default learns a number from an earlier transaction only if the role owns the "
-           "sequence, "
-           "or is a member of its owner, and nobody else has drawn from it in a transaction that goes on.";
+    return "Call nextval() in the same transaction. Inside a function, view or default, currval() from an earlier "
+           "transaction is known only if your role owns the sequence, directly or by membership. It is not known while "
+           "another open transaction uses the sequence.";
 }
 
 // Of what it was told, what it has certainly not drawn anew since: better none than former ones.

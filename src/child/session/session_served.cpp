@@ -53,7 +53,7 @@ void Lessee::on_server_ending() { session_of(*this).on_server_ending(); }
 void Lessee::on_server_closed(ServerConnection &server, std::string_view why) {
     session_of(*this).on_server_closed(server, why);
 }
-void Lessee::end(std::string_view sqlstate, std::string_view message) { session_of(*this).end(sqlstate, message); }
+void Lessee::end(const ClientError &error) { session_of(*this).end(error); }
 
 // -- Waiter
 
@@ -64,9 +64,7 @@ size_t Waiter::buffered_bytes() const { return session_of(*this).buffered_bytes(
 
 void Waiter::on_lease(ServerConnection &server) { session_of(*this).on_lease(server); }
 void Waiter::look_again() { session_of(*this).look_again(); }
-void Waiter::give_up_waiting(std::string_view sqlstate, std::string_view message) {
-    session_of(*this).give_up_waiting(sqlstate, message);
-}
+void Waiter::give_up_waiting(const ClientError &error) { session_of(*this).give_up_waiting(error); }
 void Waiter::on_released() { session_of(*this).on_released(); }
 void Waiter::on_lease_failed(std::string_view report_body) { session_of(*this).on_lease_failed(report_body); }
 

@@ -125,7 +125,7 @@ void Session::on_ticket(const std::string *answer, const Error &error) {
     LogTicket told = answer != nullptr ? ticket_in(*answer) : LogTicket{};
     if (lease_.exchange.held_ready() != 0) { // of a commit
         if (!told) {
-            log_at(LogLevel::warning, "session %u: the ticket of a commit is not known: %s", index_,
+            log_at(LogLevel::warning, "session %u: could not get the ticket of a commit: %s", index_,
                    error.message.c_str());
             told = {.system_identifier = worker_.shared().system_identifier(), .lsn = kNoLsn, .timeline = UINT32_MAX};
         }
@@ -138,7 +138,7 @@ void Session::on_ticket(const std::string *answer, const Error &error) {
     if (told) {
         note_ticket(told);
     } else {
-        fail_locally(error.sqlstate.empty() ? "08P01" : error.sqlstate, error.message);
+        fail_locally({error.sqlstate.empty() ? "08P01" : error.sqlstate, error.message});
     }
     if (server_ != nullptr && pins_ == kNotPinned && server_->quiet() && server_->transaction_status() == 'I' &&
         intake_.rest() == 0) {
@@ -159,9 +159,7 @@ void Session::note_ticket(const LogTicket &ticket) {
 Session::OwnOutcome Session::run_own_command(std::string_view text, bool simple, std::string &out, Error &error) {
     const auto command = read_setting_command(text);
     if (!command) {
-        error = {
-            "settings of pgbalancer's own are set, reset and shown by SET, RESET and SHOW, in a statement of their own",
-            "0A000"};
+        error = {"pgbalancer.* parameters can only be used in a query that is a single SET, RESET or SHOW", "0A000"};
         return OwnOutcome::failed;
     }
     const bool of_ticket = command->does == Does::show && (command->name == kTicket || command->name == kPoolTicket);
@@ -174,7 +172,7 @@ Session::OwnOutcome Session::run_own_command(std::string_view text, bool simple,
     }
     if (of_ticket && !knows_ticket()) {
         if (server_ != nullptr && !server_->quiet()) {
-            error = {"the ticket cannot be asked for behind other statements of the same batch", "25001"};
+            error = {"cannot show the ticket after other statements in the same batch", "25001"};
             return OwnOutcome::failed;
         }
         if (ensure_server()) {
@@ -183,7 +181,7 @@ Session::OwnOutcome Session::run_own_command(std::string_view text, bool simple,
         return OwnOutcome::waits;
     }
     if (of_ticket && lease_.changes) {
-        append_notice(out, "WARNING", "01000", "the ticket does not cover the transaction that is open");
+        append_notice(out, "WARNING", "01000", "the ticket does not include the changes of the open transaction");
     }
     const std::string value =
         of_ticket ? ticket_text(present_ticket()) : shown_wish(own().settings.now(), command->name);

@@ -106,14 +106,14 @@ void Session::on_tls() {
 void Session::fail_handshake(const std::string &why) {
     bump(worker_.counters().tls_failures);
     log_at(why.empty() ? LogLevel::info : LogLevel::notice, "client %s: could not accept SSL connection: %s",
-           client_address().c_str(), why.empty() ? "it has hung up" : why.c_str());
+           client_address().c_str(), why.empty() ? "the client closed the connection" : why.c_str());
     end_with({});
 }
 
 // Nobody is left to answer what the client has said within TLS, but it can be told so.
 void Session::end_encryption(const std::string &why) {
-    log_at(LogLevel::notice, "session %u: client %s is disconnected: %s", index_, client_address().c_str(),
-           why.c_str());
+    log_at(LogLevel::notice, "session %u: disconnecting client %s after an SSL error: %s", index_,
+           client_address().c_str(), why.c_str());
     end("08006", "SSL error: " + why);
 }
 

@@ -290,7 +290,8 @@ void Handover::receive() {
     while (inbox_.fd() >= 0) {
         auto message = inbox_.receive();
         if (!message) { // no end of file: this worker has a sender of its own inbox
-            log_at(LogLevel::error, "a client that another worker sent is lost: %s", message.error().message.c_str());
+            log_at(LogLevel::error, "lost a client connection during handover from another worker: %s",
+                   message.error().message.c_str());
             return;
         }
         if (!*message) {
@@ -315,7 +316,8 @@ void Handover::receive() {
         const std::vector<std::byte> &body = (*message)->body;
         if ((*message)->type != ControlType::session || !(*message)->fd ||
             !worker_.take_over(std::move((*message)->fd), {reinterpret_cast<const char *>(body.data()), body.size()})) {
-            log_at(LogLevel::error, "a client that another worker sent is lost: it came without its session");
+            log_at(LogLevel::error, "lost a client connection during handover from another worker: the session state "
+                                    "is missing or invalid");
         }
     }
 }

@@ -175,7 +175,8 @@ void WorkerProcess::on_control(short) {
     for (;;) {
         auto received = control().receive();
         if (!received) {
-            log_at(LogLevel::fatal, "lost the supervisor: %s", received.error().message.c_str());
+            log_at(LogLevel::fatal, "lost the connection to the supervisor process: %s",
+                   received.error().message.c_str());
             exit_code_ = kExitRestart;
             return;
         }
@@ -201,7 +202,7 @@ void WorkerProcess::handle(const ControlMessage &message) {
     case ControlType::reload: reload(message.fd); return;
     case ControlType::reopen_logs:
         if (!log_reopen()) {
-            log_at(LogLevel::error, "the log file could not be opened anew");
+            log_at(LogLevel::error, "could not reopen the log file");
         }
         return;
     case ControlType::cancel:
@@ -218,7 +219,7 @@ void WorkerProcess::handle(const ControlMessage &message) {
         break;
     default: break;
     }
-    log_at(LogLevel::fatal, "a control message that makes no sense");
+    log_at(LogLevel::fatal, "received an invalid control message from the supervisor process");
     exit_code_ = kExitRestart;
 }
 
@@ -233,7 +234,7 @@ void WorkerProcess::reload(const UniqueFd &text) {
     take_configuration(*load->config);
     const LogOptions log = log_options(config());
     if (!log_configure(log)) {
-        log_at(LogLevel::error, "reload: the log destination could not be opened");
+        log_at(LogLevel::error, "reload: could not open the log destination");
     }
     (void)load_credentials(); // has said what is wrong
     choose_way_to_transfer();
@@ -246,13 +247,13 @@ void WorkerProcess::choose_way_to_transfer() {
     std::string way = "off";
     if (config().io_uring == UseOfRing::automatic) {
         auto made = SocketRing::make();
-        way = made ? "sends and receives for many at a time" : made.error().message;
+        way = made ? "on, so sends and receives are batched" : made.error().message;
         ring = made ? std::move(*made) : nullptr;
     }
     // All are refused alike: one says so.
     if (index() == 0 && way != way_told_) {
         log_at(LogLevel::notice, "io_uring: %s%s", way.c_str(),
-               ring == nullptr ? ", so each send and receive is a system call of its own" : "");
+               ring == nullptr ? "; each send and receive uses a separate system call" : "");
         way_told_ = way;
     }
     turn_sends().use(ring);

@@ -10,8 +10,7 @@
 namespace pgbalancer {
 
 // Why pgbalancer changes no server while it is set.
-inline constexpr std::string_view kOthersDecide =
-    "Patroni decides which node takes writes, and what becomes of the others: ask it, with patronictl";
+inline constexpr std::string_view kOthersDecide = "Patroni manages the primary and the standbys: use patronictl";
 
 // 'patroni:http://db1:8008,https://db2:8008': the URLs, without a slash at their ends. Error: what is wrong with the
 // text.

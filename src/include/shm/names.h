@@ -39,14 +39,14 @@ constexpr std::string_view warning_of(SynchronousDoubt doubt) {
     switch (doubt) {
     case SynchronousDoubt::none: break;
     case SynchronousDoubt::strangers:
-        return "a failover may lose acknowledged commits: they wait for standbys whose application_name is no "
+        return "a failover may lose acknowledged commits: the application_name of a synchronous standby matches no "
                "backend_application_nameN";
     }
     return {};
 }
 
 inline constexpr std::string_view kMaintenanceMeaning =
-    "no standby takes a lost primary's place unless an operator asks for it";
+    "pgbalancer does not fail over automatically; only an operator can promote a standby";
 
 // The parameter that names the user.
 constexpr std::string_view name_of(LoginPurpose purpose) {

@@ -27,7 +27,7 @@ constexpr bool is_taken_out(NodeStatus status) {
 }
 enum class NodeRole : uint8_t { unknown, primary, standby };
 
-// Why a server that answers is not used (doc/NODES.md).
+// Why a server that answers is not used (doc/FAILOVER.md).
 enum class NodeFault : uint8_t {
     none,
     other_cluster,  // another system identifier

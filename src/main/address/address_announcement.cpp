@@ -14,12 +14,12 @@ namespace {
 Status announce_by_arp(const PeerAddress &address, int device, const HardwareAddress &own) {
     const UniqueFd fd = open_arp(device);
     if (!fd) {
-        return system_error("cannot open a packet socket");
+        return system_error("could not open a packet socket");
     }
     // Some heed only the one, some only the other.
     for (const uint16_t operation : {ARPOP_REQUEST, ARPOP_REPLY}) {
         if (!send_arp(fd, device, {.operation = operation, .from = own, .own = address, .asked = address})) {
-            return system_error("cannot send a gratuitous ARP");
+            return system_error("could not send a gratuitous ARP");
         }
     }
     return Ok{};
@@ -35,7 +35,7 @@ static_assert(sizeof(Advertisement) == 32);
 Status announce_by_advertisement(const PeerAddress &address, int device, const HardwareAddress &own) {
     const UniqueFd fd(socket(AF_INET6, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_ICMPV6));
     if (!fd) {
-        return system_error("cannot open a raw socket");
+        return system_error("could not open a raw socket");
     }
     Advertisement said{};
     said.head.nd_na_type = ND_NEIGHBOR_ADVERT;
@@ -56,7 +56,7 @@ Status announce_by_advertisement(const PeerAddress &address, int device, const H
         setsockopt(fd.get(), IPPROTO_IPV6, IPV6_MULTICAST_HOPS, &hops, sizeof hops) != 0 ||
         setsockopt(fd.get(), IPPROTO_IPV6, IPV6_MULTICAST_IF, &device, sizeof device) != 0 ||
         sendto(fd.get(), &said, sizeof said, 0, reinterpret_cast<const sockaddr *>(&everybody), sizeof everybody) < 0) {
-        return system_error("cannot send a neighbour advertisement");
+        return system_error("could not send a neighbour advertisement");
     }
     return Ok{};
 }

@@ -31,7 +31,7 @@ Result<std::optional<HardwareAddress>> hardware_address(int device) {
     const std::string name = device_name(device);
     memcpy(asked.ifr_name, name.data(), std::min(name.size(), sizeof asked.ifr_name - 1));
     if (!fd || ioctl(fd.get(), SIOCGIFHWADDR, &asked) != 0) {
-        return system_error("cannot ask for the hardware address of", name);
+        return system_error("could not get the hardware address of", name);
     }
     if (asked.ifr_hwaddr.sa_family != ARPHRD_ETHER) {
         return std::optional<HardwareAddress>();

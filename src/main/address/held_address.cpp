@@ -21,8 +21,7 @@ constexpr std::chrono::microseconds kOutOfReach = 60s;
 int64_t latest_expiry_us() { return monotonic_now_us() + std::chrono::microseconds(kAddressLongestLife).count(); }
 
 constexpr const char *kRightsHint =
-    "pgbalancer needs CAP_NET_ADMIN and CAP_NET_RAW. Its systemd unit and its init script give it both; by hand it is "
-    "setpriv "
+    "pgbalancer needs CAP_NET_ADMIN and CAP_NET_RAW. Start it with its systemd unit, its init script, or setpriv "
     "--inh-caps +net_admin,+net_raw --ambient-caps +net_admin,+net_raw. Or set if_up_cmd and if_down_cmd";
 
 // Where the address is to be; 0 = nowhere.
@@ -97,12 +96,12 @@ void HeldAddress::look(bool wanted) {
     case AddressStep::take: take(); break;
     case AddressStep::refresh: here_ = set(); break;
     case AddressStep::drop:
-        drop(wanted ? "this instance does not lead any more" : "it is not needed here any more");
+        drop(wanted ? "this pgbalancer is no longer the leader" : "the address is no longer needed on this machine");
         break;
     }
     // This process may have stood still in the meantime, and has set it when it must not.
     if (here_ && monotonic_now_us() >= watchdog_.leads_until_us.load(std::memory_order_acquire)) {
-        drop("this instance does not lead any more");
+        drop("this pgbalancer is no longer the leader");
     }
 }
 
@@ -119,7 +118,7 @@ void HeldAddress::take() {
     }
     here_ = set();
     if (here_) {
-        log_at(LogLevel::notice, "virtual address %s is here (%s)", config_.delegate_ip.c_str(),
+        log_at(LogLevel::notice, "virtual address %s is now on this machine (%s)", config_.delegate_ip.c_str(),
                device_name(device_).c_str());
     }
 }
@@ -133,7 +132,7 @@ bool HeldAddress::set() {
     }
     expires_us_ = latest_expiry_us();
     if (const auto all = list_addresses(); all && find_address(*all, address_) == nullptr) {
-        fail("the kernel has taken it, and does not have it");
+        fail("the kernel accepted the address, but no device has it");
         return false;
     }
     failed_ = false;
@@ -145,13 +144,13 @@ void HeldAddress::drop(const char *why) {
     here_ = false;
     end_connections(address_);
     if (const auto done = remove_address(address_, device_); !done) {
-        log_at(LogLevel::error, "virtual address %s cannot be removed (%s): it will go by itself within %lld s: %s",
+        log_at(LogLevel::error, "could not remove virtual address %s from %s (the address expires within %lld s): %s",
                config_.delegate_ip.c_str(), device_name(device_).c_str(),
                static_cast<long long>(kAddressLifetime.count()), done.error().message.c_str());
         return;
     }
     expires_us_ = 0;
-    log_at(LogLevel::notice, "virtual address %s has gone: %s", config_.delegate_ip.c_str(), why);
+    log_at(LogLevel::notice, "virtual address %s was removed: %s", config_.delegate_ip.c_str(), why);
 }
 
 // Finds out whether somebody has configured it here.
@@ -167,12 +166,12 @@ std::vector<InterfaceAddress> HeldAddress::look_at_devices() {
     if (configured && !configured_) {
         const std::string device = device_name(own->device);
         log_at(LogLevel::error,
-               "virtual address %s is configured on %s for good, and will stay there when another machine leads and "
-               "takes it. "
-               "pgbalancer does not touch it: ip address delete %s/%d dev %s",
+               "virtual address %s is permanently configured on %s, and will conflict when another machine becomes the "
+               "leader; remove it with: ip address delete %s/%d dev %s",
                config_.delegate_ip.c_str(), device.c_str(), config_.delegate_ip.c_str(), own->prefix, device.c_str());
     } else if (configured_ && !configured) {
-        log_at(LogLevel::notice, "virtual address %s is not configured here any more", config_.delegate_ip.c_str());
+        log_at(LogLevel::notice, "virtual address %s is no longer permanently configured on this machine",
+               config_.delegate_ip.c_str());
     }
     configured_ = configured;
     return std::move(*all);
@@ -182,7 +181,7 @@ void HeldAddress::fail(const std::string &why) {
     failed_ = true;
     if (complaint_ != why) {
         complaint_ = why;
-        log_at(LogLevel::error, "virtual address %s cannot be here: %s", config_.delegate_ip.c_str(), why.c_str());
+        log_at(LogLevel::error, "could not add virtual address %s: %s", config_.delegate_ip.c_str(), why.c_str());
     }
 }
 

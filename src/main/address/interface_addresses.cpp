@@ -86,7 +86,7 @@ Result<std::vector<InterfaceAddress>> list_addresses() {
         error = Netlink(NETLINK_ROUTE).ask(question, &take_address, &all);
     }
     if (error != 0) {
-        return Error{.message = std::string("cannot ask for this machine's addresses: ") + strerror(error),
+        return Error{.message = std::string("could not list this machine's addresses: ") + strerror(error),
                      .sqlstate = {}};
     }
     return all;

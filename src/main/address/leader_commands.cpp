@@ -103,8 +103,8 @@ class LeaderDuty {
         const UniqueFd mark(open(commands_.left_file.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
         if (!mark) {
             log_at(LogLevel::error,
-                   "the virtual address is not brought here, since what undoes that would be forgotten: "
-                   "cannot make %s: %s",
+                   "the virtual address is not added, because the command that removes it could not be recorded: could "
+                   "not create %s: %s",
                    commands_.left_file.c_str(), strerror(errno));
             return false;
         }
@@ -114,11 +114,10 @@ class LeaderDuty {
         watchdog_.address_here.store(true, std::memory_order_release);
         const int where = device();
         if (where != 0) {
-            log_at(LogLevel::notice, "virtual address %s is here (%s)", commands_.address.c_str(),
+            log_at(LogLevel::notice, "virtual address %s is now on this machine (%s)", commands_.address.c_str(),
                    device_name(where).c_str());
         } else {
-            log_at(LogLevel::warning,
-                   "if_up_cmd has ended well, but no device of this machine has the virtual address %s",
+            log_at(LogLevel::warning, "if_up_cmd succeeded, but no device of this machine has the virtual address %s",
                    commands_.address.c_str());
         }
         return true;
@@ -132,7 +131,7 @@ class LeaderDuty {
         if (removed) {
             unlink(commands_.left_file.c_str());
             watchdog_.address_here.store(false, std::memory_order_release);
-            log_at(LogLevel::notice, "virtual address %s has gone", commands_.address.c_str());
+            log_at(LogLevel::notice, "virtual address %s was removed", commands_.address.c_str());
         }
         return removed;
     }

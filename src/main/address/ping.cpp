@@ -42,7 +42,7 @@ Result<Ping> Ping::open(const sockaddr *address, socklen_t size) {
     }
     // From then on only what comes from there arrives.
     if (!fd || connect(fd.get(), address, size) != 0) {
-        return system_error("cannot ping");
+        return system_error("could not ping");
     }
     return Ping(std::move(fd), family, raw);
 }

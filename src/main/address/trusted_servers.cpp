@@ -96,7 +96,8 @@ class Judge {
         const bool cut_off = silent_ >= kSilentRounds;
         if (watchdog_.cut_off.exchange(cut_off) != cut_off) {
             log_at(cut_off ? LogLevel::error : LogLevel::notice, "%s",
-                   cut_off ? "none of trusted_servers answers: this machine is cut off, and leaves it to others to lead"
+                   cut_off ? "none of trusted_servers answers: this machine is cut off from the network and cannot be "
+                             "the leader"
                            : "trusted_servers answer again");
         }
     }
@@ -123,8 +124,8 @@ int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &wa
     }
     PingProgram program(order);
     if (!program.asks("127.0.0.1")) {
-        log_at(LogLevel::error, "trusted_servers are not asked: it takes CAP_NET_RAW, a group of this account in "
-                                "net.ipv4.ping_group_range, or the program ping");
+        log_at(LogLevel::error, "cannot ping trusted_servers: pgbalancer needs CAP_NET_RAW, a group in "
+                                "net.ipv4.ping_group_range, or the ping program");
         while (!is_dismissed(order, static_cast<int>(kHeartbeatPeriod.count()))) {
         }
     }
@@ -150,7 +151,7 @@ void TrustedServers::ask(const std::vector<std::string> &servers, int64_t now_us
     const Status started =
         process_.start("trusted servers", [&](int order) { return run_trusted_servers(asked_, watchdog_, order); });
     if (!started) {
-        log_at(LogLevel::error, "trusted_servers are not asked: %s", started.error().message.c_str());
+        log_at(LogLevel::error, "cannot ping trusted_servers: %s", started.error().message.c_str());
     }
 }
 

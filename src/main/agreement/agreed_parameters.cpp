@@ -17,7 +17,7 @@ void AgreedParameters::adopt(const std::string &agreed) {
         return;
     }
     if (!changes.empty()) {
-        log_at(LogLevel::notice, "parameters that were changed by request at another pgbalancer are taken over");
+        log_at(LogLevel::notice, "applying parameter changes that were requested at another pgbalancer");
     }
     take(changes);
 }
@@ -44,7 +44,7 @@ void AgreedParameters::take(const std::string &changes) {
     }
     refused_ = left;
     why_ = done.error().message;
-    log_at(LogLevel::error, "this pgbalancer goes on without what was agreed: %s", why_.c_str());
+    log_at(LogLevel::error, "could not apply the parameter changes that the pgbalancers agreed on: %s", why_.c_str());
 }
 
 void AgreedParameters::settle(const std::string &changes) {

@@ -14,14 +14,14 @@ std::optional<std::string> LeadershipChange::next(const WatchdogReport &report, 
         told_ = leader->number;
         const std::string who = leader->number == report.self ? "this pgbalancer" : "pgbalancer";
         return who + " " + std::to_string(leader->number) + " (" + std::string(leader->view.hostname.view()) +
-               ") leads, term " + std::to_string(report.term);
+               ") is the leader, term " + std::to_string(report.term);
     }
     vacant_since_us_ = vacant_since_us_.value_or(now_us);
     if (told_ < 0 || now_us - *vacant_since_us_ < kPatience.count()) {
         return std::nullopt;
     }
     told_ = -1;
-    return "no pgbalancer leads the others: " + report.reason;
+    return "the watchdog has no leader: " + report.reason;
 }
 
 void LeadershipNews::begin() {

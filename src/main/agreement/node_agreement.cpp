@@ -58,8 +58,8 @@ NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
         }
         if (const int here = at(index).shown.id; here != node.id && adoption.misnumbered.empty()) {
             adoption.misnumbered = address_of(at(index).shown) + " is node " + std::to_string(here) +
-                                   " in the configuration here, and node " + std::to_string(node.id) +
-                                   " for the pgbalancer that leads";
+                                   " in this configuration, but node " + std::to_string(node.id) +
+                                   " in the leader's configuration";
         }
         primary = node.id == agreed.primary ? index : primary;
         adopt(index, node, adoption.changes);

@@ -73,8 +73,7 @@ std::vector<std::string> missing_directories(const Config &config) {
 
 std::string fault_of(const std::string &directory) {
     const bool exists = access(directory.c_str(), F_OK) == 0;
-    return "the directory \"" + directory +
-           (exists ? "\" may not be written by " + login_name({}) : "\" does not exist");
+    return "the directory \"" + directory + (exists ? "\" is not writable by " + login_name({}) : "\" does not exist");
 }
 
 // Those that pgbalancer shows. The one for clients is judged where it is loaded.
@@ -111,11 +110,11 @@ std::string purposes_of(const NeededLogin &needed) {
 std::vector<std::string> find_shortcomings(const Config &config) {
     std::vector<std::string> found;
     for (const std::string &directory : missing_directories(config)) {
-        found.push_back("it cannot start here: " + fault_of(directory));
+        found.push_back("pgbalancer cannot start: " + fault_of(directory));
     }
     for (const std::string &directory : config.unix_socket_directories) {
         if (does_without(config, directory)) {
-            found.push_back("one socket less: " + fault_of(directory));
+            found.push_back("a Unix-domain socket will not be created: " + fault_of(directory));
         }
     }
     for (const std::string &path : own_certificates(config)) {
@@ -124,18 +123,17 @@ std::vector<std::string> find_shortcomings(const Config &config) {
         }
     }
     if (keeps_everybody_out(config)) {
-        found.emplace_back(
-            "nobody can log in: there is no auth_user to ask the servers for passwords, and pool_passwd lists "
-            "nobody (pgbalancer passwd --plain USER, then pgbalancer reload)");
+        found.emplace_back("no client can log in: auth_user is not set, and pool_passwd lists no user; set auth_user, "
+                           "or run \"pgbalancer passwd --plain USER\", then \"pgbalancer reload\"");
     }
     if (config.auto_recovery && config.recovery_command.empty()) {
-        found.emplace_back("auto_recovery is on, but recovery_command is not set: pgbalancer init sets it");
+        found.emplace_back("auto_recovery is on, but recovery_command is not set; run \"pgbalancer init\" to set it");
     }
     if (has_nobody_to_promote(config)) {
-        found.emplace_back(config.health_check_user.empty()
-                               ? "no standby can take a lost primary's place: cluster_admin_user is not set"
-                               : "cluster_admin_user is not set: a standby takes a lost primary's place only if "
-                                 "health_check_user may promote it");
+        found.emplace_back(
+            config.health_check_user.empty()
+                ? "failover cannot promote a standby: cluster_admin_user is not set"
+                : "cluster_admin_user is not set: failover works only if health_check_user may promote a standby");
     }
     return found;
 }

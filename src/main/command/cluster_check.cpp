@@ -162,7 +162,7 @@ class ClusterCheck {
             if (asked(node).present && server(node).system_identifier != server(primary).system_identifier) {
                 asked(node).present = false;
                 findings_.push_back({.text = "warning: " + label_of(backend(node)) +
-                                             " belongs to another cluster than " + label_of(backend(primary))});
+                                             " belongs to a different cluster than " + label_of(backend(primary))});
             }
         }
     }
@@ -176,8 +176,8 @@ class ClusterCheck {
         }
         commands.erase("");
         if (!commands.empty() && !is_service_account(config_)) {
-            findings_.push_back({.text = "warning: pgbalancer-server was not tried, because the service runs as "
-                                         "another account\n    run this as root"});
+            findings_.push_back({.text = "warning: pgbalancer-server was not tested, because the service runs as "
+                                         "another account\n    run this command as root"});
             return;
         }
         for (const auto &[command, operations] : commands) {

@@ -13,29 +13,32 @@ const char *const kHelpText =
     R"(pgbalancer: PostgreSQL connection pooler and load balancer
 
 Usage:
-  pgbalancer [-f FILE] init CONNECTION            set it up for an existing cluster; "init --help" says more
-  pgbalancer [-f FILE] [-n]                       serve
-  pgbalancer [-f FILE] stop [-m MODE] [-t SECS]   stop the running one
-  pgbalancer [-f FILE] reload                     make it read its configuration again
-  pgbalancer [-f FILE] status                     tell whether it runs (exit code 0 or 3)
-  pgbalancer [-f FILE] check [--online]           validate the configuration; try what it needs at the servers, too
+  pgbalancer [-f FILE] init CONNECTION            set up pgbalancer for an existing cluster; see "init --help"
+  pgbalancer [-f FILE] [-n]                       start pgbalancer
+  pgbalancer [-f FILE] stop [-m MODE] [-t SECS]   stop pgbalancer
+  pgbalancer [-f FILE] reload                     reload the configuration
+  pgbalancer [-f FILE] status                     show the status (exit code 0: running, 3: not running)
+  pgbalancer [-f FILE] check [--online]           check the configuration; with --online, check the servers too
   pgbalancer [-f FILE] hba-test USER DATABASE ADDRESS [ssl]
-                                                  tell which line of pool_hba_file decides about such a client
-  pgbalancer [-f FILE] passwd USER                make the user's line in pool_passwd; "passwd --help" says more
-  pgbalancer import FILE > pgbalancer.conf        make a configuration from a pgpool.conf or a pgbouncer.ini
-  pgbalancer [-f FILE] ctl REQUEST                make the running one do something; "ctl help" lists the requests
+                                                  show which line of pool_hba_file matches a client
+  pgbalancer [-f FILE] passwd USER                set a user's password in pool_passwd; see "passwd --help"
+  pgbalancer import FILE > pgbalancer.conf        convert a pgpool.conf or a pgbouncer.ini
+  pgbalancer [-f FILE] ctl REQUEST                send a request to the running pgbalancer; see "ctl help"
 
 Options:
-  -f, --config-file=FILE  default: )" PGBALANCER_CONFIGURATION_DIRECTORY R"(/pgbalancer.conf
-  -n, --foreground        do not become a daemon; messages go to standard error
-  -m, --mode=MODE         smart: sessions end at the end of their transactions (default)
-                          fast: sessions are ended at once
-                          immediate: everything is killed
-  -t, --timeout=SECS      how long stop waits (default: 60)
+  -f, --config-file=FILE  configuration file; default: )" PGBALANCER_CONFIGURATION_DIRECTORY R"(/pgbalancer.conf
+  -n, --foreground        run in the foreground, and log to standard error
+  -m, --mode=MODE         smart: close each session when its transaction ends (default)
+                          fast: close all sessions at once
+                          immediate: kill all pgbalancer processes
+  -t, --timeout=SECS      how long "stop" waits (default: 60)
       --print-sample-config, --print-config-manual, --print-config-man-page
-  -V, --version, -h, --help
+                          print all parameters as a sample file, as Markdown, or as a man page
+  -V, --version           show the version
+  -h, --help              show this help
 
-Signals: SIGHUP reload; SIGTERM, SIGINT, SIGQUIT stop smart, fast, immediate; SIGUSR1 reopen the log file.
+Signals: SIGHUP reloads the configuration. SIGUSR1 reopens the log file.
+SIGTERM, SIGINT and SIGQUIT stop pgbalancer in smart, fast and immediate mode.
 )";
 
 namespace {
@@ -129,7 +132,7 @@ Result<Command> read_command(std::span<char *const> words, const std::string &wi
     }
     const std::string word = words[0];
     if (words.size() > 1 || !with_words.empty()) {
-        return usage_error("one command at a time: \"" + word + "\" or \"" +
+        return usage_error("only one command is allowed: \"" + word + "\" or \"" +
                            (with_words.empty() ? words[1] : with_words) + "\"");
     }
     const auto found = command(word);
@@ -164,14 +167,14 @@ Result<CommandLine> parse_command_line(std::span<const char *const> arguments) {
                 stop_option = true;
                 break;
             }
-            return usage_error("unknown stop mode \"" + std::string(optarg) + "\": smart, fast or immediate");
+            return usage_error("unknown stop mode \"" + std::string(optarg) + "\": use smart, fast or immediate");
         case 't':
             if (const auto timeout = seconds(optarg)) {
                 result.stop_timeout = *timeout;
                 stop_option = true;
                 break;
             }
-            return usage_error("not a number of seconds: \"" + std::string(optarg) + "\"");
+            return usage_error("invalid number of seconds: \"" + std::string(optarg) + "\"");
         case 'V': result.command = Command::version; return result;
         case 'h': result.command = Command::help; return result;
         case kPrintSample: result.command = Command::print_sample; return result;
@@ -189,13 +192,13 @@ Result<CommandLine> parse_command_line(std::span<const char *const> arguments) {
     }
     result.command = *command;
     if (stop_option && result.command != Command::stop) {
-        return usage_error("-m and -t belong to stop");
+        return usage_error("-m and -t are valid only with \"stop\"");
     }
     if (result.online && result.command != Command::check) {
-        return usage_error("--online belongs to check");
+        return usage_error("--online is valid only with \"check\"");
     }
     if (result.foreground && result.command != Command::serve) {
-        return usage_error("-n is about serving");
+        return usage_error("-n cannot be combined with a command");
     }
     return result;
 }

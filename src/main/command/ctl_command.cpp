@@ -35,14 +35,14 @@ Result<ControlMessage> ask(ControlChannel &channel, const CtlRequest &request) {
         text = std::move(*sealed);
     }
     if (!channel.send(ControlType::request, std::as_bytes(std::span(&request.body, 1)), text.get())) {
-        return Error{.message = "pgbalancer does not take the request", .sqlstate = {}};
+        return Error{.message = "could not send the request to pgbalancer", .sqlstate = {}};
     }
     for (;;) {
         pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
         (void)poll(&readable, 1, -1);
         auto received = channel.receive();
         if (!received) {
-            return Error{.message = "pgbalancer has ended before it answered", .sqlstate = {}};
+            return Error{.message = "pgbalancer exited before it answered", .sqlstate = {}};
         }
         if (*received) {
             return std::move(**received);
@@ -83,7 +83,7 @@ int tell_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t op
     if (outcome) {
         print_answer(*outcome, succeeded && request.wait ? stdout : stderr);
     } else {
-        fprintf(stderr, "The outcome is not known yet: \"pgbalancer ctl operations\" shows it, under number %llu.\n",
+        fprintf(stderr, "The outcome is not known yet. Run \"pgbalancer ctl operations\" and look for number %llu.\n",
                 static_cast<unsigned long long>(operation));
     }
     return succeeded || request.wait.value_or(0s) == 0s ? 0 : kRefused;
@@ -118,7 +118,8 @@ int run_ctl(const Config &config, std::span<const std::string> words) {
     const auto message = ask(channel, *request);
     const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
     if (!answer) {
-        fprintf(stderr, "pgbalancer: %s\n", message ? "no answer to be understood" : message.error().message.c_str());
+        fprintf(stderr, "pgbalancer: %s\n",
+                message ? "could not understand pgbalancer's answer" : message.error().message.c_str());
         return kRefused;
     }
     const bool good = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;

@@ -12,41 +12,44 @@
 
 namespace pgbalancer {
 
-const char *const kCtlHelp = R"(Requests to the running pgbalancer (N is a node's number, as in backend_hostnameN):
+const char *const kCtlHelp = R"(Requests to the running pgbalancer (N is a node number, as in backend_hostnameN):
 
-  nodes                              every node as it is now
-  history                            what has happened to them
-  operations                         failovers, switchovers, recoveries and restarts
-  forecast                           what would happen if the primary were lost now
-  attach N [--force]                 use it again. With --force also if it does not answer yet or, while nobody else
-                                     takes writes, if it is a primary with other data than the cluster's
-  detach N [--drain SECS] [--force]  begin nothing new there; it is detached when nothing is under way there any more,
-                                     after SECS at the latest. With --force at once, and the primary, too
-  weight N WEIGHT                    its share of the reads, until backend_weightN is changed
-  promote [N] [--force] [--at TIME]  make it the primary; without N the most advanced standby. With --force even if
-                                     writes may be lost
-  recover N [--force]                make it a standby of the present primary again
+  nodes                              show the status of every node
+  history                            show recent node events
+  operations                         show failovers, switchovers, recoveries and restarts
+  forecast                           show what would happen if the primary were lost now
+  attach N [--force]                 send queries to the node again. --force also accepts a node that does not answer
+                                     yet. If the cluster has no primary, --force accepts a primary with different data
+  detach N [--drain SECS] [--force]  stop sending queries to the node. Running transactions have SECS to finish.
+                                     --force detaches the node at once, even if it is the primary
+  weight N WEIGHT                    set the node's share of the reads, until backend_weightN changes
+  promote [N] [--force] [--at TIME]  make the node the primary (default: the most advanced standby).
+                                     --force promotes the node even if writes may be lost
+  recover N [--force]                make the node a standby of the current primary.
+                                     --force recovers even a node that is in use
   restart N [--force] [--at TIME] [--timeout SECS] [--if-pending] [--if-role ROLE] [--if-older-than VERSION]
-                                     restart the server: only if a parameter waits for that, if it is the primary or a
-                                     standby, if it is older. It has to take connections again within SECS. With --force
-                                     also if transactions there do not end
-  schedules                          what is to be done later, by --at 2026-12-24T03:00:00+01:00
-  unschedule NUMBER                  or is not to be done after all
-  reconnect [N]                      make server connections anew, to N or all, as soon as nobody uses them
-  pause [--wait SECS]                no new transaction begins, nobody is disconnected; waits for those under way, and
-                                     has failed if some are left after SECS, though the pause goes on
-  resume
-  maintenance [on|off]               while it is on, no standby takes a lost primary's place unless asked to; what it is
-  set NAME=VALUE ...                 change parameters, over and above the configuration file
-  reset NAME ...                     the configuration file says again what they are
-  reload                             read the configuration again; returns when it is in force
-  logrotate                          reopen log files
-  stop [smart|fast|immediate]
+                                     restart the node's server, which must accept connections again within SECS.
+                                     --force restarts the server even if transactions do not end
+                                     --if-pending: only if a changed setting needs a restart
+                                     --if-role: only if the node has this role (primary or standby)
+                                     --if-older-than: only if the server runs an older PostgreSQL version
+  schedules                          list the operations scheduled with --at (TIME is like 2026-12-24T03:00:00+01:00)
+  unschedule NUMBER                  cancel a scheduled operation
+  reconnect [N]                      replace the server connections to the node (default: all nodes) once they are idle
+  pause [--wait SECS]                make new transactions wait, and wait for running ones; clients stay connected.
+                                     If transactions still run after SECS, the request fails, but the pause continues
+  resume                             end the pause
+  maintenance [on|off]               show or set maintenance mode, which turns off automatic failover
+  set NAME=VALUE ...                 change parameters; these values override the configuration file
+  reset NAME ...                     undo "set", so that the configuration file applies again
+  reload                             reload the configuration, and wait until it is in effect
+  logrotate                          reopen the log files
+  stop [smart|fast|immediate]        stop pgbalancer
 
-promote, recover and restart are done when the operation has begun; `operations` shows its outcome. With --wait SECS
-they wait for the outcome, and have failed if the operation has failed or still runs after SECS.
+promote, recover and restart return as soon as the operation has started; "operations" shows the outcome.
+With --wait SECS they wait for the outcome, and fail if the operation fails or is still running after SECS.
 
-Exit code: 0 done, 1 refused or failed, 2 not understood, 3 pgbalancer does not run.
+Exit code: 0 success, 1 refused or failed, 2 invalid request, 3 pgbalancer is not running.
 )";
 
 namespace {
@@ -97,11 +100,11 @@ bool take_term(RequestKind kind, const std::string &word, const std::string &val
         wrong = time ? "" : explain(time.error(), value);
     } else if (word == "--if-role" && restart) {
         body.conditions.role = value == "primary" ? NodeRole::primary : NodeRole::standby;
-        wrong = value == "primary" || value == "standby" ? "" : "--if-role is primary or standby";
+        wrong = value == "primary" || value == "standby" ? "" : "--if-role must be primary or standby";
     } else if (word == "--if-older-than" && restart) {
         const auto version = version_number(value);
         body.conditions.older_than = version.value_or(0);
-        wrong = version ? "" : "\"" + value + "\" is no version of PostgreSQL, such as 16.4";
+        wrong = version ? "" : "\"" + value + "\" is not a PostgreSQL version, such as 16.4";
     } else {
         return false;
     }
@@ -153,7 +156,7 @@ std::optional<std::string> take_options(const RequestWord &request, std::vector<
 std::optional<std::string> take_node(std::vector<std::string> &words, RequestBody &body) {
     const auto node = words.empty() ? std::nullopt : parse_number<int32_t>(words.front());
     if (!node || *node < 0) {
-        return words.empty() ? "which node? Its number is missing" : "\"" + words.front() + "\" is no node's number";
+        return words.empty() ? "the node number is missing" : "\"" + words.front() + "\" is not a node number";
     }
     body.node = *node;
     words.erase(words.begin());
@@ -163,7 +166,7 @@ std::optional<std::string> take_node(std::vector<std::string> &words, RequestBod
 std::optional<std::string> take_schedule(std::vector<std::string> &words, RequestBody &body) {
     const auto id = words.empty() ? std::nullopt : parse_number<uint64_t>(words.front());
     if (!id) {
-        return "which one? `schedules` tells their numbers";
+        return "a schedule number is required; \"pgbalancer ctl schedules\" lists them";
     }
     body.node = -1;
     body.schedule = *id;
@@ -174,7 +177,7 @@ std::optional<std::string> take_schedule(std::vector<std::string> &words, Reques
 std::optional<std::string> take_weight(std::vector<std::string> &words, RequestBody &body) {
     const auto weight = words.empty() ? std::nullopt : parse_number<double>(words.front());
     if (!weight || !std::isfinite(*weight)) {
-        return "a weight is a number";
+        return "the weight must be a number";
     }
     body.weight = *weight;
     words.erase(words.begin());
@@ -188,7 +191,7 @@ std::optional<std::string> take_mode(std::vector<std::string> &words, RequestBod
     }
     const auto *const mode = std::ranges::find(kModes, words.front());
     if (mode == std::end(kModes)) {
-        return "unknown stop mode \"" + words.front() + "\": smart, fast or immediate";
+        return "unknown stop mode \"" + words.front() + "\": use smart, fast or immediate";
     }
     body.mode = static_cast<ShutDownMode>(mode - kModes);
     words.erase(words.begin());
@@ -200,7 +203,7 @@ std::optional<std::string> take_maintenance(std::vector<std::string> &words, Req
         return std::nullopt;
     }
     if (words.front() != "on" && words.front() != "off") {
-        return "maintenance is on or off, not \"" + words.front() + "\"";
+        return "maintenance must be on or off, not \"" + words.front() + "\"";
     }
     body.kind = words.front() == "on" ? RequestKind::begin_maintenance : RequestKind::end_maintenance;
     words.erase(words.begin());
@@ -210,7 +213,7 @@ std::optional<std::string> take_maintenance(std::vector<std::string> &words, Req
 // One line each; a value is quoted, so that nothing in it means anything to the reader but itself.
 std::optional<std::string> take_settings(std::vector<std::string> &words, bool with_values, std::string &text) {
     if (words.empty()) {
-        return "which parameter?";
+        return "the parameter name is missing";
     }
     for (const std::string &word : words) {
         const size_t equals = word.find('=');
@@ -218,7 +221,7 @@ std::optional<std::string> take_settings(std::vector<std::string> &words, bool w
             return "\"" + word + "\" is not of the form " + (with_values ? "NAME=VALUE" : "NAME");
         }
         if (word.find_first_of(std::string_view("\n\r\0", 3)) != std::string::npos) {
-            return "a value ends with its line";
+            return "a value cannot contain a line break";
         }
         text += word.substr(0, equals);
         if (with_values) {
@@ -276,7 +279,7 @@ Result<CtlRequest> parse_ctl_request(std::span<const std::string> words) {
         wrong = take_arguments(found->needs, rest, request);
     }
     if (!wrong && !rest.empty()) {
-        wrong = "\"" + rest.front() + "\" is one word too many";
+        wrong = "\"" + rest.front() + "\" is an unexpected argument";
     }
     if (wrong) {
         return usage(*wrong);

@@ -18,11 +18,14 @@ constexpr int kExitUnknown = 2;
 constexpr const char *kHbaTestHelp =
     R"(pgbalancer [-f FILE] hba-test USER DATABASE ADDRESS [ssl] [replication]
 
-Tells which line of pool_hba_file decides about such a client, and by which method it is to prove who it is. ADDRESS is
-numeric, or "local" for a Unix-domain socket; ssl: over TLS; replication: as a standby. The files are read as they are
-now, whatever the running pgbalancer has read.
+Shows which line of pool_hba_file matches a client, and which authentication method applies. The command reads the
+files on disk, which may differ from the rules that the running pgbalancer has loaded.
 
-Exit code: 0 if it may log in, 1 if it is refused, 2 if that cannot be told.
+  ADDRESS      the client's IP address, or "local" for a Unix-domain socket
+  ssl          the client connects with TLS
+  replication  the client opens a replication connection, as a standby does
+
+Exit code: 0 the client may log in, 1 the client is refused, 2 the test could not be done.
 )";
 
 Result<ImaginedClient> parse_hba_test(std::span<const std::string> words) {
@@ -44,7 +47,7 @@ Result<ImaginedClient> parse_hba_test(std::span<const std::string> words) {
         } else if (word == "replication") {
             client.replication = true;
         } else {
-            return failure(word == "ssl" ? "there is no TLS on a Unix-domain socket"
+            return failure(word == "ssl" ? "a Unix-domain socket cannot use TLS"
                                          : "\"" + word + "\" is neither \"ssl\" nor \"replication\"");
         }
     }
@@ -67,7 +70,7 @@ std::optional<int> explain_hba_test(std::span<const std::string> words) {
 
 int run_hba_test(const Config &config, std::span<const std::string> words) {
     if (config.pool_hba_file.empty()) {
-        fprintf(stderr, "pool_hba_file is not set: client_auth_method decides for everybody\n");
+        fprintf(stderr, "pool_hba_file is not set: client_auth_method applies to all clients\n");
         return kExitUnknown;
     }
     (void)forget_libpq_environment();
@@ -77,10 +80,10 @@ int run_hba_test(const Config &config, std::span<const std::string> words) {
         return kExitUnknown;
     }
     if (!config.enable_pool_hba) {
-        fprintf(stderr, "enable_pool_hba is off: this would hold if it were on\n");
+        fprintf(stderr, "enable_pool_hba is off: the result applies only after you turn it on\n");
     }
     if (verdict->place.empty()) {
-        printf("no line of %s fits: refused\n", config.pool_hba_file.c_str());
+        printf("no line of %s matches: the client is refused\n", config.pool_hba_file.c_str());
         return kExitRefused;
     }
     printf("%s: %s\nmethod: %s\n", verdict->place.c_str(), verdict->text.c_str(), verdict->method.c_str());

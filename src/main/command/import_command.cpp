@@ -28,14 +28,15 @@ constexpr int kImportRefused = 2;
 constexpr const char *kImportHelp =
     R"(pgbalancer import [OPTION]... FILE > pgbalancer.conf
 
-Makes a configuration from a pgpool.conf or a pgbouncer.ini, with what lies beside it: pool_passwd and pool_hba.conf, or
-userlist.txt. On standard error it tells what is not as it was. Doc/MOVING_IN.md has more.
+Converts a pgpool.conf or a pgbouncer.ini to a pgbalancer configuration. The command also reads pool_passwd and
+pool_hba.conf, or userlist.txt. Differences are reported on standard error.
+See "Moving from pgpool-II or pgbouncer" in QUICK_START.md.
 
-  --output-directory=DIR  make pgbalancer.conf there, and pool_passwd and pool_hba.conf of its own, which outlive pgpool-II
-                          or pgbouncer. Without it those files are used where they are.
-  --accept=NAME           do without this parameter, though security or data may depend on it
+  --output-directory=DIR  write pgbalancer.conf, pool_passwd and pool_hba.conf to DIR. Without this option, the new
+                          configuration refers to the existing password and rule files.
+  --accept=NAME           drop this unsupported parameter, although security or data may depend on it
 
-Exit code: 0, or 2 if something is refused: then nothing is made.
+Exit code: 0 success, 2 the import was refused and nothing was written.
 )";
 
 struct ImportWords {
@@ -82,8 +83,8 @@ struct Group {
     const char *title;
 };
 constexpr Group kGroups[] = {
-    {RemarkKind::changed, "Changed"}, {RemarkKind::dropped, "Dropped, as it is not needed"},
-    {RemarkKind::lost, "Lost"},       {RemarkKind::to_do, "To be done"},
+    {RemarkKind::changed, "Changed"}, {RemarkKind::dropped, "Dropped as not needed"},
+    {RemarkKind::lost, "Lost"},       {RemarkKind::to_do, "To do"},
     {RemarkKind::refused, "Refused"},
 };
 
@@ -120,7 +121,8 @@ void check_files_of(ImportedConfiguration &made, const std::string &path) {
     const ConfigLoad load = load_config_text(made.text, path);
     const auto errors = load.config ? check_named_files(*load.config).errors : std::vector<std::string>();
     for (const std::string &error : errors) {
-        made.remarks.push_back({.kind = RemarkKind::refused, .subject = "a file that is named", .text = error});
+        made.remarks.push_back(
+            {.kind = RemarkKind::refused, .subject = "a file named in the configuration", .text = error});
         made.refused = true;
     }
 }
@@ -157,7 +159,7 @@ class ImportedFiles {
   private:
     Status write_new(const std::string &path, std::string_view text) {
         const Status written = access(path.c_str(), F_OK) == 0
-                                   ? Status(Error{.message = "it is there already", .sqlstate = {}})
+                                   ? Status(Error{.message = "the file already exists", .sqlstate = {}})
                                    : replace_edited_file(path, text);
         if (!written) {
             return Error{.message = path + ": " + written.error().message, .sqlstate = {}};
@@ -205,7 +207,7 @@ int run_import(std::span<const std::string> words) {
     check_files_of(*made, request.directory.empty() ? request.path : files.configuration());
     print_report(*made);
     if (made->refused) {
-        fprintf(stderr, "Nothing was made.\n");
+        fprintf(stderr, "No configuration was written.\n");
         return kImportRefused;
     }
     files.keep();
@@ -214,10 +216,10 @@ int run_import(std::span<const std::string> words) {
     }
     if (made->has_secrets) {
         fprintf(stderr,
-                "There are passwords in it: only the account that pgbalancer runs as should read it (chmod 600).\n");
+                "The configuration contains passwords. Let only pgbalancer's account read the file (chmod 600).\n");
     }
     fputs(made->text.c_str(), stdout);
-    return fflush(stdout) == 0 ? 0 : fail(std::string("standard output: ") + strerror(errno));
+    return fflush(stdout) == 0 ? 0 : fail(std::string("could not write to standard output: ") + strerror(errno));
 }
 
 } // namespace pgbalancer

@@ -7,18 +7,19 @@ namespace pgbalancer {
 const char *const kInitHelp =
     R"(pgbalancer [-f FILE] init [OPTION] [CONNECTION]
 
-Sets pgbalancer up for an existing cluster: finds its servers, makes the roles it needs there, writes its configuration,
-tries what failover, switchover, recovery and restart will need, starts it, and says what was done and what is left to
-decide or to mend. Can be repeated: what is right stays as it is.
+Sets up pgbalancer for an existing cluster. The command finds the servers, creates pgbalancer's roles and writes the
+configuration. It then checks the requirements of failover, switchover, recovery and restart, starts pgbalancer, and
+lists what you still have to do. You can run the command again: it keeps what is already correct.
 
-CONNECTION leads to a server as a superuser, once, and is not kept: postgresql://postgres@db1, or whatever psql takes.
-Several servers may be named: postgresql://postgres@db1,db2:5433. Passwords come from where psql finds them, or are asked for.
+CONNECTION is a superuser connection string in any form that psql accepts, such as postgresql://postgres@db1. It is not
+stored. You can list several servers: postgresql://postgres@db1,db2:5433. The password comes from PGPASSWORD, ~/.pgpass
+or a prompt.
 
-  --listen='*'      serve other machines, too; or only at these addresses: listen_addresses
-  --print-sql       connect to nobody: write the configuration, and print what a superuser has to run for it
-  --no-start        leave starting it to others
-  --directory=DIR   keep everything in there, for a pgbalancer beside the system's or without root
-  --role=NAME       instead of "pgbalancer", and NAME_admin instead of "pgbalancer_admin"
+  --listen='*'      accept clients from other machines; or give a list of addresses (sets listen_addresses)
+  --print-sql       do not connect; write the configuration, and print the SQL that a superuser must run
+  --no-start        do not start pgbalancer
+  --directory=DIR   keep all files in DIR, to run a second pgbalancer or to run without root
+  --role=NAME       name the roles NAME and NAME_admin instead of pgbalancer and pgbalancer_admin
 )";
 
 namespace {
@@ -68,13 +69,14 @@ Result<InitOptions> parse_init(std::span<const std::string> words) {
             return init_error("unknown option " + name);
         } else if (!options.conninfo.empty()) {
             return init_error(
-                "one connection at a time; several servers are named in one: postgresql://postgres@db1,db2");
+                "only one connection string is allowed; list several servers like this: postgresql://postgres@db1,db2");
         } else {
             options.conninfo = as_conninfo(word);
         }
     }
     if (!is_plain_name(options.role)) {
-        return init_error("--role: small letters, digits and _, at most " + std::to_string(kLongestRole));
+        return init_error("--role must consist of lower-case letters, digits and _; the maximum length is " +
+                          std::to_string(kLongestRole));
     }
     return options;
 }

@@ -13,7 +13,7 @@ void InitReport::print(std::FILE *out) const {
                 port_);
     }
     if (!left_.empty()) {
-        fprintf(out, "\nLeft for you:\n");
+        fprintf(out, "\nStill to do:\n");
     }
     for (const std::string &what : left_) {
         fprintf(out, "  - %s\n", what.c_str());

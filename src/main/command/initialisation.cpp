@@ -53,13 +53,13 @@ std::string name_of(const ServerAddress &server) { return host_and_port(server.h
 // What has to be done for a standby to be found.
 std::string way_to(const HiddenMember &standby, const ServerAddress &primary) {
     if (const auto admission = missing_admission(standby.place, standby.reason)) {
-        return *admission + "\n    Then run this again";
+        return *admission + "\n    Then run \"pgbalancer init\" again";
     }
     if (find_sqlstate(standby.reason) == "28P01") {
-        return "it does not know the new roles yet. Run this again when it has caught up";
+        return "the standby has not replayed the new roles yet. Run \"pgbalancer init\" again when it has caught up";
     }
-    return standby.reason + ". Name it, with its port: pgbalancer init postgresql://" + name_of(primary) + "," +
-           standby.place.host + ":PORT";
+    return standby.reason + ". Give the standby's host and port: pgbalancer init postgresql://" + name_of(primary) +
+           "," + standby.place.host + ":PORT";
 }
 
 ServerAddress place_of(const BackendConfig &backend) { return {.host = backend.hostname, .port = backend.port}; }
@@ -69,8 +69,11 @@ std::string node_name(const BackendConfig &backend) {
 }
 
 std::string way_back(const Config &config, const BackendConfig &backend) {
-    const std::string command = "pgbalancer ctl recover " + std::to_string(backend.id) + " makes it a standby";
-    return config.recovery_command.empty() ? command + " if recovery_command is set (FAILOVER.md)" : command;
+    const std::string command =
+        "run \"pgbalancer ctl recover " + std::to_string(backend.id) + "\" to make it a standby";
+    return config.recovery_command.empty()
+               ? command + ", after you set recovery_command (see \"Recovery\" in FAILOVER.md)"
+               : command;
 }
 
 // By any name. Looks names up.
@@ -115,10 +118,10 @@ Status Initialisation::run() {
     if (options_.print_sql) {
         Status written = write();
         if (written) {
-            printf("-- To be run by a superuser, on the primary, in the database postgres\n%s",
+            printf("-- Run this as a superuser on the primary, in the database postgres\n%s",
                    role_script(role_needs(config_, own_)).c_str());
-            report_.left(
-                "have the SQL run, then \"pgbalancer init\" without arguments finds the standbys, and starts it");
+            report_.left("have a superuser run the SQL; then run \"pgbalancer init\" without arguments to find the "
+                         "standbys and start pgbalancer");
         }
         return written;
     }
@@ -196,7 +199,7 @@ Status Initialisation::name_servers_only() {
     cluster_.passwords = ClientPasswords::from_servers;
     for (const ServerAddress &server : login.servers()) {
         if (server.host.empty()) {
-            return stop("--print-sql asks nobody: name all servers, as in postgresql://db1,db2");
+            return stop("--print-sql does not connect, so you must name all servers, as in postgresql://db1,db2");
         }
         const auto same = [&](const ServerAddress &other) { return lead_to_one_server(server, other); };
         const BackendConfig *node = node_at(present_.config, server);
@@ -229,14 +232,15 @@ std::vector<DraftPart> Initialisation::parts() const {
         parts.push_back(draft_commands(present_, server_program_path()));
     }
     if (!options_.listen.empty()) {
-        parts.push_back({.comment = "Whom clients find it at.", .settings = {{"listen_addresses", options_.listen}}});
+        parts.push_back({.comment = "The addresses on which pgbalancer accepts clients.",
+                         .settings = {{"listen_addresses", options_.listen}}});
     }
     if (!has_places) {
         parts.push_back(draft_own_places());
     }
     if (starter_ == ServiceStarter::nobody && geteuid() == 0) {
-        parts.push_back(
-            {.comment = "Whom it becomes when root has started it.", .settings = {{"pgbalancer_user", owner_.name}}});
+        parts.push_back({.comment = "The account that pgbalancer switches to when root starts it.",
+                         .settings = {{"pgbalancer_user", owner_.name}}});
     }
     if (!is_running(present_.config)) { // then it is itself who has its ports
         parts.push_back(draft_free_ports(present_));
@@ -257,7 +261,7 @@ Status Initialisation::load_draft() {
         all.erase(all.begin());
         text = with_parts(present_, all);
     } else if (!discovery_.empty()) {
-        all.front() = {.comment = "Patroni knows the servers, and decides which of them is the primary.",
+        all.front() = {.comment = "pgbalancer gets the list of servers from Patroni. Patroni chooses the primary.",
                        .settings = {{"backend_discovery", discovery_}}};
         text = with_parts(present_, all);
     }
@@ -276,9 +280,10 @@ Status Initialisation::make_roles() {
     const RoleNeeds needs = role_needs(config_, own_);
     const Passwords passwords = present_.says("health_check_password") ? Passwords::known_before : Passwords::made_now;
     if (const Status made = provide_roles(cluster_.primary, needs, passwords); !made) {
-        return stop(
-            "the roles could not be made at " + name_of(primary) + ": " + made.error().message +
-            (may_make_superuser() ? "" : "\nWho may not make them can have it done: pgbalancer init --print-sql"));
+        return stop("could not create the roles on " + name_of(primary) + ": " + made.error().message +
+                    (may_make_superuser() ? ""
+                                          : "\nIf you have no superuser login, print the SQL for your administrator: "
+                                            "pgbalancer init --print-sql"));
     }
     new_roles_ = needs.user + (needs.user.empty() || needs.admin.empty() ? "" : ", and ") +
                  (needs.admin.empty() ? "" : "the superuser " + needs.admin);
@@ -309,15 +314,15 @@ void Initialisation::recognise_configured() {
         const auto member = std::ranges::find(cluster_.members, portrait->instance, &ServerPortrait::instance);
         if (!is_first) {
             report_.left(node_name(backend) + " is the same server as " + node_name(*first->second) +
-                         ": take one of them out of " + config_file_);
+                         ": remove one of them from " + config_file_);
         } else if (member != cluster_.members.end()) {
             member->address = address;
         } else if (portrait->cluster == cluster_.members.front().cluster && portrait->in_recovery) {
             cluster_.members.push_back(*portrait);
         } else if (std::ranges::find(cluster_.former, portrait->instance, &ServerPortrait::instance) ==
                    cluster_.former.end()) {
-            report_.left(node_name(backend) + " is no standby of " + name_of(cluster_.members.front().address) + ": " +
-                         way_back(config_, backend));
+            report_.left(node_name(backend) + " is not a standby of " + name_of(cluster_.members.front().address) +
+                         ": " + way_back(config_, backend));
             if (portrait->cluster == cluster_.members.front().cluster) {
                 former_nodes_.push_back(*portrait);
             }
@@ -328,10 +333,12 @@ void Initialisation::recognise_configured() {
         if (node != nullptr) {
             former_nodes_.emplace_back(former).address = place_of(*node);
         }
-        report_.left((node != nullptr ? node_name(*node) : name_of(former.address)) + " was the primary before " +
-                     name_of(cluster_.members.front().address) +
-                     (node != nullptr ? ": " + way_back(config_, *node)
-                                      : ", and is left out. Run this again when it is a standby"));
+        report_.left(
+            (node != nullptr ? node_name(*node) : name_of(former.address)) +
+            " is an old primary that has been replaced by " + name_of(cluster_.members.front().address) +
+            (node != nullptr
+                 ? ": " + way_back(config_, *node)
+                 : ", so it was not added. Make the old primary a standby, then run \"pgbalancer init\" again"));
     }
 }
 
@@ -347,7 +354,7 @@ void Initialisation::find_others() {
     cluster_.members = std::move(found.members);
     for (const HiddenMember &standby : found.hidden) {
         report_.left("the standby \"" + standby.name + "\" at " + standby.place.host +
-                     " was not reached: " + way_to(standby, cluster_.members.front().address));
+                     " could not be reached: " + way_to(standby, cluster_.members.front().address));
     }
     for (ServerPortrait &member : cluster_.members) {
         member.address = node_at(present_.config, member.address) == nullptr ? quickest_way(member) : member.address;
@@ -369,11 +376,12 @@ void Initialisation::find_decider() {
         }
         discovery_ = find_patroni(hosts);
     }
-    report_.did("Decided by", cluster_.manager + ": pgbalancer promotes nobody, and follows");
+    report_.did("Managed by", cluster_.manager +
+                                  ": pgbalancer uses the primary that this tool chooses, and never promotes a standby");
     if (cluster_.manager == "Patroni" && discovery_.empty() && !present_.says("backend_discovery")) {
         report_.left(
-            "Patroni's REST API did not answer at port 8008: backend_discovery = 'patroni:http://HOST:PORT,…' in " +
-            config_file_ + ", in place of the servers there, lets pgbalancer follow at once");
+            "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in " +
+            config_file_ + " and remove the servers there, so that pgbalancer follows Patroni without delay");
     }
 }
 
@@ -389,12 +397,12 @@ void Initialisation::check_logins() {
             }
             if (opinion.is_silent) {
                 report_.left(node_name(backend) + " cannot be reached: " + opinion.reason +
-                             "\n    pgbalancer goes on without it, and uses it when it is there as a standby");
+                             "\n    pgbalancer runs without this node, and uses the node when it answers as a standby");
                 break;
             }
             const auto admission = missing_admission(server, opinion.reason);
-            report_.left(name_of(server) + " does not let " + needed.login.user +
-                         " do its work: " + (admission ? *admission : opinion.reason));
+            report_.left(name_of(server) + " denies access to role " + needed.login.user + ": " +
+                         (admission ? *admission : opinion.reason));
             if (admission) {
                 break; // it is the same for all
             }
@@ -404,8 +412,9 @@ void Initialisation::check_logins() {
 
 void Initialisation::check_operations() {
     if (wants_commands() && !present_.says("recovery_command") && config_.recovery_command.empty()) {
-        report_.left(server_program_path() + " is missing, so no command for recovery, switchover and restart is set" +
-                     "\n    Install it, and run this again");
+        report_.left(server_program_path() +
+                     " is missing, so the commands for recovery, switchover and restart are not set" +
+                     "\n    Install the program, and run \"pgbalancer init\" again");
     }
     Config answering = config_; // a silent server has cost its time already
     std::erase_if(answering.backends, [&](const BackendConfig &node) { return silence_of(place_of(node)) != nullptr; });
@@ -418,8 +427,8 @@ void Initialisation::check_operations() {
 void Initialisation::tell_of_silent_strangers() {
     for (const SilentServer &silent : cluster_.silent) {
         if (node_at(config_, silent.address) == nullptr) {
-            report_.left(name_of(silent.address) + " cannot be reached, and is left out: " + silent.reason +
-                         "\n    Run this again when it answers");
+            report_.left(name_of(silent.address) + " cannot be reached and was not added: " + silent.reason +
+                         "\n    Run \"pgbalancer init\" again when the server answers");
         }
     }
 }
@@ -433,17 +442,18 @@ void Initialisation::tell_what_is_left() {
         }
     }
     if (!cluster_.without_password.empty()) {
-        report_.left("no password at the servers, so no way in through pgbalancer: " +
+        report_.left("these roles have no password, so they cannot log in through pgbalancer: " +
                      joined(cluster_.without_password));
     }
     if (std::ranges::all_of(config_.listen_addresses, names_own_machine)) {
-        report_.left("applications on other machines: listen_addresses = '*' in " + config_file_ + ", then a restart");
+        report_.left("to accept clients from other machines, set listen_addresses = '*' in " + config_file_ +
+                     " and restart pgbalancer");
     }
 }
 
 Status Initialisation::start() {
     if (!start_or_reload(config_, starter_)) {
-        return stop("it was set up, but does not run");
+        return stop("pgbalancer was set up, but could not be started");
     }
     report_.serves(config_.port);
     return Ok{};

@@ -34,8 +34,8 @@ Status Initialisation::write() {
 Status Initialisation::write_companions() {
     const auto is_missing = [](const std::string &path) { return !path.empty() && access(path.c_str(), F_OK) != 0; };
     if (is_missing(config_.pool_passwd)) {
-        const char *text =
-            "# user:secret, for those whose passwords are not asked of the servers: pgbalancer passwd USER\n";
+        const char *text = "# One user:secret line for each user whose password is not fetched from the servers. To "
+                           "add one: pgbalancer passwd USER\n";
         if (Status written = write_for_service(config_.pool_passwd, text, owner_, FileRight::write); !written) {
             return written;
         }
@@ -58,7 +58,7 @@ void Initialisation::look_for_unreadable() {
         const BorrowedAccount borrowed(owner_.user, owner_.group);
         if (borrowed && !path->empty() && *path != kSystemAuthorities &&
             faccessat(AT_FDCWD, path->c_str(), R_OK, AT_EACCESS) != 0) {
-            report_.left("the service runs as " + owner_.name + ", who cannot read " + *path);
+            report_.left("the service runs as " + owner_.name + ", and that account cannot read " + *path);
         }
     }
 }

@@ -66,7 +66,7 @@ bool send_signal(const Instance &instance, int signal) {
     if (status == 0) {
         return true;
     }
-    fprintf(stderr, "pgbalancer: cannot signal process %d: %s\n", instance.pid, strerror(errno));
+    fprintf(stderr, "pgbalancer: could not signal process %d: %s\n", instance.pid, strerror(errno));
     return false;
 }
 
@@ -106,7 +106,7 @@ int stop_instance(const Config &config, ShutDownMode mode, std::chrono::seconds 
     }
     fprintf(stderr, "pgbalancer: process %d has not stopped within %lld s%s\n", instance->pid,
             static_cast<long long>(timeout.count()),
-            mode == ShutDownMode::smart ? ": clients are in transactions; \"stop -m fast\" does not wait for them"
+            mode == ShutDownMode::smart ? ": clients are still in transactions; use \"stop -m fast\" to disconnect them"
                                         : "");
     return 1;
 }

@@ -29,14 +29,14 @@ constexpr size_t kMaxPasswordBytes = 65536;
 constexpr const char *kPasswdHelp =
     R"(pgbalancer [-f FILE] passwd [OPTION] USER
 
-Makes the user's line in pool_passwd, or replaces it. The password is asked for on the terminal, or is the one line on
-standard input. What is an md5 hash or a SCRAM-SHA-256 verifier already, such as pg_authid has, is taken as it is.
+Adds or replaces the user's line in pool_passwd. Enter the password at the prompt, or as one line on standard input.
+An md5 hash or a SCRAM-SHA-256 verifier, as found in pg_authid, is stored unchanged.
 
-  --scram-sha-256  a verifier (default). A server that asks for scram-sha-256 must have the same one.
-  --md5            a hash, for servers and clients that ask for md5
-  --plain          the password itself, which answers whatever a server asks for
+  --scram-sha-256  store a verifier (default). A server that uses scram-sha-256 must have the same verifier.
+  --md5            store an md5 hash, for servers and clients that use md5
+  --plain          store the password in clear text, which works with every password method of the server
 
-The running pgbalancer goes by it after "pgbalancer reload".
+Run "pgbalancer reload" to apply the change.
 )";
 
 struct PasswdRequest {
@@ -70,12 +70,12 @@ Result<PasswdRequest> parse_passwd(std::span<const std::string> words) {
         }
     }
     if (notations > 1) {
-        return passwd_error("one of --scram-sha-256, --md5 and --plain at a time");
+        return passwd_error("only one of --scram-sha-256, --md5 and --plain is allowed");
     }
     if (names.size() != 1) {
-        return passwd_error(names.empty() ? "passwd needs a user"
-                                          : "passwd takes one user; the password is asked for, or read from standard "
-                                            "input");
+        return passwd_error(names.empty()
+                                ? "passwd needs a user name"
+                                : "passwd takes one user name; enter the password at the prompt or on standard input");
     }
     request.user = names.front();
     return request;
@@ -90,7 +90,8 @@ Result<SecretText> read_standard_input() {
     }
     wipe(chunk.data(), chunk.size());
     if (n != 0) {
-        return passwd_error(n < 0 ? std::string("standard input: ") + strerror(errno) : "the password is too long");
+        return passwd_error(n < 0 ? std::string("could not read standard input: ") + strerror(errno)
+                                  : "the password is too long");
     }
     std::string_view line = text.view();
     for (const char end : {'\n', '\r'}) {
@@ -113,7 +114,8 @@ void give_to_service(const std::string &path, const Config &config) {
     struct stat work_dir {};
     if (geteuid() == 0 && stat(config.work_dir.c_str(), &work_dir) == 0 &&
         chown(path.c_str(), work_dir.st_uid, work_dir.st_gid) != 0) {
-        fprintf(stderr, "%s: cannot be given to the owner of work_dir: %s\n", path.c_str(), strerror(errno));
+        fprintf(stderr, "%s: could not change the file's owner to the owner of work_dir: %s\n", path.c_str(),
+                strerror(errno));
     }
 }
 
@@ -177,10 +179,11 @@ int run_passwd(const Config &config, std::span<const std::string> words) {
     if (const Status written = write_entry(path, config, request->user, *secret); !written) {
         return fail(path + ": " + written.error().message);
     }
-    printf("%s has a line for \"%s\" that counts after \"pgbalancer reload\".\n", path.c_str(), request->user.c_str());
+    printf("%s now has a line for \"%s\". Run \"pgbalancer reload\" to apply it.\n", path.c_str(),
+           request->user.c_str());
     if (std::holds_alternative<ScramVerifier>(*secret) && !password->view().starts_with("SCRAM-SHA-256$")) {
-        printf("A server that asks for scram-sha-256 must have the same verifier: ALTER ROLE … PASSWORD '…' with what "
-               "the line has behind the colon.\n");
+        printf("A server that uses scram-sha-256 must have the same verifier. Run ALTER ROLE … PASSWORD '…' with the "
+               "text after the first colon of that line.\n");
     }
     return 0;
 }

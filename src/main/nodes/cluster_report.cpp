@@ -144,11 +144,11 @@ std::string report_forecast(const SharedState &shared, const Config &config) {
     std::string text;
     if (forecast.ready()) {
         const Assessment &successor = *forecast.succession.find(forecast.succession.successor);
-        text = lost + "node " + number_of(shared, successor.node) + " would take its place, lacking " +
-               std::to_string(successor.lost_bytes) + " bytes of what was written; sessions would wait for about " +
+        text = lost + "node " + number_of(shared, successor.node) + " would be promoted and would lack " +
+               std::to_string(successor.lost_bytes) + " bytes of WAL; sessions would wait for about " +
                seconds_text(std::chrono::microseconds(forecast.wait.total()).count()) + " s\n";
     } else {
-        text = lost + (forecast.succession.successor < 0 ? "nobody would take its place: " : "") +
+        text = lost + (forecast.succession.successor < 0 ? "no standby would be promoted: " : "") +
                visible(forecast.obstacle) + "\n";
     }
     std::vector<Row> rows{{"node", "lacks", "to replay", "why, or why not"}};

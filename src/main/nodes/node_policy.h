@@ -2,7 +2,7 @@
 //
 // In three steps, since each has other causes: what health saw of a server (NodeView); how that compares with the rest
 // of the cluster (NodeFault); what an operator wants (NodeWish). decide_status() puts them together to what everybody
-// goes by. The whole table of transitions is in doc/NODES.md.
+// goes by. See "Node status" in doc/FAILOVER.md.
 #pragma once
 
 #include "shm/layout.h"

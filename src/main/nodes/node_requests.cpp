@@ -55,7 +55,7 @@ void NodeTable::begin_restart(int index) {
     Node &node = at(index);
     if (node.wish == NodeWish::in_service) {
         node.wish = NodeWish::restarting;
-        node.wish_reason = "it is being restarted";
+        node.wish_reason = "a restart of the server is in progress";
         decide_again();
     }
 }
@@ -82,7 +82,8 @@ NodeAnswer NodeTable::attach(int index, bool force) {
         return {.code = AnswerCode::done, .message = name + " is in service"};
     }
     if (node.wish == NodeWish::restarting) {
-        return {.code = AnswerCode::conflict, .message = name + " is being restarted, and used again then"};
+        return {.code = AnswerCode::conflict,
+                .message = name + " is being restarted, and returns to service afterwards"};
     }
     const NodeWish before = node.wish;
     node.wish = NodeWish::in_service;
@@ -93,7 +94,7 @@ NodeAnswer NodeTable::attach(int index, bool force) {
     const bool answers = node.server.status == NodeStatus::up;
     if (!answers && !force) {
         const std::string_view why = node.seen.last_error.view();
-        return refuse("it does not answer" + (why.empty() ? "" : ": " + std::string(why)));
+        return refuse("the server does not answer" + (why.empty() ? "" : ": " + std::string(why)));
     }
     // The operator says that the standby was made anew. If it still has other WAL, health will find that again.
     if (force && node.server.role == NodeRole::standby && history_of(node).verdict == HistoryVerdict::same_number) {
@@ -134,7 +135,8 @@ NodeAnswer NodeTable::detach(int index, std::chrono::seconds patience, bool forc
     const std::string name = "node " + std::to_string(node.shown.id);
     if (index == primary_ && !force) {
         return {.code = AnswerCode::conflict,
-                .message = name + " is the primary: promote another node first, or force it: then nobody can write"};
+                .message =
+                    name + " is the primary: promote another node first, or use --force, which stops all writes"};
     }
     if (node.wish == NodeWish::in_service || node.wish == NodeWish::restarting ||
         (node.wish == NodeWish::draining && (force || patience > 0s))) {
@@ -160,7 +162,8 @@ NodeAnswer NodeTable::set_weight(int index, double weight, double &former) {
     Node &node = at(index);
     former = node.shown.weight;
     if (!std::isfinite(weight) || weight < 0 || weight > kMostWeight) {
-        return {.code = AnswerCode::invalid, .message = "a weight is a number from 0 to " + weight_text(kMostWeight)};
+        return {.code = AnswerCode::invalid,
+                .message = "the weight must be a number from 0 to " + weight_text(kMostWeight)};
     }
     const std::string change = weight_text(former) + " -> " + weight_text(weight);
     if (weight != former) {

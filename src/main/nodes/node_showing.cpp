@@ -12,13 +12,13 @@ namespace {
 std::string cause_of(StandbyHindrance hindrance) {
     switch (hindrance) {
     case StandbyHindrance::no_source: return "its primary_conninfo is empty";
-    case StandbyHindrance::other_source: return "its primary_conninfo names another node than the primary";
+    case StandbyHindrance::other_source: return "its primary_conninfo does not point to the primary";
     case StandbyHindrance::slot_missing: return "the slot in its primary_slot_name does not exist on the primary";
     case StandbyHindrance::replay_waits: return "its replay is paused or delayed on an earlier timeline";
     case StandbyHindrance::wal_gone:
     case StandbyHindrance::unknown: break;
     }
-    return "the cause is not known, see that server's log";
+    return "the cause is unknown; see that server's log";
 }
 
 } // namespace
@@ -32,30 +32,32 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
     switch (fault) {
     case NodeFault::none: return {};
     case NodeFault::other_cluster:
-        return "it belongs to another cluster: its system identifier is " +
+        return "the server belongs to another cluster: its system identifier is " +
                std::to_string(node.seen.system_identifier) + ", not " + std::to_string(lineage_.system_identifier);
     case NodeFault::older_timeline:
-        return "it is on timeline " + std::to_string(node.seen.timeline) +
-               ", but the cluster has gone on to timeline " + std::to_string(lineage_.timeline) + ": it needs recovery";
+        return "the server is on timeline " + std::to_string(node.seen.timeline) + ", but the cluster is on timeline " +
+               std::to_string(lineage_.timeline) + "; the node needs recovery";
     case NodeFault::starved:
-        return "it has received nothing for a while, and shows ever older data: " +
+        return "the standby has stopped receiving WAL, and its data is getting stale: " +
                cause_of(history_of(node).hindrance);
-    case NodeFault::not_following: return "it does not follow the primary: " + cause_of(history_of(node).hindrance);
-    case NodeFault::diverged: return "it has diverged from the primary's history: it needs recovery";
+    case NodeFault::not_following:
+        return "the standby does not follow the primary: " + cause_of(history_of(node).hindrance);
+    case NodeFault::diverged: return "the standby has diverged from the primary's history; the node needs recovery";
     case NodeFault::once_diverged:
-        return "it has diverged from the primary's history, and has not followed the primary since: it needs recovery";
-    case NodeFault::wal_gone: return "the primary has removed WAL that this standby lacks: it needs recovery";
+        return "the server has diverged from the primary's history, and has not followed the primary since; the node "
+               "needs recovery";
+    case NodeFault::wal_gone: return "the primary has removed WAL that this standby lacks; the node needs recovery";
     case NodeFault::second_primary:
         if (leader_ >= 0 && leader_ != primary_) {
-            return "it is a primary, but the cluster's leader is node " + std::to_string(at(leader_).shown.id);
+            return "the server runs as a primary, but Patroni's leader is node " + std::to_string(at(leader_).shown.id);
         }
-        return primary_ < 0
-                   ? "it is a primary, but not the one that was lost: it needs recovery, or to be attached by force"
-                   : "it is a primary as well, but writes go to node " + std::to_string(at(primary_).shown.id) +
-                         ": it needs recovery";
+        return primary_ < 0 ? "the server runs as a primary, but is not the primary that was lost; recover the node, "
+                              "or attach it with --force"
+                            : "the server runs as a second primary, but writes go to node " +
+                                  std::to_string(at(primary_).shown.id) + "; this node needs recovery";
     case NodeFault::unsteady:
-        return "it was lost " + std::to_string(node.losses) +
-               " times lately: it is used again when it has stayed up for " +
+        return "the node was lost " + std::to_string(node.losses) +
+               " times recently, and returns to service after it has stayed up for " +
                std::to_string(
                    std::chrono::duration_cast<std::chrono::seconds>(probation(node.losses, longest_probation_))
                        .count()) +

@@ -91,7 +91,7 @@ void NodeTable::recall(const RememberedNodes &remembered) {
         Node &node = at(index);
         if (then.detached) {
             node.wish = NodeWish::detached;
-            node.wish_reason = "detached before the last start";
+            node.wish_reason = "detached before the last start of pgbalancer";
         }
         node.diverged = then.diverged;
         shared_.note_synchronous(index, then.synchronous);
@@ -225,7 +225,7 @@ void NodeTable::take_back(Node &node) {
     }
     if (!auto_failback_ && decides()) {
         node.wish = NodeWish::detached;
-        node.wish_reason = "it was lost and came back, and auto_failback is off";
+        node.wish_reason = "the node was lost and is back, but auto_failback is off; attach the node to use it";
         return;
     }
     const auto wait = probation(node.losses, longest_probation_);
@@ -284,7 +284,7 @@ bool NodeTable::decide_again() {
     }
     std::vector<Member> all = members();
     if (const uint64_t successor = decides() ? find_successor(all, lineage_) : 0; successor != 0) {
-        log_at(LogLevel::warning, "all servers belong to another cluster than before: system identifier %llu",
+        log_at(LogLevel::warning, "all servers now belong to a different cluster, with system identifier %llu",
                static_cast<unsigned long long>(successor));
         lineage_ = {.system_identifier = successor};
     }
@@ -322,7 +322,9 @@ bool NodeTable::decide_again() {
     if (new_primary) {
         epoch_ += changed ? 0 : 1;
         const std::string text = primary_ < 0 ? "none" : address_of(at(primary_).shown);
-        log_at(primary_ < 0 ? LogLevel::error : LogLevel::notice, "the primary is now: %s", text.c_str());
+        const bool planned = (shared_.hold() & (kHoldSwitchover | kHoldRestart)) != 0 ||
+                             (told >= 0 && at(told).wish != NodeWish::in_service);
+        log_at(primary_ < 0 && !planned ? LogLevel::error : LogLevel::notice, "the primary is now: %s", text.c_str());
         record(EventType::primary_changed, primary_, text, former_primary_);
     }
     if (touched) {

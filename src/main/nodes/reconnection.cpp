@@ -24,15 +24,15 @@ FormerConnections former_connections(const SharedState &shared, int node, int64_
 
 std::string reconnection_text(int before, const FormerConnections &left) {
     if (before == 0) {
-        return "there was no server connection to renew";
+        return "there were no server connections to close";
     }
     std::string text = "server connections closed: " + std::to_string(before - left.total());
     const auto add = [&text](int number, const char *when) {
         text += number == 0 ? "" : "; still to be closed: " + std::to_string(number) + when;
     };
-    add(left.idle, " in a moment");
+    add(left.idle, " shortly");
     add(left.active, " when their transactions end");
-    add(left.pinned, " when the sessions that are pinned to them end or need them no longer");
+    add(left.pinned, " when their pinned sessions end or release them");
     return text;
 }
 

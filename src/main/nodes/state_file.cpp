@@ -35,8 +35,7 @@ void restore_schedule(SharedState &shared, const Config &config, Schedule schedu
     Event event;
     event.type = EventType::schedule;
     event.time_us = wall_now_us();
-    event.text.set("not done: schedule " + std::to_string(schedule.id) +
-                   ": a node it is about is not configured any more");
+    event.text.set("skipped: schedule " + std::to_string(schedule.id) + ": one of its nodes is no longer configured");
     log_at(LogLevel::warning, "%s", event.text.bytes);
     shared.append_event(event);
 }
@@ -65,10 +64,10 @@ Result<SavedState> read_state(const std::string &text_of_file) {
     json_error_t error;
     const Json root(json_loadb(text_of_file.data(), text_of_file.size(), 0, &error));
     if (!root || !json_is_object(root.get())) {
-        return Error{.message = root ? "not an object" : std::string(error.text), .sqlstate = {}};
+        return Error{.message = root ? "not a JSON object" : std::string(error.text), .sqlstate = {}};
     }
     if (number_in<int>(root.get(), "version") != kVersion) {
-        return Error{.message = "written by another version", .sqlstate = {}};
+        return Error{.message = "the file was written by another version of pgbalancer", .sqlstate = {}};
     }
     SavedState state;
     read_cluster(root.get(), state.nodes);
@@ -84,7 +83,7 @@ RememberedNodes StateFile::restore(SharedState &shared, const Config &config) co
     const auto found = read_file_text(path_);
     auto state = found && *found ? read_state(**found) : Result(SavedState{});
     if (!found || !state) {
-        log_at(LogLevel::warning, "what was known before the last stop is lost: \"%s\": %s", path_.c_str(),
+        log_at(LogLevel::warning, "could not read the saved state \"%s\"; starting without it: %s", path_.c_str(),
                found ? state.error().message.c_str() : found.error().message.c_str());
         return {};
     }
@@ -99,7 +98,7 @@ RememberedNodes StateFile::restore(SharedState &shared, const Config &config) co
         operation.old_primary = place_of(config, operation.old_primary);
         if (operation.state == OperationState::running) {
             operation.state = OperationState::failed;
-            operation.message.set("pgbalancer ended before this did");
+            operation.message.set("pgbalancer stopped before the operation finished");
         }
         if (operation.id != 0) {
             shared.publish_operation(operation);
@@ -149,9 +148,10 @@ void StateFile::note(const Status &stored, const SharedState &shared) {
     shared.supervision().storage_error.write(error);
     const bool was_failing = std::exchange(failing_, !stored);
     if (failing_ && !was_failing) {
-        log_at(LogLevel::error, "a restart would forget what is changed now: %s", stored.error().message.c_str());
+        log_at(LogLevel::error, "could not save the state, so changes would be lost if pgbalancer restarts: %s",
+               stored.error().message.c_str());
     } else if (was_failing && !failing_) {
-        log_at(LogLevel::notice, "the state is stored in \"%s\" again", path_.c_str());
+        log_at(LogLevel::notice, "the state is being saved in \"%s\" again", path_.c_str());
     }
 }
 

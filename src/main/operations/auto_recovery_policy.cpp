@@ -22,9 +22,11 @@ std::string_view reason_to_recover(const ReturnedNode &node) {
         return {};
     }
     if (node.role == NodeRole::primary) {
-        return "it runs as a primary, but another node has taken its place";
+        return "the server runs as a primary, but another node has replaced it";
     }
-    return node.role == NodeRole::standby && node.has_diverged ? "it has diverged, and cannot follow the primary" : "";
+    return node.role == NodeRole::standby && node.has_diverged
+               ? "the standby has diverged, and cannot follow the primary"
+               : "";
 }
 
 AutoRecoveryDecision AutoRecoveryWatch::look(std::span<const ReturnedNode> nodes, std::chrono::nanoseconds now) {

@@ -46,7 +46,7 @@ int run_locked(OperationContext context) {
     // An operation of an earlier release, which may outlast an upgrade, locks this file instead.
     const auto earlier = find_owner(context.config.work_dir + "/pgbalancer.operation");
     if (!lock || (earlier && *earlier)) {
-        context.obstacle = "an operation of before has not ended yet: " +
+        context.obstacle = "an earlier operation is still running: " +
                            (lock ? "process " + std::to_string(**earlier) : lock.error().message);
     }
     return run_operation(std::move(context));
@@ -120,7 +120,7 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
     const bool now = due && monotonic_now() >= *due;
     if (maintenance) {
         if (!std::exchange(withheld_, now) && now) {
-            log_at(LogLevel::error, "no failover: the primary is lost, but maintenance is on");
+            log_at(LogLevel::error, "no failover: the primary is lost, but maintenance mode is on");
         }
         tell_of_withheld_recovery();
         return now ? std::nullopt : due;
@@ -202,8 +202,9 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_returned() {
     if (decision.node < 0) {
         return decision.look_at;
     }
-    log_at(LogLevel::notice, "auto_recovery makes node %d a standby, attempt %d: %s", parts_.nodes.id(decision.node),
-           decision.attempt, std::string(reason_to_recover(nodes[static_cast<size_t>(decision.node)])).c_str());
+    log_at(LogLevel::notice, "auto_recovery is recovering node %d as a standby, attempt %d: %s",
+           parts_.nodes.id(decision.node), decision.attempt,
+           std::string(reason_to_recover(nodes[static_cast<size_t>(decision.node)])).c_str());
     const Begun begun = recover(decision.node, false);
     if (begun.code == AnswerCode::begun) {
         return std::nullopt; // its end brings us here again
@@ -216,7 +217,7 @@ void ClusterOperations::tell_of_withheld_recovery() {
     const std::vector<ReturnedNode> nodes = returned_nodes();
     const auto due = std::ranges::find_if(nodes, [](const auto &node) { return !reason_to_recover(node).empty(); });
     if (!std::exchange(recovery_withheld_, due != nodes.end()) && recovery_withheld_) {
-        log_at(LogLevel::warning, "auto_recovery leaves node %d as it is, because maintenance is on",
+        log_at(LogLevel::warning, "auto_recovery does not recover node %d, because maintenance mode is on",
                parts_.nodes.id(static_cast<int>(due - nodes.begin())));
     }
 }
@@ -247,7 +248,7 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::failover_due() {
                      {.primary = shared_.primary_node(), .former = former_primary_, .left_half_way = left_half_way});
     const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
     if (!std::exchange(alone_, alone) && alone && decides()) {
-        log_at(LogLevel::error, "no failover: there is no standby that could take the lost primary's place");
+        log_at(LogLevel::error, "no failover: the primary is lost, and no standby can be promoted");
     }
     return watch_.look(
         view, monotonic_now(),
@@ -263,7 +264,7 @@ std::string ClusterOperations::missing_means(OperationKind kind, bool force) con
     case OperationKind::failover: return {};
     case OperationKind::switchover:
         return config.demote_command.empty() && !config.switchover_via_sql && !force
-                   ? "nothing can stop the primary: set demote_command or switchover_via_sql" +
+                   ? "pgbalancer cannot stop the primary: set demote_command or switchover_via_sql" +
                          way_to_set("demote", "%a")
                    : "";
     case OperationKind::recovery:
@@ -282,7 +283,7 @@ Operations::Begun ClusterOperations::promote(int node, bool force) {
     }
     if (node >= 0) {
         if (node == primary) {
-            return refuse("the node is the primary already");
+            return refuse("the node is already the primary");
         }
         const std::string bar = promotion_bar(facts_of(shared_, parts_.config, node),
                                               {.orderly = primary >= 0, .wanted = node, .force = force});
@@ -294,7 +295,8 @@ Operations::Begun ClusterOperations::promote(int node, bool force) {
     }
     if (primary < 0) {
         if (former_primary_ >= 0 && is_taken_out(former_primary_) && !force) {
-            return refuse("the primary was detached, but may still be running: attach it for a switchover");
+            return refuse(
+                "the primary was detached, but may still be running: attach it first, then request the switchover");
         }
         return begin(OperationKind::failover, node, former_primary_, {.force = force});
     }
@@ -311,13 +313,14 @@ Operations::Begun ClusterOperations::recover(int node, bool force) {
     }
     if (primary < 0 || node == primary) {
         return {.code = AnswerCode::conflict,
-                .message = primary < 0 ? "there is no primary to recover from" : "the node is the primary"};
+                .message =
+                    primary < 0 ? "there is no primary to recover from" : "cannot recover the node: it is the primary"};
     }
     NodeObservation seen;
     const bool in_use = snapshots()[static_cast<size_t>(node)].status == NodeStatus::up;
     if (in_use && !force && shared_.read_observation(node, seen) && seen.receiving) {
         return {.code = AnswerCode::conflict,
-                .message = "the node is in use and receives from the cluster: detach it first, or force it"};
+                .message = "the node is in use and is receiving WAL: detach it first, or use --force"};
     }
     return begin(OperationKind::recovery, node, primary, {.force = true});
 }
@@ -334,11 +337,11 @@ Operations::Begun ClusterOperations::restart(const Restart &asked) {
 
 Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old_primary, const Terms &terms) {
     if (stopped_) {
-        return {.code = AnswerCode::unavailable, .message = "the service is shutting down"};
+        return {.code = AnswerCode::unavailable, .message = "pgbalancer is shutting down"};
     }
     if (running()) {
         return {.code = AnswerCode::conflict,
-                .message = std::string("a ").append(name_of(operation_.kind)) + " is under way"};
+                .message = std::string("a ").append(name_of(operation_.kind)) + " is in progress"};
     }
     Operation operation;
     operation.id = std::max(operation_.id, shared_.last_operation()) + 1;
@@ -360,7 +363,7 @@ Operations::Begun ClusterOperations::begin(OperationKind kind, int node, int old
     if (kind == OperationKind::failover) {
         hold(true);
     }
-    return {.code = AnswerCode::begun, .id = operation_.id, .message = std::string(name_of(kind)) + " has begun"};
+    return {.code = AnswerCode::begun, .id = operation_.id, .message = std::string(name_of(kind)) + " has started"};
 }
 
 Status ClusterOperations::start(const Terms &terms) {
@@ -411,7 +414,7 @@ void ClusterOperations::on_message(ControlMessage message) {
     const auto report = message.body_as<OperationReportBody>();
     if (message.type != ControlType::operation_report || !report || report->id != operation_.id ||
         report->node >= shared_.node_count()) {
-        log_at(LogLevel::error, "the operation's process sent what makes no sense; it is not listened to");
+        log_at(LogLevel::error, "the operation's process sent an invalid message; closing its control channel");
         return;
     }
     on_report(*report);
@@ -500,7 +503,8 @@ void ClusterOperations::finish(OperationState state, std::string_view message) {
         parts_.nodes.end_restart(operation_.node, state == OperationState::succeeded);
     }
     const int64_t duration_us = operation_.ended_us - operation_.started_us;
-    log_at(state == OperationState::succeeded ? LogLevel::notice : LogLevel::error,
+    const LogLevel failure_level = stopped_ ? LogLevel::warning : LogLevel::error; // a shutdown cancels operations
+    log_at(state == OperationState::succeeded ? LogLevel::notice : failure_level,
            "%s %s after %lld ms, sessions held for %lld ms: %.*s", std::string(name_of(operation_.kind)).c_str(),
            state == OperationState::succeeded ? "succeeded" : "failed", static_cast<long long>(duration_us / 1000),
            static_cast<long long>(operation_.hold_us / 1000), static_cast<int>(message.size()), message.data());
@@ -536,10 +540,11 @@ bool ClusterOperations::reap(pid_t pid, int wait_status) {
         finish(outcome->step == OperationStep::succeeded ? OperationState::succeeded : OperationState::failed,
                text_of_report(*outcome));
     } else {
-        finish(OperationState::failed, WIFSIGNALED(wait_status)
-                                           ? "its process was ended by signal " + std::to_string(WTERMSIG(wait_status))
-                                       : let_go ? std::string("the loss of the primary, or a shutdown, was more urgent")
-                                                : std::string("its process ended without a word"));
+        finish(OperationState::failed,
+               WIFSIGNALED(wait_status)
+                   ? "the operation's process was terminated by signal " + std::to_string(WTERMSIG(wait_status))
+               : let_go ? std::string("canceled, because the primary was lost or pgbalancer is shutting down")
+                        : std::string("the operation's process exited without reporting a result"));
     }
     if (operation_.kind == OperationKind::failover && operation_.state == OperationState::failed) {
         watch_.failed(monotonic_now());

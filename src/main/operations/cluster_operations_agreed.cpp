@@ -116,11 +116,11 @@ void ClusterOperations::settle_legacy() {
 // This instance does not lead any more: what it has begun goes to the nearest defined state.
 void ClusterOperations::cease() {
     if (std::exchange(awaited_, std::nullopt)) {
-        log_at(LogLevel::warning, "no %s: another pgbalancer is to decide now",
+        log_at(LogLevel::warning, "%s not started: this pgbalancer is no longer the leader",
                std::string(name_of(operation_.kind)).c_str());
     }
     if (link_) {
-        log_at(LogLevel::warning, "the %s that is under way is given up: another pgbalancer is to decide now",
+        log_at(LogLevel::warning, "the running %s is abandoned: this pgbalancer is no longer the leader",
                std::string(name_of(operation_.kind)).c_str());
         let_go();
     }
@@ -194,7 +194,7 @@ void ClusterOperations::look_at_promotion() {
     }
     if (may_begin && agreed_promise_ == promotion_ && council_->leads()) {
         if (!link_->send(ControlType::proceed)) {
-            log_at(LogLevel::error, "the operation's process does not listen");
+            log_at(LogLevel::error, "could not send a message to the operation's process");
         }
         promotion_ = -1;
         return;
@@ -214,7 +214,8 @@ bool ClusterOperations::keep_promise() {
         return false;
     }
     if (snapshots()[static_cast<size_t>(node)].status == NodeStatus::down && council_->finds_lost(node)) {
-        log_at(LogLevel::warning, "the node that was to be promoted is lost, too: another one may take its place");
+        log_at(LogLevel::warning,
+               "the node chosen for promotion is also lost; another standby may be promoted instead");
         record_.promised = -1;
         hold(false);
         return false;
@@ -223,7 +224,7 @@ bool ClusterOperations::keep_promise() {
         promise_due_ = monotonic_now() + kPromiseRetry;
         const int old_primary = node == former_primary_ ? -1 : former_primary_;
         const Begun begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
-        log_at(LogLevel::notice, "a promotion that was agreed is to be finished: %s", begun.message.c_str());
+        log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: %s", begun.message.c_str());
     }
     return true;
 }

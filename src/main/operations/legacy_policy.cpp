@@ -8,8 +8,9 @@ namespace {
 constexpr int kMostAttempts = 5;
 
 std::string story_of(const AgreedOperation &left, int self) {
-    return left.peer == self ? std::string("this pgbalancer did not lead for a moment")
-                             : "pgbalancer " + std::to_string(left.peer) + ", which ran it, leads no longer";
+    return left.peer == self
+               ? std::string("this pgbalancer briefly lost the leadership")
+               : "pgbalancer " + std::to_string(left.peer) + ", which ran the operation, is no longer the leader";
 }
 
 } // namespace
@@ -34,9 +35,9 @@ LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation 
     }
     if (left.attempt >= kMostAttempts) {
         return {.step = LegacyStep::conclude,
-                .why = story + ", and it was begun " + std::to_string(left.attempt) + " times"};
+                .why = story + ", and the recovery was already started " + std::to_string(left.attempt) + " times"};
     }
-    return {.step = LegacyStep::anew, .why = story + ": beginning anew"};
+    return {.step = LegacyStep::anew, .why = story + ": starting the recovery again"};
 }
 
 } // namespace pgbalancer

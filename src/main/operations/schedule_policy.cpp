@@ -13,20 +13,20 @@ ScheduleDecision drop(std::string_view why) { return {.step = ScheduleStep::drop
 
 ScheduleDecision decide_schedule(const Schedule &schedule, const ScheduleSituation &now) {
     if (!now.node_there) {
-        return drop("a node it is about is not configured any more");
+        return drop("one of its nodes is no longer configured");
     }
     if (now.now_us < schedule.at_us) {
         return {};
     }
     if (now.now_us - schedule.at_us > kLatestUs) {
-        return drop(now.busy ? "another operation has taken too long"
-                             : "its time passed while the machine slept, or the clock was set");
+        return drop(now.busy ? "another operation was still running"
+                             : "the scheduled time passed while the machine was suspended, or the clock was changed");
     }
     if (now.busy || !now.settled) {
         return {};
     }
     if (schedule.kind == OperationKind::switchover && schedule.node != now.primary) {
-        return drop("the node that it was to relieve is not the primary now");
+        return drop("the node to switch over from is no longer the primary");
     }
     return {.step = ScheduleStep::begin};
 }

@@ -49,7 +49,7 @@ Scheduler::Answer Scheduler::add(const RequestBody &request) {
             return {.code = AnswerCode::conflict,
                     .message = "there is already " + describe(*rival) + ", schedule " + std::to_string(rival->id)};
         }
-        text += ", in place of " + describe(*rival);
+        text += ", replacing " + describe(*rival);
     }
     wanted.id = last_id_ = std::max(tell(wanted, text), last_id_ + 1);
     shared_.publish_schedule(wanted);
@@ -64,14 +64,14 @@ Scheduler::Answer Scheduler::refusal_of(const Schedule &schedule) const {
     if (schedule.at_us <= wall_now_us()) {
         const std::string clock =
             council_ == nullptr ? ""
-                                : ", by the clock of pgbalancer " + std::to_string(council_->self()) + ", which leads";
-        return {.code = AnswerCode::invalid, .message = utc_time(schedule.at_us) + " has passed" + clock};
+                                : ", by the clock of pgbalancer " + std::to_string(council_->self()) + ", the leader";
+        return {.code = AnswerCode::invalid, .message = utc_time(schedule.at_us) + " is in the past" + clock};
     }
     if (schedule.kind == OperationKind::switchover && schedule.node < 0) {
-        return conflict("there is no primary now that could be relieved later");
+        return conflict("cannot schedule a switchover: there is no primary");
     }
     if (schedule.kind == OperationKind::switchover && schedule.node == schedule.candidate) {
-        return conflict("the node is the primary already");
+        return conflict("the node is already the primary");
     }
     std::string missing = operations_.missing_means(schedule.kind, schedule.force);
     return missing.empty() ? Answer{} : conflict(std::move(missing));
@@ -94,7 +94,7 @@ Scheduler::Answer Scheduler::remove(uint64_t id) {
 void Scheduler::drop_missed() {
     for (const Schedule &schedule : shared_.schedules()) {
         if (was_missed(schedule, wall_now_us())) {
-            drop(schedule, "its time passed while pgbalancer did not run");
+            drop(schedule, "the scheduled time passed while pgbalancer was not running");
         }
     }
 }
@@ -140,12 +140,12 @@ void Scheduler::begin(const Schedule &schedule) {
         return;
     }
     shared_.withdraw_schedule(schedule);
-    tell(schedule, "the time has come for " + describe(schedule));
+    tell(schedule, "starting as scheduled: " + describe(schedule));
 }
 
 void Scheduler::drop(const Schedule &schedule, std::string_view why) {
     shared_.withdraw_schedule(schedule);
-    tell(schedule, "not done: " + describe(schedule) + ": " + std::string(why));
+    tell(schedule, "skipped: " + describe(schedule) + ": " + std::string(why));
 }
 
 // ---- Words ----

@@ -14,7 +14,7 @@ namespace pgbalancer {
 Status Attendant::start(const std::string &role, const std::function<int(int)> &body, std::vector<int> keep) {
     int ends[2];
     if (pipe2(ends, O_CLOEXEC) != 0) {
-        return system_error("cannot make a pipe");
+        return system_error("could not create a pipe");
     }
     const UniqueFd theirs(ends[0]);
     UniqueFd ours(ends[1]);

@@ -66,7 +66,7 @@ void ChildWatch::look_at(Child &child, std::chrono::milliseconds timeout) {
     const bool silent = verdict != SilenceVerdict::responds;
     const bool was_silent = std::exchange(child.silent, silent);
     if (verdict == SilenceVerdict::kill) {
-        log_at(LogLevel::error, "%s (PID %d) has stopped working, and is killed: see child_response_timeout",
+        log_at(LogLevel::error, "%s (PID %d) did not respond within child_response_timeout; killing the process",
                child.name.c_str(), child.pid);
         kill(child.pid, SIGKILL); // it has not been reaped, so the number is still its own
         child.killed = true;

@@ -35,7 +35,7 @@ void become_command(const std::string &text, const std::vector<std::pair<std::st
 
 std::string end_of_command(int wait_status) {
     if (WIFSIGNALED(wait_status)) {
-        return std::string("was ended by signal ") + strsignal(WTERMSIG(wait_status));
+        return std::string("was terminated by signal ") + strsignal(WTERMSIG(wait_status));
     }
     return WEXITSTATUS(wait_status) == 0 ? std::string()
                                          : "ended with exit code " + std::to_string(WEXITSTATUS(wait_status));

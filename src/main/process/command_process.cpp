@@ -83,7 +83,7 @@ Status outcome(int status) {
 Status CommandProcess::run(const Command &command, Listener &listener) {
     int ends[2];
     if (pipe2(ends, O_CLOEXEC) != 0) {
-        return failed(std::string("cannot make a pipe: ") + strerror(errno));
+        return failed(std::string("could not create a pipe: ") + strerror(errno));
     }
     LineReader lines(UniqueFd(ends[0]), listener);
     UniqueFd output(ends[1]);
@@ -96,7 +96,7 @@ Status CommandProcess::run(const Command &command, Listener &listener) {
         become_command(command.text, command.environment, output.get(), output.get());
     }
     if (pid < 0) {
-        return failed(std::string("cannot fork: ") + strerror(errno));
+        return failed(std::string("could not fork: ") + strerror(errno));
     }
     output.reset();
     // Its end is what is waited for, not that of its output: a server it has started keeps that open.
@@ -109,7 +109,7 @@ Status CommandProcess::run(const Command &command, Listener &listener) {
         heartbeat();
         const bool late = command.timeout > 0ms && monotonic_now() - began >= command.timeout;
         if (why.empty() && (late || !listener.go_on())) {
-            why = late ? "did not end within " + std::to_string(command.timeout.count()) + " ms" : "was given up";
+            why = late ? "did not finish within " + std::to_string(command.timeout.count()) + " ms" : "was canceled";
         }
         if (!why.empty()) {
             kill(-pid, SIGKILL); // again and again: at first it may not lead its group yet

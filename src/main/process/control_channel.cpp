@@ -77,7 +77,7 @@ UniqueFd take_descriptor(msghdr &message) {
 Result<ControlChannel::Pair> ControlChannel::make_pair() {
     int ends[2];
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0, ends) != 0) {
-        return system_error("cannot make a control channel");
+        return system_error("could not create a control channel");
     }
     return Pair{.supervisor_end = UniqueFd(ends[0]), .child_end = UniqueFd(ends[1])};
 }
@@ -161,12 +161,12 @@ Result<UniqueFd> seal_text(std::string_view text) {
             if (errno == EINTR) {
                 continue;
             }
-            return system_error("cannot write a memfd");
+            return system_error("could not write a memfd");
         }
         text.remove_prefix(static_cast<size_t>(n));
     }
     if (fcntl(fd.get(), F_ADD_SEALS, kSeals) != 0) {
-        return system_error("cannot seal a memfd");
+        return system_error("could not seal a memfd");
     }
     return fd;
 }
@@ -175,7 +175,7 @@ Result<std::string> read_sealed_text(const UniqueFd &fd) {
     struct stat info {};
     const int seals = fd ? fcntl(fd.get(), F_GET_SEALS) : -1;
     if (seals < 0 || (seals & kSeals) != kSeals || fstat(fd.get(), &info) != 0 || info.st_size > kMaxTextBytes) {
-        return Error{.message = "no sealed text came with the message", .sqlstate = {}};
+        return Error{.message = "control channel: the message has no sealed memfd", .sqlstate = {}};
     }
     std::string text(static_cast<size_t>(info.st_size), '\0');
     size_t used = 0;
@@ -185,7 +185,7 @@ Result<std::string> read_sealed_text(const UniqueFd &fd) {
             if (n < 0 && errno == EINTR) {
                 continue;
             }
-            return system_error("cannot read a memfd");
+            return system_error("could not read a memfd");
         }
         used += static_cast<size_t>(n);
     }

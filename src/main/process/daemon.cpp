@@ -28,7 +28,7 @@ namespace {
         }
     }
     if (notice.empty()) {
-        fprintf(stderr, "pgbalancer: the daemon ended before it could serve\n");
+        fprintf(stderr, "pgbalancer: the daemon exited before startup was complete\n");
         exit(1);
     }
     if (notice.size() > 1) {

@@ -14,8 +14,8 @@ std::optional<ConfigLoad> receive_configuration(const UniqueFd &text, const std:
     }
     ConfigLoad load = read ? load_config_text(*read, path) : ConfigLoad{};
     if (!load.config) {
-        log_at(LogLevel::error, "reload: the new configuration could not be taken over: %s",
-               read ? "it has errors" : read.error().message.c_str());
+        log_at(LogLevel::error, "reload: could not apply the new configuration: %s",
+               read ? "the configuration has errors" : read.error().message.c_str());
         (void)control.send(ControlType::reload_refused);
         return std::nullopt;
     }

@@ -40,12 +40,12 @@ Status set_permissions(const Config &config, const std::string &path) {
             return listen_error(path, "unix_socket_group \"" + config.unix_socket_group + "\" does not exist");
         }
         if (chown(path.c_str(), static_cast<uid_t>(-1), entry->gr_gid) != 0) {
-            return listen_error(path,
-                                "cannot give it to group \"" + config.unix_socket_group + "\": " + strerror(errno));
+            return listen_error(path, "could not change the socket's group to \"" + config.unix_socket_group +
+                                          "\": " + strerror(errno));
         }
     }
     if (chmod(path.c_str(), config.unix_socket_permissions) != 0) {
-        return listen_error(path, std::string("cannot set its permissions: ") + strerror(errno));
+        return listen_error(path, std::string("could not set the socket's permissions: ") + strerror(errno));
     }
     return Ok{};
 }
@@ -54,7 +54,7 @@ Status set_permissions(const Config &config, const std::string &path) {
 Status open_to_all(const std::string &path) {
     return chmod(path.c_str(), 0777) == 0
                ? Status(Ok{})
-               : Status(listen_error(path, std::string("cannot set its permissions: ") + strerror(errno)));
+               : Status(listen_error(path, std::string("could not set the socket's permissions: ") + strerror(errno)));
 }
 
 } // namespace
@@ -92,7 +92,7 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     for (const std::string &directory : config.unix_socket_directories) {
         const Status opened = listeners.open_unix(config, Service::sql, directory, deadline);
         if (!opened && does_without(config, directory)) {
-            log_at(LogLevel::warning, "%s; it does without", opened.error().message.c_str());
+            log_at(LogLevel::warning, "%s; continuing without this socket", opened.error().message.c_str());
         } else if (!opened) {
             return opened.error();
         }
@@ -111,7 +111,7 @@ Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::mi
         // Another pgbalancer may have the same port at another address.
         for (const std::string &directory : config.unix_socket_directories) {
             if (Status made = listeners.open_unix(config, Service::rest_api, directory, deadline); !made) {
-                log_at(LogLevel::warning, "REST API: %s; it does without", made.error().message.c_str());
+                log_at(LogLevel::warning, "REST API: %s; continuing without this socket", made.error().message.c_str());
             }
         }
     }
@@ -167,7 +167,7 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
             poll(nullptr, 0, kConnectAgainMs);
             continue;
         }
-        return listen_error(path, "another server accepts connections there");
+        return listen_error(path, "another server is already listening on this socket");
     }
     const std::string content = std::to_string(getpid()) + "\n" + config.source_path + "\n" +
                                 std::to_string(wall_now_us() / 1000000) + "\n" + std::to_string(port) + "\n" +
@@ -177,7 +177,7 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
     }
     UnixSocket unix_socket(std::move(*lock), path);
     if (unlink(path.c_str()) != 0 && errno != ENOENT) {
-        return listen_error(path, std::string("cannot remove the old socket: ") + strerror(errno));
+        return listen_error(path, std::string("could not remove the old socket: ") + strerror(errno));
     }
     UniqueFd fd(socket(AF_UNIX, kSocketType, 0));
     if (!fd || bind(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) != 0) {

@@ -55,7 +55,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
     for (int attempt = 0; attempt < kAttempts; attempt++) {
         UniqueFd fd(open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, mode));
         if (!fd) {
-            return system_error("cannot create", path);
+            return system_error("could not create", path);
         }
         if (!try_lock(fd)) {
             return Error{.message = "\"" + path + "\" belongs to the running process " + std::to_string(read_pid(fd)),
@@ -69,7 +69,8 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
         const bool found = fstat(fd.get(), &info) == 0 && info.st_size > 0;
         return LockFile(path, std::move(fd), !found);
     }
-    return Error{.message = "\"" + path + "\" keeps disappearing", .sqlstate = {}};
+    return Error{.message = "\"" + path + "\" was removed repeatedly while pgbalancer tried to lock it",
+                 .sqlstate = {}};
 }
 
 LockFile::~LockFile() {
@@ -81,7 +82,7 @@ LockFile::~LockFile() {
 Status LockFile::write(std::string_view text) {
     if (pwrite(fd_.get(), text.data(), text.size(), 0) != static_cast<ssize_t>(text.size()) ||
         ftruncate(fd_.get(), static_cast<off_t>(text.size())) != 0) {
-        return system_error("cannot write", path_);
+        return system_error("could not write", path_);
     }
     ours_ = true;
     return Ok{};
@@ -93,11 +94,11 @@ Result<std::optional<pid_t>> find_owner(const std::string &path) {
         if (errno == ENOENT) {
             return std::optional<pid_t>{};
         }
-        return system_error("cannot open", path);
+        return system_error("could not open", path);
     }
     struct flock lock = whole_file();
     if (fcntl(fd.get(), F_GETLK, &lock) != 0) {
-        return system_error("cannot look at the lock of", path);
+        return system_error("could not check the lock on", path);
     }
     if (lock.l_type == F_UNLCK) {
         return std::optional<pid_t>{};

@@ -103,12 +103,13 @@ void stand_in_for_command(const std::string &socket, const std::string &text,
     const auto request = seal_text(request_text(text, environment));
     if (!service || !request || !pass_descriptor(service->get(), request->get()) ||
         !pass_descriptor(service->get(), output) || !pass_descriptor(service->get(), errors)) {
-        dprintf(errors, "%s takes no commands: this one runs within pgbalancer's own service\n", socket.c_str());
+        dprintf(errors, "could not send the command to %s; running it inside pgbalancer's own service\n",
+                socket.c_str());
         return;
     }
     int status = 0;
     if (!await_packet(service->get(), -1) || recv(service->get(), &status, sizeof status, 0) != sizeof status) {
-        dprintf(errors, "what has become of the command is not known: see systemctl status 'pgbalancer-command*'\n");
+        dprintf(errors, "the result of the command is unknown: see systemctl status 'pgbalancer-command*'\n");
         _exit(kLost);
     }
     end_as(status);
@@ -116,13 +117,13 @@ void stand_in_for_command(const std::string &socket, const std::string &text,
 
 int run_outside_command() {
     if (!is_our_own(STDIN_FILENO)) {
-        return refuse_request("standard input is no socket of this account's: it is for systemd to start");
+        return refuse_request("standard input is not a socket of this account; only systemd should start this command");
     }
     std::array<UniqueFd, 3> passed; // request, output, errors
     for (UniqueFd &fd : passed) {
         auto taken = await_packet(STDIN_FILENO, kPatienceMs) ? take_descriptor(STDIN_FILENO) : std::nullopt;
         if (!taken) {
-            return refuse_request("no command has come");
+            return refuse_request("no command was received");
         }
         fd = std::move(*taken);
     }
@@ -144,7 +145,7 @@ int run_outside_command() {
         become_command(text, environment, passed[1].get(), passed[2].get());
     }
     if (pid < 0) {
-        return refuse_request("cannot fork");
+        return refuse_request("could not fork");
     }
     const int status = await_end(pid, STDIN_FILENO);
     (void)send(STDIN_FILENO, &status, sizeof status, MSG_NOSIGNAL);

@@ -51,10 +51,10 @@ Status learn_passphrase(Config &config) {
     }
     wipe(line.data(), line.size());
     if (end != 0) {
-        return failure(WIFEXITED(end) ? "has failed with exit code " + std::to_string(WEXITSTATUS(end))
-                                      : "was ended by a signal");
+        return failure(WIFEXITED(end) ? "failed with exit code " + std::to_string(WEXITSTATUS(end))
+                                      : "was terminated by a signal");
     }
-    return config.ssl_passphrase.empty() ? Status(failure("has said nothing")) : Ok{};
+    return config.ssl_passphrase.empty() ? Status(failure("printed no passphrase")) : Ok{};
 }
 
 } // namespace pgbalancer

@@ -116,7 +116,7 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
         if (UniqueFd fd = accept_privately(listener_, stranger)) {
             askers_.push_back(std::make_unique<Asker>(loop_, std::move(fd), static_cast<Asker::Owner &>(*this)));
         } else if (stranger) {
-            log_at(LogLevel::warning, "another account has asked for a password, and gets none");
+            log_at(LogLevel::warning, "refused a password request from another operating system account");
         }
     }
 
@@ -163,13 +163,14 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
             std::ranges::find_if(issues_, [&](const auto &each) { return each.second.run.get() == &run; });
         Issue &issue = found->second;
         for (const std::string &line : run.complaints(password ? password->view() : std::string_view())) {
-            log_at(LogLevel::warning, "password_command for %s says: %s", issue.whom.c_str(), line.c_str());
+            log_at(LogLevel::warning, "password_command for %s wrote to standard error: %s", issue.whom.c_str(),
+                   line.c_str());
         }
         if (password) {
             issue.password = {.password = std::move(*password), .number = ++last_number_};
             issue.printed = monotonic_now();
             issue.problem.clear();
-            log_at(LogLevel::debug, "password_command has printed a password for %s", issue.whom.c_str());
+            log_at(LogLevel::debug, "password_command printed a password for %s", issue.whom.c_str());
         } else {
             issue.problem = password.error().message;
             issue.failed = monotonic_now();
@@ -238,7 +239,7 @@ void PasswordDesk::start() {
         path_ = password_socket(config_.work_dir);
         auto listener = listen_privately(path_, kMostWaiting);
         if (!listener) {
-            log_at(LogLevel::error, "password_command is not run: %s", listener.error().message.c_str());
+            log_at(LogLevel::error, "cannot run password_command: %s", listener.error().message.c_str());
             return;
         }
         listener_ = std::move(*listener);
@@ -251,7 +252,7 @@ void PasswordDesk::start() {
                                           },
                                           {listener_.get()});
     if (!started) {
-        log_at(LogLevel::error, "password_command is not run: %s", started.error().message.c_str());
+        log_at(LogLevel::error, "cannot run password_command: %s", started.error().message.c_str());
         again_.arm<&PasswordDesk::start>(loop_, kRestart, this);
     }
 }
@@ -264,7 +265,7 @@ bool PasswordDesk::reap(pid_t pid) {
     if (expected) {
         start();
     } else {
-        log_at(LogLevel::error, "the process that runs password_command has died");
+        log_at(LogLevel::error, "the process that runs password_command exited unexpectedly");
         again_.arm<&PasswordDesk::start>(loop_, kRestart, this);
     }
     return true;

@@ -54,15 +54,15 @@ PasswordCommand password_command_for(std::string_view command, const PasswordQue
 
 Result<SecretText> printed_password(std::string_view output) {
     if (output.size() > kLongestPassword) {
-        return run_failed("has printed more than " + std::to_string(kLongestPassword) + " bytes");
+        return run_failed("printed more than " + std::to_string(kLongestPassword) + " bytes");
     }
     output.remove_suffix(output.ends_with('\n') ? 1 : 0);
     output.remove_suffix(output.ends_with('\r') ? 1 : 0);
     if (output.empty()) {
-        return run_failed("has printed nothing");
+        return run_failed("printed nothing");
     }
     if (output.find_first_of(std::string_view("\n\r\0", 3)) != std::string_view::npos) {
-        return run_failed("has printed more than one line");
+        return run_failed("printed more than one line");
     }
     return SecretText(output);
 }
@@ -79,12 +79,12 @@ Status PasswordRun::start(const PasswordCommand &command, std::chrono::milliseco
     int output[2];
     int errors[2];
     if (pipe2(output, O_CLOEXEC) != 0) {
-        return system_error("cannot be run");
+        return system_error("could not be run");
     }
     output_.reset(output[0]);
     const UniqueFd its_output(output[1]);
     if (pipe2(errors, O_CLOEXEC) != 0) {
-        return system_error("cannot be run");
+        return system_error("could not be run");
     }
     errors_.reset(errors[0]);
     const UniqueFd its_errors(errors[1]);
@@ -96,12 +96,12 @@ Status PasswordRun::start(const PasswordCommand &command, std::chrono::milliseco
         become_command(command.text, command.environment, its_output.get(), its_errors.get());
     }
     if (pid < 0) {
-        return system_error("cannot be run");
+        return system_error("could not be run");
     }
     pid_ = pid;
     process_.reset(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
     if (!process_) {
-        return system_error("cannot be watched");
+        return system_error("could not be monitored");
     }
     fcntl(output_.get(), F_SETFL, O_NONBLOCK);
     fcntl(errors_.get(), F_SETFL, O_NONBLOCK);
@@ -145,7 +145,7 @@ void PasswordRun::on_limit() {
     on_output_.disarm();
     on_errors_.disarm();
     on_end_.disarm();
-    owner_.on_run_ended(*this, run_failed("did not end in time"));
+    owner_.on_run_ended(*this, run_failed("did not finish in time"));
 }
 
 std::vector<std::string> PasswordRun::complaints(std::string_view password) const {
@@ -158,7 +158,7 @@ std::vector<std::string> PasswordRun::complaints(std::string_view password) cons
         const bool cut = end == rest.size() && said_.view().size() == kMostSaid;
         if (!line.empty() && !cut) {
             const bool shows = !password.empty() && line.find(password) != std::string_view::npos;
-            lines.push_back(shows ? "(a line with the password in it)" : printable(line));
+            lines.push_back(shows ? "(line hidden, because it contains the password)" : printable(line));
         }
         rest.remove_prefix(std::min(end + 1, rest.size()));
     }

@@ -23,10 +23,11 @@ Error account_error(const Config &config, const std::string &what) {
 // The account itself could make them only where it may write already.
 Status make_directory_for(const passwd &account, const std::string &path) {
     if (mkdir(path.c_str(), 0750) == 0) {
-        return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0 ? Status(Ok{})
-                                                                        : system_error("cannot give away", path);
+        return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0
+                   ? Status(Ok{})
+                   : system_error("could not change the owner of", path);
     }
-    return errno == EEXIST ? Status(Ok{}) : system_error("cannot create", path);
+    return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
 }
 
 // What an earlier start as root has left there would be missing later: the state of the nodes, for example. Giving it
@@ -41,9 +42,10 @@ Status check_work_dir(const Config &config) {
             foreign = entries->path();
         }
     }
-    return foreign.empty() ? Status(Ok{})
-                           : account_error(config, "\"" + foreign + "\" is not for that account: chown -R " +
-                                                       config.pgbalancer_user + ": " + config.work_dir);
+    return foreign.empty()
+               ? Status(Ok{})
+               : account_error(config, "\"" + foreign + "\" is not accessible to that account; run: chown -R " +
+                                           config.pgbalancer_user + ": " + config.work_dir);
 }
 
 // Files that root alone may read would fail it later, in some process.
@@ -102,7 +104,7 @@ Status become_service_account(const Config &config, AccountFor purpose) {
         return Ok{};
     }
     if (geteuid() != 0) {
-        return serves ? Status(account_error(config, "only root can start it for another account")) : Ok{};
+        return serves ? Status(account_error(config, "only root can start pgbalancer as another account")) : Ok{};
     }
     if (serves) {
         const std::string pid_directory = std::filesystem::path(config.pid_file_name).parent_path();

@@ -36,7 +36,7 @@ ControlSocket::~ControlSocket() {
 Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
     const std::string path = path_in(work_dir);
     if (connect_control_socket(work_dir)) {
-        return Error{.message = "work_dir \"" + work_dir + "\" belongs to another pgbalancer that runs",
+        return Error{.message = "work_dir \"" + work_dir + "\" is in use by another running pgbalancer",
                      .sqlstate = {}};
     }
     auto fd = listen_privately(path, kMaxWaitingClients);
@@ -70,7 +70,7 @@ class ControlServer::Client final : private ChildLink::Owner, public Requester {
         }
         auto request = RequestHandler::read(message);
         if (!request) {
-            log_at(LogLevel::warning, "a client of the control socket sent what is no request: it is disconnected");
+            log_at(LogLevel::warning, "disconnecting a client of the control socket: invalid request");
             leave();
             return;
         }
@@ -103,7 +103,8 @@ void ControlServer::on_connection(short) {
         return;
     }
     if (clients_.size() >= kMaxClients || stranger) {
-        log_at(LogLevel::warning, "a connection to the control socket is refused");
+        log_at(LogLevel::warning,
+               "refused a connection to the control socket: too many clients, or the account is not allowed");
         return;
     }
     clients_.push_back(std::make_unique<Client>(*this, std::move(fd)));

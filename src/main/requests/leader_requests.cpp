@@ -59,14 +59,14 @@ void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Reque
                 return;
             }
             if (*node != -1 && !misnumbered_.empty()) {
-                (void)from.take_answer(refusal(request.tag, "it might concern another server: " + misnumbered_), -1);
+                (void)from.take_answer(refusal(request.tag, "the node number is ambiguous: " + misnumbered_), -1);
                 return;
             }
             *node = *node == -1 ? -1 : nodes_.id(*node);
         }
     }
     if (!tell_(ControlType::ask_leader, std::as_bytes(std::span(&body, 1)), text.get())) {
-        (void)from.take_answer(refusal(request.tag, "the watchdog process is being started anew"), -1);
+        (void)from.take_answer(refusal(request.tag, "the watchdog process is restarting; try again"), -1);
         return;
     }
     questions_.push_back({.ticket = body.ticket, .who = &from, .tag = request.tag});
@@ -96,7 +96,8 @@ void LeaderRequests::forget(const Requester &gone) {
 void LeaderRequests::on_watchdog_gone() {
     for (const Question &question : std::exchange(questions_, {})) {
         (void)question.who->take_answer(
-            refusal(question.tag, "the watchdog process has ended before the answer came: look whether it was done"),
+            refusal(question.tag,
+                    "the watchdog process exited before the answer arrived; check whether the request took effect"),
             -1);
     }
 }
@@ -127,7 +128,8 @@ void LeaderRequests::look_at_early() {
             early_.push_back(std::move(early));
         } else {
             Peer refused(tell_, early.question.ticket, early.question.peer);
-            (void)refused.take_answer(refusal(early.question.request.tag, "no pgbalancer leads just now"), -1);
+            (void)refused.take_answer(
+                refusal(early.question.request.tag, "the watchdog has no leader at the moment; try again"), -1);
         }
     }
     if (!early_.empty()) {

@@ -54,16 +54,17 @@ void RequestHandler::on_settled() {
         const Agreement::Fate fate = council_->fate(agreeing.change);
         if (fate == Agreement::Fate::lost) {
             agreeing.outcome = {.code = AnswerCode::unavailable,
-                                .message = "this pgbalancer leads the others no longer: look whether it was done"};
+                                .message =
+                                    "this pgbalancer is no longer the leader; check whether the request took effect"};
         } else if (fate == Agreement::Fate::open) {
             if (monotonic_now() < agreeing.deadline) {
                 return false;
             }
             agreeing.outcome.code = AnswerCode::unavailable;
-            agreeing.outcome.message += "; but not every pgbalancer goes by it yet";
+            agreeing.outcome.message += "; but not every pgbalancer has applied the change yet";
         } else if (const std::string gaps = agreeing.configures ? council_->gaps() : ""; !gaps.empty()) {
             agreeing.outcome.code = AnswerCode::unavailable;
-            agreeing.outcome.message = "agreed, but " + gaps;
+            agreeing.outcome.message = "the change was accepted, but " + gaps;
         }
         settled.push_back(agreeing);
         return true;

@@ -67,7 +67,7 @@ void RequestHandler::answer(Requester &who, uint64_t tag, const Outcome &outcome
     body.not_stored = outcome.not_stored;
     shortened(outcome.message, sizeof body.message - 1).copy(body.message, sizeof body.message - 1);
     if (!who.take_answer(body, text)) {
-        log_at(LogLevel::info, "an answer could not be delivered: %s", body.message);
+        log_at(LogLevel::info, "could not deliver the answer to a request: %s", body.message);
     }
 }
 
@@ -135,21 +135,22 @@ std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &re
     case RequestKind::configure: return reload(request, text, from);
     case RequestKind::reopen_logs: {
         const Status done = service_.reopen_logs();
-        return done ? Outcome{.message = "log files are reopened"}
+        return done ? Outcome{.message = "log files were reopened"}
                     : Outcome{.code = AnswerCode::unavailable, .message = done.error().message};
     }
     case RequestKind::stop:
         if (request.mode > ShutDownMode::immediate) {
-            return Outcome{.code = AnswerCode::invalid, .message = "no such mode"};
+            return Outcome{.code = AnswerCode::invalid, .message = "unknown stop mode"};
         }
         // The last that this requester hears may be the answer.
-        answer(from, request.tag, {.message = "pgbalancer shuts down"});
+        answer(from, request.tag, {.message = "pgbalancer is shutting down"});
         service_.stop(request.mode);
         return std::nullopt;
     case RequestKind::transfer_lead:
     case RequestKind::remove_peer: // else they are the watchdog's
-        return Outcome{.code = AnswerCode::conflict, .message = "there is one pgbalancer alone: use_watchdog is off"};
-    default: return Outcome{.code = AnswerCode::invalid, .message = "no such request"};
+        return Outcome{.code = AnswerCode::conflict,
+                       .message = "this request needs the watchdog, but use_watchdog is off"};
+    default: return Outcome{.code = AnswerCode::invalid, .message = "unknown request"};
     }
 }
 
@@ -169,7 +170,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
         if (NodeSnapshot node; operations_.moves_primary() && shared_.read_node(request.node, node) &&
                                node.role == NodeRole::primary && node.status != NodeStatus::up) {
             return Outcome{.code = AnswerCode::conflict,
-                           .message = "the primary's place is just changing: attach the node when that is done"};
+                           .message = "a failover or switchover is in progress: attach the node afterwards"};
         }
         said = request.kind == RequestKind::enable ? nodes_.enable(request.node)
                                                    : nodes_.attach(request.node, request.force);
@@ -177,7 +178,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
     case RequestKind::detach:
         if (operations_.moves_primary()) {
             return Outcome{.code = AnswerCode::conflict,
-                           .message = "the primary's place is just changing: detach the node when that is done"};
+                           .message = "a failover or switchover is in progress: detach the node afterwards"};
         }
         if (council_ != nullptr) {
             council_->begin_hold();
@@ -206,8 +207,8 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
 RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
     const std::string error = shared_.storage_error();
     if (outcome.code == AnswerCode::done && council_ == nullptr && !error.empty()) {
-        outcome.message += "; this is in force, but could not be stored in work_dir (" + error +
-                           "), and a restart would forget it until it can be";
+        outcome.message += "; the change is in effect, but could not be saved in work_dir (" + error +
+                           "), and is lost if pgbalancer restarts before it is saved";
         outcome.not_stored = true;
     }
     return outcome;
@@ -216,10 +217,10 @@ RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
 // Now, or when it is to be.
 RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.kind == RequestKind::promote && request.leader != -1 && request.leader != nodes_.primary()) {
-        return {.code = AnswerCode::conflict, .message = "the node that is to be relieved is not the primary"};
+        return {.code = AnswerCode::conflict, .message = "the node to switch over from is not the primary"};
     }
     if (request.conditions.role > NodeRole::standby) {
-        return {.code = AnswerCode::invalid, .message = "no such role"};
+        return {.code = AnswerCode::invalid, .message = "the role must be primary or standby"};
     }
     if (request.at_us != 0 && request.kind != RequestKind::recover) {
         return keep(scheduler_.add(request));
@@ -284,9 +285,8 @@ RequestHandler::Outcome RequestHandler::turn_maintenance(bool on) {
         service_.on_nodes_changed(); // what was withheld begins now
     }
     const bool goes_on = on && operations_.moves_primary();
-    return with_storage(
-        {.message = maintenance_text(shared_) +
-                    (goes_on ? "; the change of the primary that is under way goes on to its end" : "")});
+    return with_storage({.message = maintenance_text(shared_) +
+                                    (goes_on ? "; the failover or switchover in progress will still finish" : "")});
 }
 
 void RequestHandler::record(EventType type, std::chrono::microseconds duration) const {
@@ -352,20 +352,23 @@ void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
         waiting_.begin(), waiting_.end(), [](const Waiting &waiting) { return waiting.kind != RequestKind::reload; });
     const std::vector<Waiting> done(reloads, waiting_.end());
     waiting_.erase(reloads, waiting_.end());
-    Outcome outcome{.message = "the configuration is in force in every process"};
+    Outcome outcome{.message = "the configuration is in effect in every process"};
     if (!gaps.outdated.empty()) {
         outcome = {.code = AnswerCode::unavailable,
-                   .message = "the former configuration stays in force in " + gaps.outdated + "; the log says why"};
+                   .message = "the previous configuration is still in use in " + gaps.outdated +
+                              "; see the log for the reason"};
     } else if (!gaps.unusable.empty()) {
         outcome = {.code = AnswerCode::invalid,
-                   .message = gaps.unusable + "; what this file had before stays in force, all else is taken over"};
+                   .message = gaps.unusable +
+                              "; the previous contents of this file stay in use, and all other changes were applied"};
     }
     if (!gaps.missing.empty()) {
         outcome.message += "; " + gaps.missing;
     }
     // At the end, where a long list may be cut short.
     for (const std::string &name : gaps.pending) {
-        outcome.message += (&name == gaps.pending.data() ? ", but for what waits for a restart: " : ", ") + name;
+        outcome.message +=
+            (&name == gaps.pending.data() ? ", except for parameters that need a restart: " : ", ") + name;
     }
     for (const Waiting &waiting : done) {
         conclude(*waiting.who, waiting.tag, outcome, waiting.configures);
@@ -389,13 +392,15 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
             return shutting_down();
         }
         if ((shared_.hold() & kHoldPause) == 0) {
-            return Outcome{.code = AnswerCode::conflict, .message = "not paused: it was resumed meanwhile"};
+            return Outcome{.code = AnswerCode::conflict,
+                           .message = "not paused: another request resumed pgbalancer in the meantime"};
         }
         if (shared_.all_held()) {
-            return Outcome{.message = "paused: nothing is under way"};
+            return Outcome{.message = "paused: no transaction is running"};
         }
-        return late ? std::optional(Outcome{.code = waiting.asked_to_wait ? AnswerCode::incomplete : AnswerCode::done,
-                                            .message = "paused: new transactions wait, some are still under way"})
+        return late ? std::optional(
+                          Outcome{.code = waiting.asked_to_wait ? AnswerCode::incomplete : AnswerCode::done,
+                                  .message = "paused: new transactions wait, but some transactions are still running"})
                     : std::nullopt;
     }
     if (waiting.kind == RequestKind::reconnect) {
@@ -412,9 +417,10 @@ std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting 
         return std::nullopt;
     }
     const std::string now = "node " + std::to_string(node.id) + " is " + std::string(name_of(node.status)) +
-                            (drains_elsewhere ? "; at other pgbalancers it is still draining" : "");
+                            (drains_elsewhere ? "; other pgbalancers are still draining the node" : "");
     if (node.status != NodeStatus::draining && node.status != NodeStatus::detached) {
-        return Outcome{.code = AnswerCode::conflict, .message = now + ", by another request"};
+        return Outcome{.code = AnswerCode::conflict,
+                       .message = now + ", because another request interrupted the drain"};
     }
     return with_storage({.message = now});
 }

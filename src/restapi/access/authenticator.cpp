@@ -207,7 +207,8 @@ Result<std::string> Authenticator::create_key(const std::string &name, Access ac
         return keys.error();
     }
     if (std::ranges::find(*keys, name, &Credential::name) != keys->end()) {
-        return Error{.message = "the file has a key of this name since the last reload", .sqlstate = {}};
+        return Error{.message = "a key with this name was added to rest_api_keys_file after the last reload",
+                     .sqlstate = {}};
     }
     keys->push_back({.name = name, .access = access, .secret = hash_of_key(key)});
     if (Status saved = save_credentials(keys_file_, *keys); !saved) {

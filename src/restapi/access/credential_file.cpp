@@ -62,14 +62,14 @@ Result<std::vector<Credential>> parse_credentials(std::string_view text, const s
         }
         const auto access = access_named(row.substr(first + 1, second - first - 1));
         if (!access) {
-            return wrong("the role is none of viewer, operator and admin");
+            return wrong("the role must be viewer, operator or admin");
         }
         const std::string_view name = row.substr(0, first);
         if (!is_credential_name(name)) {
-            return wrong("a name has letters, digits, and any of . _ @ - only");
+            return wrong("a name may contain only letters, digits and the characters . _ @ -");
         }
         if (std::ranges::find(credentials, name, &Credential::name) != credentials.end()) {
-            return wrong("this name was there before");
+            return wrong("duplicate name");
         }
         credentials.push_back({.name = std::string(name),
                                .access = *access,

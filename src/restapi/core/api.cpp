@@ -155,7 +155,7 @@ Api::HeadVerdict Api::on_head(const HttpRequest &request, const HttpPeer &peer) 
 Api::HeadVerdict Api::limits_of_stranger(const ApiCall &call) const {
     const bool may_show_some = !config_.rest_api_auth && call.route != nullptr && call.route->access > Access::anyone;
     return {.body_bytes = kMostBytesOfStranger,
-            .advice = may_show_some ? "; credentials raise the limit (rest_api_auth)" : ""};
+            .advice = may_show_some ? "; authenticated requests may be larger (see rest_api_auth)" : ""};
 }
 
 Reply Api::answer(ApiCall &call) {
@@ -179,11 +179,11 @@ Reply Api::judge(ApiCall &call) {
         return HttpResponse{.status = 204, .headers = {{"Allow", match.allowed}}};
     }
     if (match.allowed.empty()) {
-        return call.face->refuse(404, "not_found", "there is nothing at this path; " + std::string(call.face->way_out));
+        return call.face->refuse(404, "not_found", "unknown path; " + std::string(call.face->way_out));
     }
     if (match.route == nullptr) {
         HttpResponse response =
-            call.face->refuse(405, "method_not_allowed", "this path answers " + match.allowed + " only");
+            call.face->refuse(405, "method_not_allowed", "this path allows only the methods " + match.allowed);
         response.headers.emplace_back("Allow", match.allowed);
         return response;
     }
@@ -195,7 +195,7 @@ Reply Api::judge(ApiCall &call) {
 Reply Api::refuse_address(const ApiCall &call) const {
     const auto contains = [&](const AddressRange &range) { return range.contains(call.peer); };
     if (!allowlist_.empty() && !is_owner(call.peer, account_) && std::ranges::none_of(allowlist_, contains)) {
-        return call.face->refuse(403, "address_not_allowed", "rest_api_allowlist does not have your address");
+        return call.face->refuse(403, "address_not_allowed", "your address is not in rest_api_allowlist");
     }
     return std::nullopt;
 }
@@ -203,7 +203,7 @@ Reply Api::refuse_address(const ApiCall &call) const {
 Reply Api::refuse_haste(const ApiCall &call) {
     if (!call.face->is_probe(call.request.path) && !limiter_.allow(call.peer, call.began_us)) {
         HttpResponse response =
-            call.face->refuse(429, "too_many_requests", "too many requests from your address; wait a little");
+            call.face->refuse(429, "too_many_requests", "too many requests from your address; try again later");
         response.headers.emplace_back("Retry-After", "1");
         return response;
     }
@@ -226,7 +226,8 @@ Reply Api::refuse_caller(ApiCall &call) {
         return refusal;
     }
     if (call.caller.access < needed) {
-        return call.face->refuse(403, "forbidden", "this takes the role " + std::string(access_name(needed)));
+        return call.face->refuse(403, "forbidden",
+                                 "this request requires the role " + std::string(access_name(needed)));
     }
     return std::nullopt;
 }
@@ -264,17 +265,18 @@ Reply Api::refuse_without_certificate(const ApiCall &call) const {
     if (!asked || call.route->access <= Access::viewer || call.peer.has_certificate || call.peer.is_local_socket()) {
         return std::nullopt;
     }
-    return call.face->refuse(403, "certificate_needed", "this takes a client certificate");
+    return call.face->refuse(403, "certificate_needed", "this request requires a client certificate");
 }
 
 // By name and password, which browsers add to the requests of any page once they were typed in.
 Reply Api::refuse_password(ApiCall &call, const PasswordShown &shown) {
     if (is_from_foreign_page(config_, machine_, call.request)) {
-        return call.face->refuse(403, "forbidden", "no changes by pages of another origin");
+        return call.face->refuse(403, "forbidden", "web pages of another origin cannot make changes");
     }
     const bool known = authenticator_.remembers(shown);
     if (!known && !allows_login(call)) {
-        HttpResponse response = call.face->refuse(429, "too_many_requests", "too many wrong passwords; wait a little");
+        HttpResponse response =
+            call.face->refuse(429, "too_many_requests", "too many wrong passwords; try again later");
         response.headers.emplace_back("Retry-After", "6");
         return response;
     }
@@ -293,13 +295,13 @@ Reply Api::refuse_stranger(ApiCall &call) const {
     const Access needed = call.route->access;
     const std::string *meant = call.request.header(kInstanceHeader);
     if (meant != nullptr && *meant != instance()) {
-        return call.face->refuse(421, "misdirected", "this is another pgbalancer than the one that named this socket");
+        return call.face->refuse(421, "misdirected",
+                                 "this socket belongs to a different pgbalancer than the request names");
     }
     if (needed != Access::anyone && is_misdirected(config_, machine_, call.request, call.peer)) {
-        return call.face->refuse(
-            421, "misdirected",
-            "Host is no name of this machine that is known here: use localhost, an address, or what "
-            "rest_api_hostname or rest_api_cors_origins says");
+        return call.face->refuse(421, "misdirected",
+                                 "unknown name in the Host header: use localhost, an IP address, or a name from "
+                                 "rest_api_hostname or rest_api_cors_origins");
     }
     call.caller.access = judge_stranger(config_, machine_, account_, call.request, call.peer);
     if (call.caller.access < needed && config_.rest_api_local_changes == LocalChanges::owner) {
@@ -307,16 +309,15 @@ Reply Api::refuse_stranger(ApiCall &call) const {
     }
     if (call.caller.access < needed) {
         return call.face->refuse(403, "forbidden",
-                                 "without rest_api_auth, changes are accepted only at this machine's loopback "
-                                 "addresses and the Unix-domain socket, through no proxy and from no page of another "
-                                 "origin");
+                                 "without rest_api_auth, changes are accepted only over a loopback address or the "
+                                 "Unix-domain socket, and not through a proxy or from a web page of another origin");
     }
     return std::nullopt;
 }
 
 // Who asks from this machine is told where he can show which account he has.
 HttpResponse Api::refuse_other_accounts(const ApiCall &call) const {
-    Json body = Json::object({{"error", "changes are accepted from root and the account that pgbalancer runs as only, "
+    Json body = Json::object({{"error", "only root and the account that runs pgbalancer can make changes, and only "
                                         "over the Unix-domain socket (rest_api_local_changes = owner)"},
                               {"code", "forbidden"},
                               {"status", 403}});

@@ -25,7 +25,8 @@ BodyFields::BodyFields(const HttpRequest &request) : object_(Json::object()) {
         return;
     }
     if (!is_json(request.header("content-type"))) {
-        problem_ = error_response(415, "unsupported_media_type", "the body must be application/json, and say so");
+        problem_ = error_response(415, "unsupported_media_type",
+                                  "the body must be JSON, with the header Content-Type: application/json");
         return;
     }
     auto parsed = Json::parse(request.body);
@@ -97,7 +98,7 @@ std::optional<int64_t> BodyFields::time(const char *name) {
     }
     const auto time = parse_timestamp(*written);
     if (!time) {
-        complain(name, "is wrong: " + explain(time.error(), *written));
+        complain(name, "is invalid: " + explain(time.error(), *written));
         return std::nullopt;
     }
     return *time;
@@ -127,7 +128,8 @@ void BodyFields::require(const char *name) {
 std::optional<HttpResponse> BodyFields::problem() {
     for (const char *name : object_.names()) {
         if (!problem_ && !known_.contains(std::string_view(name))) {
-            problem_ = error_response(400, "unknown_field", "there is no field \"" + std::string(name) + "\" here");
+            problem_ =
+                error_response(400, "unknown_field", "unknown field \"" + std::string(name) + "\" in the request body");
         }
     }
     return std::move(problem_);

@@ -28,8 +28,8 @@ void FacePorts::want(const std::string &address, const std::vector<Wanted> &port
             missing_.erase(wanted.port);
             continue;
         }
-        std::string why =
-            "REST API as " + std::string(wanted.face->name) + ": " + listeners.error().message + "; it is tried again";
+        std::string why = "REST API as " + std::string(wanted.face->name) + ": " + listeners.error().message +
+                          "; pgbalancer will try again";
         if (std::string &said = missing_[wanted.port]; said != why) {
             said = std::move(why);
             log_at(LogLevel::error, "%s", said.c_str());

@@ -78,8 +78,8 @@ void SqlConnection::log_in(const Config &config) {
     largest_row_ = 0;
     if (address.empty()) {
         close();
-        owner_.on_sql_lost(*this, "neither unix_socket_directories nor an address in listen_addresses says where "
-                                  "pgbalancer can be reached from here");
+        owner_.on_sql_lost(*this, "the REST API cannot connect to pgbalancer: neither unix_socket_directories nor "
+                                  "listen_addresses has a usable address");
         return;
     }
     connection_ = begin_login(keywords, values);

@@ -53,7 +53,7 @@ void SqlRequests::run(ApiCall &call, SqlQuestion question, Then then) {
     }
     if (tasks_.size() > static_cast<size_t>(config_.rest_api_sql_max_connections)) {
         give_up(task, SqlAnswer::End::unavailable,
-                "as many statements run over HTTP as may (rest_api_sql_max_connections)");
+                "too many statements are running over HTTP (rest_api_sql_max_connections)");
         return;
     }
     task.connection->ask(config_, std::move(question));
@@ -121,7 +121,7 @@ bool SqlRequests::take_rows(Task &task, PGresult &result, size_t &room) {
     if (task.rows.count() > static_cast<size_t>(config_.rest_api_sql_max_rows)) {
         give_up(task, SqlAnswer::End::refused,
                 "the result has more than " + std::to_string(config_.rest_api_sql_max_rows) +
-                    " rows (rest_api_sql_max_rows): the statement was cancelled");
+                    " rows (rest_api_sql_max_rows): the statement was canceled");
         return true;
     }
     if (task.rows.bytes() > config_.rest_api_sql_max_size) {
@@ -168,8 +168,7 @@ void SqlRequests::note_end(Task &task, PGresult &result) const {
     task.answer.kind = has_rows ? "read" : "write";
     if (command == "LISTEN" || command == "UNLISTEN") {
         task.answer.end = SqlAnswer::End::refused;
-        task.answer.error =
-            command + " does not work over HTTP: nobody would hear the notifications. Use a SQL session";
+        task.answer.error = command + " does not work over HTTP: notifications cannot be delivered; use a SQL session";
     }
 }
 
@@ -205,7 +204,7 @@ void SqlRequests::on_sql_lost(SqlConnection &connection, const std::string &mess
 
 std::string SqlRequests::too_large() const {
     return "the result is larger than " + std::to_string(config_.rest_api_sql_max_size) +
-           " bytes (rest_api_sql_max_size): the statement was cancelled";
+           " bytes (rest_api_sql_max_size): the statement was canceled";
 }
 
 // ---- The end ----
@@ -244,13 +243,14 @@ void SqlRequests::look() {
     for (Task *task : late) {
         const std::string limit = std::to_string(config_.rest_api_sql_timeout.count()) + " ms (rest_api_sql_timeout)";
         if (task->deadline > now) {
-            give_up(*task, SqlAnswer::End::refused, "the caller has gone");
+            give_up(*task, SqlAnswer::End::refused, "the HTTP client has disconnected");
         } else if (!owner_.has_primary()) {
             give_up(*task, SqlAnswer::End::unavailable, std::string(kNoPrimary));
         } else if (task->connection->is_logging_in()) {
-            give_up(*task, SqlAnswer::End::unavailable, "pgbalancer has not let rest_api_sql_user in for " + limit);
+            give_up(*task, SqlAnswer::End::unavailable,
+                    "rest_api_sql_user could not log in to pgbalancer within " + limit);
         } else {
-            give_up(*task, SqlAnswer::End::refused, "the statement took longer than " + limit + " and was cancelled",
+            give_up(*task, SqlAnswer::End::refused, "the statement took longer than " + limit + " and was canceled",
                     "57014");
         }
     }

@@ -39,7 +39,7 @@ Reply SupervisorRequests::ask_anyhow(ApiCall &call, RequestBody request, std::ch
                                      int text) {
     request.tag = ++last_tag_;
     if (!control_.send(ControlType::request, std::as_bytes(std::span(&request, 1)), text)) {
-        return call.face->refuse(503, "unavailable", "the supervisor is busy");
+        return call.face->refuse(503, "unavailable", "the supervisor is busy; try again later");
     }
     asked_.emplace(request.tag,
                    Asked{.call = std::move(call), .then = std::move(then), .deadline = monotonic_now() + patience});
@@ -93,8 +93,9 @@ void SupervisorRequests::end_late_ones(std::chrono::nanoseconds now) {
             continue;
         }
         const ApiCall &call = at->second.call;
-        owner_.on_reply(call,
-                        call.face->refuse(504, "timeout", "no answer in time; what was asked for may still be done"));
+        owner_.on_reply(
+            call, call.face->refuse(504, "timeout",
+                                    "the supervisor did not answer in time; the request may still be carried out"));
         at = asked_.erase(at);
     }
 }
@@ -110,12 +111,13 @@ bool SupervisorRequests::has_ended(Followed &followed, std::chrono::nanoseconds 
         return false;
     }
     const std::string id = std::to_string(followed.operation);
-    owner_.on_reply(followed.call,
-                    json_response(Json::object({{"error", "operation " + id + " goes on, but the time to wait is over"},
-                                                {"code", "timeout"},
-                                                {"status", 504},
-                                                {"operation_id", followed.operation}}),
-                                  504));
+    owner_.on_reply(
+        followed.call,
+        json_response(Json::object({{"error", "operation " + id + " is still running; the wait time has expired"},
+                                    {"code", "timeout"},
+                                    {"status", 504},
+                                    {"operation_id", followed.operation}}),
+                      504));
     return true;
 }
 

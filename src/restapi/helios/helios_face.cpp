@@ -35,7 +35,7 @@ constexpr Face kHeliosFace{.name = "HeliosProxy",
                            .routes = kHeliosRoutes,
                            .refuse = refuse_as_helios,
                            .is_probe = [](std::string_view path) { return path.starts_with("/health"); },
-                           .way_out = "this port speaks HeliosProxy's admin API",
+                           .way_out = "this port serves HeliosProxy's admin API",
                            .challenge = "Bearer realm=\"pgbalancer\""};
 
 } // namespace

@@ -245,7 +245,7 @@ void HttpConnection::on_written(bufferevent *, void *self) noexcept { static_cas
 // Whoever speaks plain HTTP to a TLS port would see nothing but its end. What he has sent is read first: unread, it
 // would take the answer along.
 void HttpConnection::explain_tls(bufferevent *stream) {
-    constexpr std::string_view kBody = "{\"error\":\"this port speaks TLS: the URL begins with https://\","
+    constexpr std::string_view kBody = "{\"error\":\"this port requires TLS: use a URL that begins with https://\","
                                        "\"code\":\"https_needed\",\"status\":400}\n";
     bool is_plain = false;
     for (unsigned long error = 0; (error = bufferevent_get_openssl_error(stream)) != 0;) {

@@ -94,7 +94,7 @@ size_t HttpParser::take_line(std::string_view data) {
         fail(of_chunk ? 400
              : first  ? 414
                       : 431,
-             of_chunk ? "the line before a chunk is too long"
+             of_chunk ? "the size line of a chunk is too long"
              : first  ? "the request line is too long"
                       : "the header fields are longer than " + std::to_string(limits_.head_bytes) + " bytes");
         return size;
@@ -133,7 +133,7 @@ void HttpParser::on_line(std::string_view line) {
     case State::chunk_end:
         state_ = State::chunk_size;
         if (!line.empty()) {
-            fail(400, "a chunk is longer than it says");
+            fail(400, "a chunk is longer than its declared size");
         }
         break;
     default: break;
@@ -144,16 +144,16 @@ void HttpParser::on_request_line(std::string_view line) {
     const size_t first = line.find(' ');
     const size_t last = line.rfind(' ');
     if (first == std::string_view::npos || first == last || !is_token(line.substr(0, first))) {
-        return fail(400, "this is no HTTP request");
+        return fail(400, "malformed HTTP request line");
     }
     request_.method = method_of(line.substr(0, first));
     const std::string_view version = line.substr(last + 1);
     if (version.size() != 8 || !version.starts_with("HTTP/") || version[6] != '.' ||
         !parse_number<size_t>(version.substr(5, 1)) || !parse_number<size_t>(version.substr(7, 1))) {
-        return fail(400, "the request line does not end with a version of HTTP");
+        return fail(400, "the request line does not end with an HTTP version");
     }
     if (version[5] != '1') {
-        return fail(505, "only HTTP/1.1 and HTTP/1.0 are spoken here");
+        return fail(505, "only HTTP/1.1 and HTTP/1.0 are supported");
     }
     http_1_0_ = version[7] == '0';
     const std::string_view target = line.substr(first + 1, last - first - 1);
@@ -219,7 +219,7 @@ void HttpParser::on_head_end() {
         return std::ranges::count(request_.headers, name, &HttpHeader::name);
     };
     if (count("host") > 1 || (count("host") == 0 && !http_1_0_)) {
-        return fail(400, "there must be one Host");
+        return fail(400, "the request must have exactly one Host header");
     }
     const std::string *encoding = request_.header("transfer-encoding");
     const std::string *length = request_.header("content-length");
@@ -228,11 +228,11 @@ void HttpParser::on_head_end() {
         return fail(400, "the length of the body is ambiguous");
     }
     if (encoding != nullptr && !same_word(*encoding, "chunked")) {
-        return fail(501, "the only transfer encoding understood is chunked");
+        return fail(501, "the only supported Transfer-Encoding is chunked");
     }
     const std::string *expectation = request_.header("expect");
     if (expectation != nullptr && !same_word(*expectation, "100-continue")) {
-        return fail(417, "the only expectation understood is 100-continue");
+        return fail(417, "the only supported Expect value is 100-continue");
     }
     read_connection(http_1_0_);
     state_ = State::complete;
@@ -242,7 +242,7 @@ void HttpParser::on_head_end() {
         const auto size = parse_number<size_t>(*length);
         const bool digits = !length->empty() && length->find_first_not_of("0123456789") == std::string::npos;
         if (!digits) {
-            return fail(400, "Content-Length is no number");
+            return fail(400, "Content-Length is not a number");
         }
         if (!size || *size > most_body_bytes_) {
             return fail_too_long();

@@ -17,7 +17,7 @@ inline HttpResponse error_response(int status, std::string_view code, std::strin
 
 inline HttpResponse too_many_requests(int seconds) {
     HttpResponse response =
-        error_response(429, "too_many_requests", "too many requests from your address; wait a little");
+        error_response(429, "too_many_requests", "too many requests from your address; try again later");
     response.headers.emplace_back("Retry-After", std::to_string(seconds));
     return response;
 }

@@ -20,7 +20,7 @@ Reply refuse_to_change_keys(const Api &api, const ApiCall &call) {
     }
     if (call.caller.name.empty()) {
         return error_response(403, "login_needed",
-                              "API keys are changed by an administrator who has shown who he is (rest_api_auth = on)");
+                              "only a logged-in administrator can change API keys (rest_api_auth = on)");
     }
     return std::nullopt;
 }
@@ -35,16 +35,16 @@ Reply post_login(Api &api, ApiCall &call) {
         return problem;
     }
     // What else he typed could be a password, or meant for whoever reads the log.
-    call.detail = is_credential_name(user) ? "as " + user : "with no possible name";
+    call.detail = is_credential_name(user) ? "as " + user : "with an invalid user name";
     if (!api.authenticator().gives_tokens()) {
-        return error_response(409, "not_configured", "rest_api_secret_key is not set, so there are no tokens");
+        return error_response(409, "not_configured", "cannot issue a token: rest_api_secret_key is not set");
     }
     if (!api.allows_login(call)) {
         return too_many_requests(6);
     }
     const auto login = api.authenticator().log_in(user, password, wall_now_us() / 1000000);
     if (!login) {
-        HttpResponse response = error_response(401, "unauthorized", "there is no such user with this password");
+        HttpResponse response = error_response(401, "unauthorized", "wrong user name or password");
         response.headers.emplace_back("WWW-Authenticate", "Bearer realm=\"pgbalancer\"");
         return response;
     }
@@ -73,7 +73,7 @@ Reply post_key(Api &api, ApiCall &call) {
     const auto access = access_named(role);
     if (!access || !is_credential_name(name)) {
         return error_response(400, "invalid_value",
-                              access ? "name must have letters, digits, and any of . _ @ - only, at most 64"
+                              access ? "name must have 1 to 64 characters: letters, digits and . _ @ -"
                                      : "role must be viewer, operator or admin");
     }
     call.detail = name + ", " + role;
@@ -82,7 +82,7 @@ Reply post_key(Api &api, ApiCall &call) {
     }
     const std::vector<Credential> &keys = api.authenticator().keys();
     if (std::ranges::find(keys, name, &Credential::name) != keys.end()) {
-        return error_response(409, "exists", "there is a key of this name");
+        return error_response(409, "exists", "an API key with this name already exists");
     }
     const auto key = api.authenticator().create_key(name, *access);
     if (!key) {
@@ -100,9 +100,9 @@ Reply delete_key(Api &api, ApiCall &call) {
         return error_response(503, "unavailable", revoked.error().message);
     }
     if (!*revoked) {
-        return error_response(404, "unknown_key", "there is no key of this name");
+        return error_response(404, "unknown_key", "there is no API key with this name");
     }
-    return json_response(Json::object({{"status", "success"}, {"message", "The key is not accepted any more"}}));
+    return json_response(Json::object({{"status", "success"}, {"message", "The API key was revoked"}}));
 }
 
 } // namespace pgbalancer

@@ -49,7 +49,7 @@ Result<Changes> read_changes(const Json &object) {
         changes.names.emplace_back(name);
     }
     if (changes.names.empty()) {
-        return Error{.message = "there is nothing to change", .sqlstate = {}};
+        return Error{.message = "the request names no parameter to change", .sqlstate = {}};
     }
     return changes;
 }
@@ -124,8 +124,8 @@ Reply patch_config(Api &api, ApiCall &call) {
     const auto guarded = std::ranges::find_if(changes->names, is_guarded);
     if (call.caller.name.empty() && guarded != changes->names.end()) {
         return error_response(403, "login_needed",
-                              *guarded + " is changed in the configuration file, or here by an administrator who has "
-                                         "shown who he is (rest_api_auth = on); nothing was changed");
+                              *guarded + " can be changed only in the configuration file or by a logged-in "
+                                         "administrator (rest_api_auth = on); nothing was changed");
     }
     const auto sealed = seal_text(changes->lines);
     if (!sealed) {

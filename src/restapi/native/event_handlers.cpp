@@ -15,12 +15,12 @@ Reply get_events(Api &api, ApiCall &call) {
     if (const std::string *text = call.request.header("last-event-id")) {
         const auto id = parse_number<uint64_t>(*text);
         if (!id) {
-            return error_response(400, "invalid_parameter", "Last-Event-ID is the id of no event");
+            return error_response(400, "invalid_parameter", "Last-Event-ID is not a valid event ID");
         }
         last_seen = *id;
     }
     if (call.request.method == HttpMethod::get && !api.events().add(call, last_seen)) {
-        return error_response(503, "too_many_listeners", "too many clients listen to events already");
+        return error_response(503, "too_many_listeners", "too many clients are listening to events");
     }
     // The id alone is no event, but who loses the connection before the first one knows from where to go on.
     last_seen = std::min(last_seen, api.shared().last_event());

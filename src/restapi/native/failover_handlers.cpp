@@ -26,7 +26,7 @@ Reply get_operation(Api &api, ApiCall &call) {
     const auto id = parse_number<uint64_t>(call.arguments[0]);
     Operation operation;
     if (!id || !api.shared().read_operation(*id, operation)) {
-        return error_response(404, "unknown_operation", "there was no such operation, or it was too long ago");
+        return error_response(404, "unknown_operation", "the operation does not exist, or is too old to be listed");
     }
     return json_response(operation_json(api.shared(), operation));
 }

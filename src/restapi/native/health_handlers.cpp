@@ -63,7 +63,7 @@ struct HealthReport {
 HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     const SharedState &shared = api.shared();
     std::string reason = has_primary(nodes)        ? ""
-                         : shared.in_maintenance() ? "there is no primary, and in maintenance none is promoted"
+                         : shared.in_maintenance() ? "there is no primary, and maintenance mode prevents a failover"
                                                    : "there is no primary";
     const auto add = [&reason](const std::string &why) { reason += (reason.empty() ? "" : "; ") + why; };
     if (!any_worker_serves(shared)) {
@@ -104,7 +104,7 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     }
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
     if (!watchdog.reason.empty()) {
-        add("no pgbalancer leads the others: " + watchdog.reason);
+        add("the watchdog has no leader: " + watchdog.reason);
     }
     if (!watchdog.hindrance.empty()) {
         add(watchdog.hindrance);
@@ -114,14 +114,14 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
             add("pgbalancer " + std::to_string(peer.number) + " is lost");
         }
         if (peer.alive() && peer.view.no_disk) {
-            add("pgbalancer " + std::to_string(peer.number) + " cannot store what is agreed");
+            add("pgbalancer " + std::to_string(peer.number) + " cannot write the watchdog's state to disk");
         }
         if (!peer.view.gap.view().empty()) {
-            add("pgbalancer " + std::to_string(peer.number) + " does not go by all that was agreed");
+            add("pgbalancer " + std::to_string(peer.number) + " has not applied all of the shared configuration");
         }
     }
     if (!watchdog.writes) {
-        add("writes are refused here, since another primary may have them");
+        add("this pgbalancer refuses writes, because another node may have become the primary");
     }
     const bool readable = (watchdog.writes || api.config().no_quorum_reads) &&
                           (has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby));
@@ -168,10 +168,11 @@ Reply get_health_ready(Api &api, ApiCall &) {
 
 Reply get_health_primary(Api &api, ApiCall &) {
     const bool writes = read_watchdog(api.shared(), api.config().use_watchdog).writes;
-    return word(
-        writes && !api.config().is_witness() && any_worker_serves(api.shared()) && api.shared().primary_node() >= 0,
-        "no_primary",
-        writes ? "there is no primary to write to" : "writes are refused here, since another primary may have them");
+    return word(writes && !api.config().is_witness() && any_worker_serves(api.shared()) &&
+                    api.shared().primary_node() >= 0,
+                "no_primary",
+                writes ? "there is no primary to write to"
+                       : "this pgbalancer refuses writes, because another node may have become the primary");
 }
 
 Reply get_health_replica(Api &api, ApiCall &call) {
@@ -179,20 +180,21 @@ Reply get_health_replica(Api &api, ApiCall &call) {
     if (const auto lag = call.request.parameter("lag")) {
         most = parse_bytes(*lag);
         if (!most) {
-            return error_response(400, "invalid_parameter", "lag is no size such as 100, 16kB or 10MB");
+            return error_response(400, "invalid_parameter", "lag must be a size such as 100, 16kB or 10MB");
         }
     }
     const std::vector<NodeReport> nodes = read_nodes(api.shared());
     const bool found = !api.config().is_witness() && std::ranges::any_of(nodes, [&](const NodeReport &node) {
         return is_usable_standby(node) && (!most || (node.lag_bytes && *node.lag_bytes <= *most));
     });
-    return word(found, "no_replica", most ? "no standby is that close to the primary" : "no standby can be read from");
+    return word(found, "no_replica",
+                most ? "no standby is within the requested lag" : "no standby is available for reads");
 }
 
 Reply get_health_read_only(Api &api, ApiCall &) {
     const std::vector<NodeReport> nodes = read_nodes(api.shared());
     const bool readable = has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby);
-    return word(readable && !api.config().is_witness(), "no_node", "no node can be read from");
+    return word(readable && !api.config().is_witness(), "no_node", "no node is available for reads");
 }
 
 Reply get_health_stats(Api &api, ApiCall &) {

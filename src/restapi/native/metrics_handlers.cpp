@@ -81,25 +81,27 @@ class ClusterMetrics {
         text_.single("up", gauge, "Server status (1=up, 0=down)", 1);
         text_.family("version_info", gauge, "Always 1; the version is a label");
         text_.sample({{"version", PGBALANCER_VERSION}}, 1);
-        text_.single("start_time_seconds", gauge, "When the service was started, in seconds since the Unix epoch",
+        text_.single("start_time_seconds", gauge, "When pgbalancer was started, in seconds since the Unix epoch",
                      static_cast<double>(shared_.start_time_us()) / 1e6);
     }
 
     void write_nodes() {
         per_node("backend_up", gauge, "Backend status (1=up, 0=down)",
                  [](const NodeReport &node) { return node.snapshot.status == NodeStatus::up ? 1 : 0; });
-        per_node("backend_refuses_logins", gauge, "1 if a backend takes no new connections while old ones work, else 0",
+        per_node("backend_refuses_logins", gauge,
+                 "1 if a node refuses new connections while existing connections work, else 0",
                  [](const NodeReport &node) { return node.snapshot.refuses_logins ? 1 : 0; });
-        text_.family("backend_role", gauge, "1 for the role a backend has, 0 for the other");
+        text_.family("backend_role", gauge,
+                     "1 for the current role of a node (primary or standby), 0 for the other role");
         for (const LabelledNode &node : labelled_) {
             for (const NodeRole role : {NodeRole::primary, NodeRole::standby}) {
                 text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"role", name_of(role)}},
                              node.view->snapshot.role == role ? 1 : 0);
             }
         }
-        per_node("backend_weight", gauge, "Share of the reads, relative to the other backends' weights",
+        per_node("backend_weight", gauge, "Share of the reads, relative to the other nodes' weights",
                  [](const NodeReport &node) { return node.snapshot.weight; });
-        text_.family("backend_connections", gauge, "Server connections to a backend, in use by a client or idle");
+        text_.family("backend_connections", gauge, "Server connections to a node, in use by a client or idle");
         for (const LabelledNode &node : labelled_) {
             const ConnectionCounts &counts = node.view->connections;
             text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"state", "active"}},
@@ -107,17 +109,17 @@ class ClusterMetrics {
             text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"state", "idle"}},
                          static_cast<double>(counts.idle));
         }
-        per_node("backend_queries", counter, "Statements sent to a backend",
+        per_node("backend_queries", counter, "Statements sent to a node",
                  [](const NodeReport &node) { return node.totals.queries(); });
         // What is not known has no sample.
-        text_.family("backend_replication_lag_bytes", gauge, "How far a backend's replay is behind the primary");
+        text_.family("backend_replication_lag_bytes", gauge, "How far a node's replay is behind the primary");
         for (const LabelledNode &node : labelled_) {
             if (node.view->lag_bytes) {
                 text_.sample({{"node_id", node.id}, {"hostname", node.hostname}},
                              static_cast<double>(*node.view->lag_bytes));
             }
         }
-        text_.family("backend_replication_lag_seconds", gauge, "Age of what a backend shows");
+        text_.family("backend_replication_lag_seconds", gauge, "Replication lag of a node in seconds");
         for (const LabelledNode &node : labelled_) {
             if (node.view->lag_seconds) {
                 text_.sample({{"node_id", node.id}, {"hostname", node.hostname}}, *node.view->lag_seconds);
@@ -145,12 +147,13 @@ class ClusterMetrics {
 
     void write_readiness() {
         text_.single("failover_ready", gauge,
-                     "A standby would take the place of a primary that is lost now (1=yes, 0=no)",
+                     "Whether a standby would be promoted if the primary failed now (1=yes, 0=no)",
                      forecast_failover(shared_, config_).ready() ? 1 : 0);
-        text_.single("maintenance", gauge, "Nobody is promoted unless an operator asks for it (1=yes, 0=no)",
+        text_.single("maintenance", gauge,
+                     "Whether maintenance mode is on, which disables automatic failover (1=yes, 0=no)",
                      shared_.in_maintenance() ? 1 : 0);
         // What was not tried, or is not needed, has no sample.
-        text_.family("backend_login_ok", gauge, "Whether a backend lets pgbalancer do what this login is for");
+        text_.family("backend_login_ok", gauge, "Whether this login works on a node and has the required privileges");
         for (const LabelledNode &node : labelled_) {
             for (const LoginPurpose purpose : kLoginPurposes) {
                 const LoginResult &result = node.view->logins.of(purpose);
@@ -164,11 +167,11 @@ class ClusterMetrics {
 
     // What operators and failovers have done.
     void write_operations() {
-        per_node("backend_detach", counter, "Times that a backend was taken out of use by request",
+        per_node("backend_detach", counter, "Times that a node was detached on request",
                  [](const NodeReport &node) { return node.detaches; });
-        per_node("backend_attach", counter, "Times that it was taken into use again",
+        per_node("backend_attach", counter, "Times that a node was attached again",
                  [](const NodeReport &node) { return node.attaches; });
-        text_.family("failover", counter, "Changes of the primary: because it was lost (failover), or by request");
+        text_.family("failover", counter, "Changes of the primary: after a failure (failover), or on request");
         text_.sample({{"reason", "failover"}},
                      static_cast<double>(shared_.operations_succeeded(OperationKind::failover)));
         text_.sample({{"reason", "switchover"}},
@@ -178,7 +181,7 @@ class ClusterMetrics {
             // The first one of each is no restart.
             restarts += std::max(shared_.worker(i).generation.load(std::memory_order_relaxed), 1U) - 1;
         }
-        text_.single("worker_restarts", counter, "Workers that have ended and were replaced",
+        text_.single("worker_restarts", counter, "Workers that exited and were replaced",
                      static_cast<double>(restarts));
     }
 
@@ -186,12 +189,14 @@ class ClusterMetrics {
     void write_watchdog() {
         const WatchdogReport watchdog = read_watchdog(shared_, config_.use_watchdog);
         text_.single("watchdog_state", gauge,
-                     "0: there is no watchdog, 1: joining, 2: isolated, 3: another pgbalancer leads, 4: this one does",
+                     "Watchdog state of this pgbalancer (0=off, 1=joining, 2=isolated, 3=standby, 4=leader)",
                      static_cast<double>(watchdog.state));
-        text_.single("watchdog_quorum", gauge, "Whether a majority of the pgbalancers is in reach", watchdog.quorum);
-        text_.single("watchdog_term", gauge, "Term of the leader", static_cast<double>(watchdog.term));
+        text_.single("watchdog_quorum", gauge, "Whether a majority of the pgbalancers is reachable", watchdog.quorum);
+        text_.single("watchdog_term", gauge, "Current election term of the watchdog",
+                     static_cast<double>(watchdog.term));
         text_.single("watchdog_writes", gauge, "Whether this pgbalancer accepts writes", watchdog.writes);
-        text_.single("watchdog_virtual_ip", gauge, "Whether the virtual address is here", watchdog.address_here);
+        text_.single("watchdog_virtual_ip", gauge, "Whether this pgbalancer holds the virtual IP address",
+                     watchdog.address_here);
         const auto per_peer = [&](std::string_view name, std::string_view help, const auto &read) {
             text_.family(name, gauge, help);
             for (const PeerReport &peer : watchdog.peers) {
@@ -200,23 +205,25 @@ class ClusterMetrics {
                     static_cast<double>(read(peer)));
             }
         };
-        per_peer("watchdog_peer_up", "Whether that pgbalancer is heard of, by this one",
+        per_peer("watchdog_peer_up", "Whether this pgbalancer receives messages from the peer",
                  [](const PeerReport &peer) { return peer.alive(); });
-        per_peer("watchdog_peer_leads", "Whether it leads", [](const PeerReport &peer) { return peer.leads(); });
-        per_peer("watchdog_peer_clock_ahead_seconds", "How far its clock is ahead of this one's",
+        per_peer("watchdog_peer_leads", "Whether the peer is the leader",
+                 [](const PeerReport &peer) { return peer.leads(); });
+        per_peer("watchdog_peer_clock_ahead_seconds", "How far the peer's clock is ahead of this pgbalancer's clock",
                  [](const PeerReport &peer) { return static_cast<double>(peer.view.clock_ahead_us) / 1e6; });
-        per_peer("watchdog_peer_revision", "What it goes by of all that was agreed",
+        per_peer("watchdog_peer_revision", "Revision of the shared state that the peer has applied",
                  [](const PeerReport &peer) { return peer.view.revision; });
     }
 
     void write_pool() {
         const PoolView pool = read_pool(shared_);
-        text_.family("pool_connections", gauge,
-                     "Places for server connections: with one in use by a client, with an idle one, or free");
+        text_.family(
+            "pool_connections", gauge,
+            "Pool capacity by state: connections in use (active), open but unused (idle), or not opened (free)");
         text_.sample({{"state", "active"}}, static_cast<double>(pool.active));
         text_.sample({{"state", "idle"}}, static_cast<double>(pool.open - pool.active));
         text_.sample({{"state", "free"}}, static_cast<double>(pool.capacity - pool.open));
-        text_.single("pool_hits", counter, "Times that a client got a server connection that was in use before",
+        text_.single("pool_hits", counter, "Times that a client reused an open server connection",
                      static_cast<double>(pool.hits));
         text_.single("pool_misses", counter, "Server connections that had to be opened",
                      static_cast<double>(pool.misses));
@@ -227,7 +234,7 @@ class ClusterMetrics {
     void write_clients() {
         const double clients = sum(&WorkerCountersShm::clients);
         const double active = std::min(sum(&WorkerCountersShm::active_connections), clients);
-        text_.family("clients", gauge, "Clients, with a server connection in use or without");
+        text_.family("clients", gauge, "Clients that are using a server connection (active) or are not (idle)");
         text_.sample({{"state", "active"}}, active);
         text_.sample({{"state", "idle"}}, clients - active);
         text_.single("client_connections", counter, "Connections accepted from clients",
@@ -235,23 +242,23 @@ class ClusterMetrics {
         text_.family("bytes", counter, "Bytes from clients (in) and to clients (out)");
         text_.sample({{"direction", "in"}}, sum(&WorkerCountersShm::client_bytes_in));
         text_.sample({{"direction", "out"}}, sum(&WorkerCountersShm::client_bytes_out));
-        text_.single("clients_logging_in", gauge, "Clients that have not shown yet who they are",
+        text_.single("clients_logging_in", gauge, "Clients that have not finished authentication",
                      sum(&WorkerCountersShm::logging_in));
-        text_.single("login_failures", counter, "Wrong passwords, and users that there are not",
+        text_.single("login_failures", counter, "Logins that failed because of a wrong password or an unknown user",
                      sum(&WorkerCountersShm::login_failures));
-        text_.single("login_refusals", counter, "Clients sent away because too many were logging in",
+        text_.single("login_refusals", counter, "Clients refused because too many were logging in",
                      sum(&WorkerCountersShm::door_refusals));
-        text_.single("tls_clients", gauge, "Encrypted clients", sum(&WorkerCountersShm::tls_clients));
-        text_.family("tls_handshakes", counter, "Clients that have asked for encryption, and how that went");
+        text_.single("tls_clients", gauge, "Clients connected with TLS", sum(&WorkerCountersShm::tls_clients));
+        text_.family("tls_handshakes", counter, "TLS handshakes with clients, by result");
         text_.sample({{"result", "success"}}, sum(&WorkerCountersShm::tls_handshakes));
         text_.sample({{"result", "failure"}}, sum(&WorkerCountersShm::tls_failures));
         // Of the worker with the oldest one; there is no sample without a certificate.
         text_.family("tls_certificate_expires_seconds", gauge,
-                     "When the certificate that clients are shown expires, in seconds since the Unix epoch");
+                     "Expiry time of the certificate presented to clients, in seconds since the Unix epoch");
         if (const uint64_t expires = least_of(shared_, &WorkerCountersShm::certificate_expires); expires != 0) {
             text_.sample({}, static_cast<double>(expires));
         }
-        text_.single("errors", counter, "Errors that clients were sent, by backends or pgbalancer itself",
+        text_.single("errors", counter, "Errors sent to clients by servers or by pgbalancer",
                      sum(&WorkerCountersShm::errors));
         text_.single("cancel_requests", counter, "Requests to cancel a statement", sum(&WorkerCountersShm::cancels));
         text_.single("client_handovers", counter, "Clients that one worker has handed over to another",
@@ -265,24 +272,27 @@ class ClusterMetrics {
         }
         const double transactions = sum(&WorkerCountersShm::transactions);
         const double rollbacks = std::min(sum(&WorkerCountersShm::rollbacks), transactions);
-        text_.family("transactions", counter, "Transactions, a statement outside of one counted as one");
+        text_.family("transactions", counter,
+                     "Transactions; a statement outside a transaction block counts as one transaction");
         text_.sample({{"status", "committed"}}, transactions - rollbacks);
         text_.sample({{"status", "rolled_back"}}, rollbacks);
-        text_.family("retries", counter, "Reads that were run again elsewhere");
+        text_.family("retries", counter, "Reads that were retried on another node");
         text_.sample({{"reason", "standby"}},
                      static_cast<double>(all.routed[static_cast<size_t>(RouteReason::retried)]));
-        text_.single("statement_cache_hits", counter, "Statements that were known from an earlier one like them",
+        text_.single("statement_cache_hits", counter,
+                     "Statements that were found in the statement cache and needed no parsing",
                      sum(&WorkerCountersShm::statement_hits));
         text_.single("statement_cache_misses", counter, "Statements that had to be parsed",
                      sum(&WorkerCountersShm::statement_misses));
-        text_.family("queries", counter, "Statements sent to backends, each of those in one query, by what they are");
+        text_.family("queries", counter,
+                     "Statements sent to nodes, by type; each statement of a multi-statement query counts");
         const std::pair<std::string_view, uint64_t> kTypes[] = {{"select", all.selects}, {"insert", all.inserts},
                                                                 {"update", all.updates}, {"delete", all.deletes},
                                                                 {"ddl", all.ddl},        {"other", all.others}};
         for (const auto &[type, count] : kTypes) {
             text_.sample({{"type", type}}, static_cast<double>(count));
         }
-        text_.family("route", counter, "Why queries and batches went where they went");
+        text_.family("route", counter, "Queries and batches, by the reason for their routing");
         for (size_t i = 0; i < kRouteReasons; i++) {
             text_.sample({{"reason", route_reason_text(static_cast<RouteReason>(i))}},
                          static_cast<double>(all.routed[i]));
@@ -290,7 +300,7 @@ class ClusterMetrics {
     }
 
     void write_health() {
-        text_.family("health_check", counter, "Health checks of a backend");
+        text_.family("health_check", counter, "Health checks of a node");
         for (const LabelledNode &node : labelled_) {
             text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"result", "success"}},
                          static_cast<double>(node.view->seen.successes));

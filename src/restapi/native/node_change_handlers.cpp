@@ -87,7 +87,7 @@ Reply begin_operation(Api &api, ApiCall &call, const RequestBody &request, std::
     const auto wait = wait_of(call.request);
     if (!wait) {
         return error_response(400, "invalid_parameter",
-                              "wait is no number of seconds from 0 to " + std::to_string(kLongestWait));
+                              "wait must be a number of seconds from 0 to " + std::to_string(kLongestWait));
     }
     const auto describe = [&shared = api.shared(), message = std::move(message)](const Operation &operation) {
         const int node = id_of_node(shared, operation.node);

@@ -77,7 +77,7 @@ Json describe_answers(const ApiRoute &route) {
     if (!native_face().is_probe(route.pattern)) {
         add_error("429");
     }
-    answers.set("default", Json::object({{"description", "The request is malformed as such, too large or too slow"},
+    answers.set("default", Json::object({{"description", "The request is malformed, too large or too slow"},
                                          {"content", content("application/json", schema_named("Error"))}}));
     return answers;
 }

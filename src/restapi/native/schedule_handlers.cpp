@@ -42,7 +42,7 @@ Reply get_schedules(Api &api, ApiCall &) {
 Reply delete_schedule(Api &api, ApiCall &call) {
     const auto id = parse_number<uint64_t>(call.arguments[0]);
     if (!id) {
-        return error_response(404, "not_found", "a schedule is named by its number");
+        return error_response(404, "not_found", "the schedule ID must be a number");
     }
     RequestBody request = request_for(RequestKind::unschedule);
     request.schedule = *id;

@@ -20,7 +20,7 @@ Reply refuse_to_change_users(const Api &api, const ApiCall &call) {
     }
     if (call.caller.name.empty()) {
         return error_response(403, "login_needed",
-                              "users are changed by an administrator who has shown who he is (rest_api_auth = on)");
+                              "only a logged-in administrator can change users (rest_api_auth = on)");
     }
     return std::nullopt;
 }
@@ -30,10 +30,11 @@ Reply answer_to(const Result<UserChange> &change, const char *done) {
         return error_response(503, "unavailable", change.error().message);
     }
     switch (*change) {
-    case UserChange::unknown: return error_response(404, "unknown_user", "there is no user of this name");
-    case UserChange::known: return error_response(409, "exists", "there is a user of this name");
+    case UserChange::unknown: return error_response(404, "unknown_user", "there is no user with this name");
+    case UserChange::known: return error_response(409, "exists", "a user with this name already exists");
     case UserChange::last_administrator:
-        return error_response(409, "last_administrator", "he is the last administrator: make another one first");
+        return error_response(409, "last_administrator",
+                              "cannot remove the last administrator; add another administrator first");
     case UserChange::done: break;
     }
     return json_response(Json::object({{"status", "success"}, {"message", done}}));
@@ -60,7 +61,7 @@ Reply post_user(Api &api, ApiCall &call) {
         body.complain("role", "must be viewer, operator or admin");
     }
     if (!is_credential_name(name)) {
-        body.complain("name", "must have letters, digits, and any of . _ @ - only, at most 64");
+        body.complain("name", "must have 1 to 64 characters: letters, digits and . _ @ -");
     }
     if (password.empty()) {
         body.complain("password", "must not be empty");
@@ -72,7 +73,7 @@ Reply post_user(Api &api, ApiCall &call) {
     if (Reply refusal = refuse_to_change_users(api, call)) {
         return refusal;
     }
-    return answer_to(api.authenticator().add_user(name, *access, password), "The user may log in");
+    return answer_to(api.authenticator().add_user(name, *access, password), "The user was added");
 }
 
 Reply post_user_password(Api &api, ApiCall &call) {
@@ -92,14 +93,15 @@ Reply post_user_password(Api &api, ApiCall &call) {
         return error_response(400, "invalid_value", "password is missing");
     }
     return answer_to(api.authenticator().change_password(call.arguments[0], password),
-                     "The password is changed, and his tokens have ended");
+                     "The password was changed, and the user's tokens are no longer valid");
 }
 
 Reply delete_user(Api &api, ApiCall &call) {
     if (Reply refusal = refuse_to_change_users(api, call)) {
         return refusal;
     }
-    return answer_to(api.authenticator().remove_user(call.arguments[0]), "The user is gone, and his tokens have ended");
+    return answer_to(api.authenticator().remove_user(call.arguments[0]),
+                     "The user was removed, and the user's tokens are no longer valid");
 }
 
 } // namespace pgbalancer

@@ -93,7 +93,7 @@ Reply post_watchdog_remove(Api &api, ApiCall &call) {
         return problem;
     }
     if (!peer || *peer < 0 || *peer >= kMostPeers) {
-        return error_response(404, "not_found", "a pgbalancer is named by its number, N of hostnameN");
+        return error_response(404, "not_found", "invalid pgbalancer number; use the N of its hostnameN parameter");
     }
     call.detail = force ? "force" : "";
     return ask_watchdog(api, call, request_for(RequestKind::remove_peer, *peer, force));

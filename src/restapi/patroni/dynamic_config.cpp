@@ -154,7 +154,7 @@ Result<Json> load_dynamic_config(const Config &config) {
     const json_t *version = file ? json_object_get(file->raw(), "version") : nullptr;
     const json_t *document = file ? json_object_get(file->raw(), "config") : nullptr;
     if (json_integer_value(version) != kFileVersion || !json_is_object(document)) {
-        return Error{.message = path + " is damaged, or of a later version", .sqlstate = {}};
+        return Error{.message = path + " is damaged, or was written by a newer version of pgbalancer", .sqlstate = {}};
     }
     return Json::share(document);
 }
@@ -216,8 +216,7 @@ Result<DynamicChanges> changes_for(const Json &document, const Config &config, b
         const json_t *value = member_of(document, counterpart);
         const auto number = number_in(value, counterpart.parse);
         if (value != nullptr && !number) {
-            return Error{.message = std::string(counterpart.keys[0]) + " has no value that it can have",
-                         .sqlstate = {}};
+            return Error{.message = std::string(counterpart.keys[0]) + " has an invalid value", .sqlstate = {}};
         }
         if (number ? counterpart.to_parameter(*number) == counterpart.in_force(config)
                    : is_default(counterpart, config)) {

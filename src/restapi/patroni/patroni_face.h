@@ -1,5 +1,5 @@
 // patroni_face.h: Patroni's REST API, at rest_api_patroni_port and the ports after it, for load balancers, probes,
-// tools and scripts that were made for it. doc/REST_API_FACES.md says where it differs.
+// tools and scripts that were made for it. doc/REST_API.md says where it differs.
 //
 // Patroni runs beside one server and speaks of it. Here server N has a port of its own, or the path begins with
 // /nodes/NAME.

@@ -46,12 +46,13 @@ Reply get_patroni_metrics(Api &api, ApiCall &call) {
     };
     const uint64_t lsn = running ? member.position.lsn : 0;
     const double leads = member.leads ? 1 : 0;
-    add("version", gauge, "Release of Patroni whose API this is, without periods.", padded_version(kPatroniVersion));
+    add("version", gauge, "Patroni version that this API is compatible with, without periods.",
+        padded_version(kPatroniVersion));
     add("postgres_running", gauge, "1 if the server runs, else 0.", running);
-    add("postmaster_start_time", gauge, "When the server was started, in seconds since the epoch.",
+    add("postmaster_start_time", gauge, "When the PostgreSQL server was started, in seconds since the epoch.",
         seconds_of(member.details.postmaster_start_us));
-    add("master", gauge, "1 if this node takes writes, else 0.", leads);
-    add("primary", gauge, "1 if this node takes writes, else 0.", leads);
+    add("master", gauge, "1 if this node accepts writes, else 0.", leads);
+    add("primary", gauge, "1 if this node accepts writes, else 0.", leads);
     add("xlog_location", bare_counter, "Position in the write-ahead log; 0 if this is not the primary.",
         standby || !running ? 0 : member.position.flushed_lsn);
     add("standby_leader", gauge, "1 if this node leads a standby cluster, else 0.", 0);
@@ -60,20 +61,24 @@ Reply get_patroni_metrics(Api &api, ApiCall &call) {
         standby && member.sync == SyncRole::sync);
     add("quorum_standby", gauge, "1 if this node is one of a quorum of synchronous standbys, else 0.",
         standby && member.sync == SyncRole::quorum);
-    add("xlog_received_location", bare_counter, "What a standby has received; 0 if this is none.",
+    add("xlog_received_location", bare_counter,
+        "WAL position that the standby has received; 0 if this is not a standby.",
         standby ? std::max(member.position.received_lsn, lsn) : 0);
-    add("xlog_replayed_location", bare_counter, "What a standby has replayed; 0 if this is none.", standby ? lsn : 0);
-    add("xlog_replayed_timestamp", gauge, "When what a standby has replayed last was committed; 0 if not known.",
+    add("xlog_replayed_location", bare_counter,
+        "WAL position that the standby has replayed; 0 if this is not a standby.", standby ? lsn : 0);
+    add("xlog_replayed_timestamp", gauge,
+        "Commit time of the last transaction that the standby replayed; 0 if not known.",
         standby ? seconds_of(member.details.replayed_commit_us) : 0);
     add("xlog_paused", gauge, "1 if replay is paused, else 0.", member.details.replay_paused);
-    add("postgres_streaming", gauge, "1 if the server receives from another, else 0.", replication == "streaming");
-    add("postgres_in_archive_recovery", gauge, "1 if a standby lives on an archive, else 0.",
+    add("postgres_streaming", gauge, "1 if the server streams WAL from another server, else 0.",
+        replication == "streaming");
+    add("postgres_in_archive_recovery", gauge, "1 if the standby gets its WAL from an archive, else 0.",
         replication == "in archive recovery");
     add("postgres_server_version", gauge, "The server's version, as 150002 for 15.2.", member.seen.server_version);
-    add("cluster_unlocked", gauge, "1 if no node takes writes, else 0.", shared.primary_node() < 0);
-    add("failsafe_mode_is_active", gauge, "Always 0: there is nothing that could be out of reach.", 0);
+    add("cluster_unlocked", gauge, "1 if no node accepts writes, else 0.", shared.primary_node() < 0);
+    add("failsafe_mode_is_active", gauge, "Always 0: pgbalancer has no failsafe mode.", 0);
     add("postgres_timeline", bare_counter, "The server's timeline, 0 if not known.", member.seen.timeline);
-    add("dcs_last_seen", gauge, "When the server was looked at last, in seconds since the epoch.",
+    add("dcs_last_seen", gauge, "When the server was last checked, in seconds since the epoch.",
         member.seen.last_check_us / 1000000);
     add("pending_restart", gauge, "1 if the server needs a restart, else 0.", member.details.pending_restart);
     add("is_paused", gauge, "1 if there is no automatic failover, else 0.", shared.in_maintenance());

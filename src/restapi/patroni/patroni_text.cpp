@@ -26,7 +26,7 @@ Result<Json, HttpResponse> read_object(const HttpRequest &request, BodyNeed need
         return text_response(400, parsed.error().message);
     }
     if (!json_is_object(parsed->raw()) || (json_object_size(parsed->raw()) == 0 && need == BodyNeed::required)) {
-        return text_response(400, "the body must be a JSON object that asks for something");
+        return text_response(400, "the body must be a non-empty JSON object");
     }
     return std::move(*parsed);
 }

@@ -63,7 +63,7 @@ export class Api {
     try {
       return await fetch(this.base + path, { method, headers: { ...headers, ...credentials }, cache: 'no-store', ...options })
     } catch (error) {
-      throw new ApiError(error.name === 'TimeoutError' ? 'No answer in time' : 'No connection')
+      throw new ApiError(error.name === 'TimeoutError' ? 'pgbalancer did not answer in time' : 'Could not connect to pgbalancer')
     }
   }
 

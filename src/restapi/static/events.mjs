@@ -10,8 +10,8 @@ const MOST = 200
 
 const WHAT = {
   started: 'pgbalancer has started',
-  reloaded: 'Configuration read again',
-  worker_died: 'A worker has ended and was replaced',
+  reloaded: 'Configuration reloaded',
+  worker_died: 'A worker exited and was replaced',
   paused: 'Paused',
   resumed: 'Resumed',
   configured: 'Configuration changed',
@@ -22,7 +22,7 @@ const WHAT = {
   switchover: 'Switchover',
   recovery: 'Recovery',
   restart: 'Restart',
-  schedule: 'For later',
+  schedule: 'Schedule',
   leader_changed: 'Watchdog',
 }
 const ABOUT_A_SERVER = new Set(['node_status', 'node_role', 'node_weight', 'failover', 'switchover', 'recovery', 'restart'])

@@ -11,17 +11,17 @@ const some = (number, what) => `${count(number)} ${what}${number === 1 ? '' : 's
 export function summary(forecast, nameOf) {
   const { ready, successor, obstacle, primary_lost: lost, lost_bytes: missing, wait_seconds: wait } = forecast
   if (!ready && successor !== null) return obstacle
-  if (!ready) return `Nobody ${lost ? 'takes' : 'would take'} its place: ${obstacle}`
-  const loss = missing > 0 ? `, without the last ${bytes(missing)}` : ''
-  return `${nameOf(successor)} ${lost ? 'takes' : 'would take'} its place${loss}. Sessions wait for about ${seconds(wait)}.`
+  if (!ready) return `No standby ${lost ? 'can' : 'would'} be promoted: ${obstacle}`
+  const loss = missing > 0 ? `, losing the last ${bytes(missing)} of WAL` : ''
+  return `${nameOf(successor)} ${lost ? 'becomes' : 'would become'} the primary${loss}. Sessions wait for about ${seconds(wait)}.`
 }
 
 // What else there is to know, a line each.
 export function details({ ready, wait, sessions, transactions_failed: transactions, remarks }) {
-  const source = wait.measured_failovers > 0 ? 'as it took lately' : 'an estimate'
+  const source = wait.measured_failovers > 0 ? 'measured' : 'estimated'
   const parts = [
-    [wait.detection, 'until it is noticed'], [wait.confirmation, 'in case it comes back'],
-    [wait.promotion, `for the promotion, ${source}`], [wait.replay, 'for what is left to replay'],
+    [wait.detection, 'to detect the failure'], [wait.confirmation, 'to confirm the failure'],
+    [wait.promotion, `for the promotion (${source})`], [wait.replay, 'to replay the remaining WAL'],
   ]
   const lines = ready ? [parts.filter(([time]) => time > 0).map(([time, what]) => `${seconds(time)} ${what}`).join(', ')] : []
   if (transactions > 0) lines.push(`${some(transactions, 'transaction')} would fail`)

@@ -51,7 +51,7 @@ export function percent(part, whole) {
 // What a standby has not replayed yet, and how old what it shows is.
 export function lag(delayBytes, delaySeconds) {
   if (!known(delayBytes)) return UNKNOWN
-  if (delayBytes <= 0) return 'in step'
+  if (delayBytes <= 0) return 'no lag'
   return known(delaySeconds) && delaySeconds >= 0.1
     ? `${bytes(delayBytes)}, ${delaySeconds.toFixed(1)} s`
     : bytes(delayBytes)

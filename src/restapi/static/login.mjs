@@ -12,7 +12,7 @@ export class Login {
   constructor(api, onChange) {
     this.#api = api
     this.onChange = onChange
-    api.onLoginNeeded = (expired) => this.open(expired ? 'Your login has ended.' : 'This pgbalancer shows itself to its users only.')
+    api.onLoginNeeded = (expired) => this.open(expired ? 'Your login has expired.' : 'Log in to see this dashboard.')
     byId('log-in').addEventListener('click', () => this.open(''))
     byId('log-out').addEventListener('click', () => {
       api.logout()

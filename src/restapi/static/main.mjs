@@ -39,7 +39,7 @@ let running = null
 function showHealth(health) {
   const { status, maintenance, nodes_up: up, total_nodes: all, primary_node: primary } = health
   setAttribute(byId('health'), 'data-state', status)
-  setText(byId('health'), `${HEALTH[status] ?? status}: ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up${maintenance ? ', maintenance is on' : ''}`)
+  setText(byId('health'), `${HEALTH[status] ?? status}: ${primary === null ? 'no primary, ' : ''}${count(up)} of ${count(all)} servers up${maintenance ? ', maintenance mode is on' : ''}`)
   setText(byId('uptime'), `${health.version}, up for ${duration(health.uptime_seconds)}`)
 }
 
@@ -94,7 +94,7 @@ async function refresh() {
         setAttribute(byId('health'), 'data-state', 'unknown')
         setText(byId('health'), 'No answer')
       }
-      showTrouble(loggedOut ? 'Not logged in' : `${error.message}. What is shown may be old; trying again.`)
+      showTrouble(loggedOut ? 'Not logged in' : `${error.message}. The data shown may be out of date; trying again.`)
     },
   )
   await running

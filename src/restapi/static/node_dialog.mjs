@@ -14,7 +14,7 @@ const ACTIONS = {
     run: (api, id) => api.post(`nodes/${id}/detach`, { drain_seconds: DRAIN_SECONDS }),
   },
   detach: {
-    question: (node) => `Detach ${address(node)} now? Transactions that run there are ended.`,
+    question: (node) => `Detach ${address(node)} now? Its open transactions are aborted.`,
     run: (api, id) => api.post(`nodes/${id}/detach`, { force: true }),
   },
   attach: { run: (api, id) => api.post(`nodes/${id}/attach`) },
@@ -23,7 +23,7 @@ const ACTIONS = {
     run: (api, id) => api.post(`nodes/${id}/promote`),
   },
   recover: {
-    question: (node) => `Make ${address(node)} a copy of the primary? What only this server has is lost.`,
+    question: (node) => `Make ${address(node)} a copy of the primary? Data that exists only on this server is lost.`,
     run: (api, id) => api.post(`nodes/${id}/recovery`),
   },
 }
@@ -98,7 +98,7 @@ export class NodeDialog {
       ['PostgreSQL', node.server_version ?? '–'],
       ['Timeline', count(node.timeline)],
       ['Position', node.lsn ?? '–'],
-      ['Check takes', milliseconds(node.health?.latency_ms)],
+      ['Health check time', milliseconds(node.health?.latency_ms)],
       ['Connections', `${count(node.connections?.active)} of ${count(node.connections?.total)} in use`],
     ]
     if (node.role === 'standby') {
@@ -121,7 +121,7 @@ export class NodeDialog {
   #allow() {
     const may = this.mayChange()
     byId('node-hint').hidden = may
-    setText(byId('node-hint'), this.#api.session ? 'Your role allows you to look, not to change.' : 'Log in to change something.')
+    setText(byId('node-hint'), this.#api.session ? 'Your role does not allow changes.' : 'Log in to make changes.')
     byId('node-actions').disabled = !may || this.#busy
     const possible = possibleActions(this.#node)
     for (const row of this.#dialog.querySelectorAll('[data-action]')) {

@@ -5,7 +5,7 @@ import { count, milliseconds } from './format.mjs'
 
 const PARTS = [
   ['active', 'in use', 'var(--accent)'],
-  ['pinned', 'kept for one client', 'var(--node-2)'],
+  ['pinned', 'pinned to a client', 'var(--node-2)'],
   ['idle', 'idle', 'var(--node-1)'],
   ['free', 'not open', 'var(--line)'],
 ]

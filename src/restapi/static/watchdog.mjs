@@ -3,7 +3,7 @@
 import { byId, setAttribute, setLines, setText } from './dom.mjs'
 import { clock, count, duration } from './format.mjs'
 
-const STATUS = { LEADER: 'leads', STANDBY: 'stands by', JOINING: 'is joining', SHUTDOWN: 'was stopped', UNKNOWN: 'not heard of yet' }
+const STATUS = { LEADER: 'is the leader', STANDBY: 'is on standby', JOINING: 'is joining', SHUTDOWN: 'was stopped', UNKNOWN: 'has not been seen yet' }
 
 const nameOf = ({ hostname, node_id: id }) => `${hostname} (${id})`
 
@@ -11,13 +11,13 @@ const nameOf = ({ hostname, node_id: id }) => `${hostname} (${id})`
 export function leadership({ reason, kept_out: keptOut, since, virtual_ip: address, nodes, writes, cut_off: cutOff, refuses_writes_since: refusesSince }) {
   const leader = nodes.find((node) => node.is_leader)
   const holder = nodes.find((node) => node.has_virtual_ip)
-  const where = holder ? `is at ${nameOf(holder)}` : 'is nowhere'
+  const where = holder ? `is at ${nameOf(holder)}` : 'is not assigned'
   return [
-    leader === undefined ? `Nobody leads: ${reason}.` : `${nameOf(leader)} leads${since ? ` since ${clock(since)}` : ''}.`,
+    leader === undefined ? `There is no leader: ${reason}.` : `${nameOf(leader)} is the leader${since ? ` since ${clock(since)}` : ''}.`,
     leader === undefined || !keptOut ? '' : `${keptOut}.`,
     address === null ? '' : `The virtual address ${address} ${where}.`,
-    cutOff ? 'This one is cut off from most of the others.' : '',
-    writes ? '' : `Writes are refused here${refusesSince ? ` since ${clock(refusesSince)}` : ''}.`,
+    cutOff ? 'This pgbalancer cannot reach most of the others.' : '',
+    writes ? '' : `This pgbalancer refuses writes${refusesSince ? ` since ${clock(refusesSince)}` : ''}.`,
   ].filter(Boolean).join(' ')
 }
 
@@ -26,12 +26,12 @@ export function describePeer(peer) {
   const lost = peer.silent_seconds === null ? 'is lost' : `is lost, silent for ${duration(peer.silent_seconds)}`
   const servers = peer.lost_nodes.length === 1 ? 'server' : 'servers'
   const parts = [
-    peer.cut_off ? 'this one is cut off' : `${peer.is_self ? 'this one ' : ''}${peer.status === 'LOST' ? lost : (STATUS[peer.status] ?? peer.status)}`,
+    peer.cut_off ? 'this pgbalancer is cut off' : `${peer.is_self ? 'this pgbalancer ' : ''}${peer.status === 'LOST' ? lost : (STATUS[peer.status] ?? peer.status)}`,
     peer.witness ? 'a witness' : '',
     Math.abs(peer.clock_ahead_seconds) >= 3
       ? `its clock is ${duration(Math.abs(peer.clock_ahead_seconds))} ${peer.clock_ahead_seconds > 0 ? 'ahead' : 'behind'}`
       : '',
-    peer.gap ? `does not go by all that was agreed: ${peer.gap}` : '',
+    peer.gap ? `has not applied all of the shared configuration: ${peer.gap}` : '',
     peer.lost_nodes.length > 0 ? `does not reach ${servers} ${peer.lost_nodes.map(count).join(', ')}` : '',
   ]
   return `${nameOf(peer)}: ${parts.filter(Boolean).join(', ')}`

@@ -38,9 +38,9 @@ void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_
             term_ = view.term;
             obstacle_.clear();
             if (view.leader == view.self) {
-                log_at(LogLevel::notice, "this pgbalancer leads now");
+                log_at(LogLevel::notice, "this pgbalancer is now the leader");
             } else {
-                log_at(LogLevel::notice, "pgbalancer %d (%s) leads now", view.leader,
+                log_at(LogLevel::notice, "pgbalancer %d (%s) is now the leader", view.leader,
                        view.peers[static_cast<size_t>(view.leader)].hostname.bytes);
             }
         }
@@ -50,7 +50,7 @@ void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_
     if (now_us - leaderless_since_us_ >= kElectionUs && obstacle != obstacle_ && obstacle_subject_.is_due(now_us)) {
         obstacle_ = obstacle;
         leader_ = -1;
-        log_at(LogLevel::warning, "no pgbalancer leads: %s", obstacle_.c_str());
+        log_at(LogLevel::warning, "the watchdog has no leader: %s", obstacle_.c_str());
     }
 }
 
@@ -64,12 +64,12 @@ void Chronicle::tell_clock(const PeerView &peer, size_t number) {
     told = !told;
     if (told) {
         log_at(LogLevel::warning,
-               "the clock of pgbalancer %zu (%s) is %lld s %s this one's: what is asked for a certain time goes by the "
-               "clock of the one that leads then",
+               "the clock of pgbalancer %zu (%s) is %lld s %s this machine's clock; scheduled operations follow the "
+               "leader's clock",
                number, peer.hostname.bytes, static_cast<long long>(off / 1'000'000),
                peer.clock_ahead_us > 0 ? "ahead of" : "behind");
     } else {
-        log_at(LogLevel::notice, "the clock of pgbalancer %zu (%s) agrees with this one's again", number,
+        log_at(LogLevel::notice, "the clock of pgbalancer %zu (%s) agrees with this machine's clock again", number,
                peer.hostname.bytes);
     }
 }
@@ -82,8 +82,8 @@ void Chronicle::tell_peer(const WatchdogView &view, size_t number, int64_t now_u
         return;
     }
     told = peer.state;
-    const char *text = peer.state == PeerState::alive     ? "is there"
-                       : peer.state == PeerState::stopped ? "has stopped in good order"
+    const char *text = peer.state == PeerState::alive     ? "is reachable"
+                       : peer.state == PeerState::stopped ? "has shut down cleanly"
                                                           : "is lost";
     log_at(peer.state == PeerState::lost ? LogLevel::warning : LogLevel::notice, "pgbalancer %zu (%s) %s", number,
            peer.hostname.bytes, text);

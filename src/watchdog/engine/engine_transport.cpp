@@ -41,7 +41,7 @@ EngineTransport::EngineTransport(uv_loop_t *loop, Call call) : loop_(loop), call
 int EngineTransport::connect(raft_uv_connect *request, raft_id id, const char *address) {
     const auto member = MemberAddress::from_text(address);
     if (!member || member->id() != id) {
-        snprintf(transport_.errmsg, sizeof transport_.errmsg, "no member's address: %s", address);
+        snprintf(transport_.errmsg, sizeof transport_.errmsg, "invalid member address: %s", address);
         return RAFT_NOCONNECTION;
     }
     Hello hello{.purpose = Hello::Purpose::engine, .from_address = address_, .to_address = address};
@@ -65,10 +65,11 @@ void EngineTransport::on_called(raft_uv_connect *request, int peer, PeerCall::Ou
 
 std::string EngineTransport::judge(const Hello &hello) const {
     if (accept_ == nullptr) {
-        return "its consensus engine is not running";
+        return "the called peer's consensus engine is not running";
     }
-    return hello.to_address == address_ ? ""
-                                        : "its consensus engine is member " + address_ + ", not " + hello.to_address;
+    return hello.to_address == address_
+               ? ""
+               : "the called peer's consensus engine is member " + address_ + ", not " + hello.to_address;
 }
 
 void EngineTransport::on_visitor(PeerDoor::Visitor visitor) {

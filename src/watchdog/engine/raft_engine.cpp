@@ -95,10 +95,10 @@ Status RaftEngine::check(int status) const {
 Status RaftEngine::open(const Options &options) {
     lock_.reset(::open(directory_.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
     if (!lock_) {
-        return system_error("cannot open directory", directory_);
+        return system_error("could not open directory", directory_);
     }
     if (flock(lock_.get(), LOCK_EX | LOCK_NB) != 0) {
-        return error("another process uses it");
+        return error("another process is using this directory");
     }
     if (Status made = check(raft_uv_init(&io_, loop_, directory_.c_str(), options.transport)); !made) {
         return made;
@@ -154,7 +154,7 @@ Status RaftEngine::found() {
 
 Status RaftEngine::outlive() {
     if (count_entries() == 0) {
-        return error("there is nothing to go on with");
+        return error("the Raft log is empty");
     }
     outlives_ = true;
     guard_.outlive();
@@ -255,7 +255,7 @@ void RaftEngine::on_message(int level, std::string_view message) {
     // Others have agreed on something else than this one remembers, since it was given up for lost (outlive()). C-Raft
     // says so and does nothing. After a start it takes what they have.
     if (message.ends_with("-> shutdown")) {
-        guard_.fail("what was agreed here is not what others have agreed on");
+        guard_.fail("the local Raft log conflicts with the log of the other pgbalancers");
     }
 }
 
@@ -420,7 +420,7 @@ void RaftEngine::remove_others() {
         }
     }
     change(true, std::move(steps), [](Outcome outcome) {
-        log_at(LogLevel::notice, "raft: going on without the other members: %s",
+        log_at(LogLevel::notice, "raft: continuing without the other members: %s",
                outcome == Outcome::committed ? "done" : "failed");
     });
 }

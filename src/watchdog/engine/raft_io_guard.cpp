@@ -126,7 +126,7 @@ int RaftIoGuard::start(raft_io *io, unsigned interval, raft_io_tick_cb tick, raf
 void RaftIoGuard::on_tick(raft_io *io) {
     RaftIoGuard &guard = of(io);
     if (guard.writes_ > 0 && ++guard.ticks_waited_ > kMostTicksForWrite) {
-        guard.fail("the disk is full, or does not finish writing");
+        guard.fail("the disk is full, or a write does not finish");
     }
     // Who does not lead has only an election to begin.
     if (engine_of(io)->state == RAFT_LEADER || !guard.abstains(io)) {

@@ -16,10 +16,10 @@ constexpr int64_t kLongestCalmUs = 3'600'000'000;
 const char *text_of(ResignReason reason) {
     switch (reason) {
     case ResignReason::none: return "by request";
-    case ResignReason::leaving: return "this one stops";
-    case ResignReason::unfit: return "this one is not fit to lead";
-    case ResignReason::sees_more: return "most find the primary lost, this one does not";
-    case ResignReason::priority: return "it has the higher priority";
+    case ResignReason::leaving: return "this pgbalancer is shutting down";
+    case ResignReason::unfit: return "this pgbalancer cannot act as the leader";
+    case ResignReason::sees_more: return "most pgbalancers have lost the primary, but this pgbalancer still reaches it";
+    case ResignReason::priority: return "that pgbalancer has a higher priority";
     }
     return "";
 }

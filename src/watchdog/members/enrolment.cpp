@@ -53,7 +53,7 @@ void Enrolment::form(int64_t now_us) {
         }
         if (i != peers.self() && !peer.said.cluster.empty()) {
             if (peer.said.leads) {
-                log_at(LogLevel::notice, "joining the cluster that pgbalancer %d (%s) leads", i,
+                log_at(LogLevel::notice, "joining the watchdog cluster led by pgbalancer %d (%s)", i,
                        peer.config.hostname.c_str());
                 begin({.cluster = peer.said.cluster, .member = new_member(peers.self())}, false, now_us);
                 return;
@@ -66,7 +66,8 @@ void Enrolment::form(int64_t now_us) {
     }
     if (known_by >= 0) {
         founder_ = -1;
-        obstacle_ = "pgbalancer " + std::to_string(known_by) + " knows a cluster that has no leader now";
+        obstacle_ = "pgbalancer " + std::to_string(known_by) +
+                    " belongs to a watchdog cluster that has no leader at the moment";
         return;
     }
     // A voice that went from one to another could found two clusters.
@@ -76,14 +77,14 @@ void Enrolment::form(int64_t now_us) {
     }
     founders[static_cast<size_t>(peers.self())].chosen = founder_;
     if (founder_ < 0) {
-        obstacle_ = "a new cluster takes " + std::to_string(majority_of(peers.configured())) + " of the " +
+        obstacle_ = "a new watchdog cluster needs " + std::to_string(majority_of(peers.configured())) + " of the " +
                     std::to_string(std::popcount(peers.configured())) + " configured pgbalancers, and " +
                     std::to_string(std::popcount(peers.alive(now_us))) + " can be reached";
         return;
     }
-    obstacle_ = "pgbalancer " + std::to_string(founder_) + " is to found the cluster";
+    obstacle_ = "waiting for pgbalancer " + std::to_string(founder_) + " to create the watchdog cluster";
     if (is_chosen(peers.self(), peers.configured(), founders)) {
-        log_at(LogLevel::notice, "founding a new cluster");
+        log_at(LogLevel::notice, "creating a new watchdog cluster");
         begin({.cluster = new_cluster(), .member = new_member(peers.self())}, true, now_us);
     }
 }
@@ -92,7 +93,7 @@ void Enrolment::resume(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
     // The process before may have promised a leader not to vote, and does not remember it.
     if (now_us < unbound_from_us_) {
-        obstacle_ = "it has just started";
+        obstacle_ = "this pgbalancer has just started";
         return;
     }
     // A leader takes it back. It may have begun to, and need its vote now.
@@ -103,7 +104,7 @@ void Enrolment::resume(int64_t now_us) {
                             (said.leads || (said.voters & voter(peers.self())) != 0));
     }
     if (record_.left && !wanted && !record_.outlives) {
-        obstacle_ = "it was stopped in good order, and waits for one that was stopped later";
+        obstacle_ = "this pgbalancer shut down cleanly, and is waiting for a pgbalancer that shut down later";
         return;
     }
     begin(record_, false, now_us);
@@ -137,7 +138,7 @@ void Enrolment::begin(MemberRecord record, bool founds, int64_t now_us) {
 }
 
 void Enrolment::fail(const Error &why, int64_t now_us) {
-    log_at(LogLevel::error, "the agreed state cannot be kept on this machine's disk: %s", why.message.c_str());
+    log_at(LogLevel::error, "could not save the watchdog state on this machine's disk: %s", why.message.c_str());
     obstacle_ = why.message;
     failed_us_ = now_us;
 }
@@ -157,7 +158,8 @@ void Enrolment::look_for_others(int64_t now_us) {
             // It cannot vote any more as who it was, and has agreed on nothing without this one.
             if (voters == (voter(i) | voter(peers.self())) && !led && !record_.left &&
                 now_us - std::max(peer.alive_since_us, engine_since_us_) >= kSurvivorUs) {
-                log_at(LogLevel::notice, "pgbalancer %d has lost its directory: going on with what this one knows", i);
+                log_at(LogLevel::notice,
+                       "pgbalancer %d has lost its watchdog directory; continuing with this pgbalancer's state", i);
                 outlive();
                 return;
             }
@@ -171,20 +173,21 @@ void Enrolment::look_for_others(int64_t now_us) {
             {.founded = founded, .voters = voters, .priority = peers.own_config().priority, .number = peers.self()},
             {.founded = peer.said.founded, .voters = peer.said.voters, .priority = peer.config.priority, .number = i});
         if (mine_ends && voters == voter(peers.self())) {
-            log_at(LogLevel::notice, "pgbalancer %d has founded a cluster, too: joining that one", i);
+            log_at(LogLevel::notice, "pgbalancer %d has also created a watchdog cluster; joining that cluster", i);
             parts_.outside.end(Surroundings::End::forget);
             return;
         }
         if (founded && peer.said.founded && strangers_.allow()) {
             log_at(LogLevel::error,
-                   "pgbalancer %d (%s) belongs to another cluster of pgbalancers (%s) than this one (%s). Stop the one "
-                   "whose "
-                   "agreed state is not wanted, remove the directory \"watchdog\" in its work_dir, and start it again",
+                   "pgbalancer %d (%s) belongs to another watchdog cluster (%s) than this pgbalancer (%s). Stop the "
+                   "pgbalancer whose state you want to discard, remove the directory \"watchdog\" in its work_dir, and "
+                   "start it again",
                    i, peer.config.hostname.c_str(), peer.said.cluster.c_str(), record_.cluster.c_str());
         }
     }
     if (voters == 0 && !led && now_us - engine_since_us_ > kJoinPatienceUs) {
-        log_at(LogLevel::notice, "the cluster to be joined has no leader any more: beginning anew");
+        log_at(LogLevel::notice,
+               "the watchdog cluster lost its leader while this pgbalancer was joining; starting over");
         parts_.outside.end(Surroundings::End::forget);
     }
 }

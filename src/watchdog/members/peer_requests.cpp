@@ -32,8 +32,8 @@ AnswerBody unavailable(std::string_view why) {
 
 void PeerRequests::ask(const PeerRequestBody &request, std::string_view text) {
     if (waiting_.size() >= kMostWaiting || text.size() > kMostTextBytes) {
-        refuse(request.ticket, text.size() > kMostTextBytes ? "the request is too long to be passed on"
-                                                            : "too many requests wait for the leader's answer");
+        refuse(request.ticket, text.size() > kMostTextBytes ? "the request is too long to be forwarded to the leader"
+                                                            : "too many requests are waiting for the leader's answer");
         return;
     }
     waiting_.push_back({.ticket = request.ticket,
@@ -71,11 +71,12 @@ bool PeerRequests::on_message(int peer, const PeerMessageReader &message) {
                                           PeerRequestBody{.ticket = ticket, .peer = peer, .request = *request},
                                           optional_text(message.enclosed()));
         if (!passed) {
-            answer({.ticket = ticket,
-                    .peer = peer,
-                    .answer = unavailable(request ? "the leader has too much to do"
-                                                  : "the leader's release of pgbalancer does not know this request")},
-                   {});
+            answer(
+                {.ticket = ticket,
+                 .peer = peer,
+                 .answer = unavailable(request ? "the watchdog leader is too busy; try again"
+                                               : "the leader's version of pgbalancer does not support this request")},
+                {});
         }
         return true;
     }
@@ -102,7 +103,7 @@ bool PeerRequests::on_message(int peer, const PeerMessageReader &message) {
 void PeerRequests::on_lost(int peer) {
     for (Waiting &waiting : waiting_) {
         if (waiting.asked == peer) {
-            refuse(waiting.ticket, "the leader was lost before it answered: look whether it was done");
+            refuse(waiting.ticket, "the leader was lost before it answered; check whether the request took effect");
         }
     }
     std::erase_if(waiting_, [peer](const Waiting &waiting) { return waiting.asked == peer; });

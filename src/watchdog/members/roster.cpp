@@ -14,7 +14,7 @@ const char *verb_of(MemberStep step) {
     switch (step) {
     case MemberStep::none: break;
     case MemberStep::add: return "joins";
-    case MemberStep::retire: return "has left in good order";
+    case MemberStep::retire: return "has shut down and left the watchdog cluster";
     case MemberStep::remove: return "is removed";
     }
     return "";
@@ -44,7 +44,7 @@ void Roster::turn(Consensus &engine, const std::string &cluster, int64_t now_us)
         return;
     }
     const int peer = peer_of(change.member);
-    log_at(LogLevel::notice, "pgbalancer %d (%s) %s: %d vote", peer, peers_[peer].config.hostname.c_str(),
+    log_at(LogLevel::notice, "pgbalancer %d (%s) %s; voting members: %d", peer, peers_[peer].config.hostname.c_str(),
            verb_of(change.step), std::popcount(change.voters));
     busy_ = true;
     switch (change.step) {

@@ -26,7 +26,7 @@ void MessageLink::on_bytes(std::string_view text) {
         const FrameReader::Found found = frames_.next(most_bytes_, frame);
         if (found == FrameReader::Found::too_long) {
             link_.reset();
-            owner_.on_broken(*this, "it has sent a message that is too long");
+            owner_.on_broken(*this, "the peer sent a message that is too long");
         }
         if (found != FrameReader::Found::frame) {
             return;

@@ -47,7 +47,7 @@ void PeerCall::on_bytes(std::string_view bytes) {
     }
     const auto welcome = found == FrameReader::Found::frame ? Welcome::from_text(frame) : std::nullopt;
     if (!welcome) {
-        fail("it answers as no pgbalancer does", true);
+        fail("the answer does not come from a pgbalancer", true);
     } else if (!welcome->refusal.empty()) {
         fail(std::string(kItRefuses) + welcome->refusal, true);
     } else {
@@ -66,12 +66,12 @@ void PeerCall::on_end(const Error &why) {
         return;
     }
     const bool refused = why.message.find("alert") != std::string::npos; // as OpenSSL names them
-    fail((refused ? credentials_.refused_text() : "it ends the handshake") +
+    fail((refused ? credentials_.refused_text() : "the peer closed the connection during the handshake") +
              (why.message.empty() ? "" : " (" + why.message + ")"),
          refused);
 }
 
-void PeerCall::on_time_out() { fail("it does not shake hands", true); }
+void PeerCall::on_time_out() { fail("the handshake timed out", true); }
 
 void PeerCall::fail(const std::string &problem, bool refused) {
     timer_.disarm();

@@ -20,7 +20,7 @@ struct PeerContact {
 };
 
 // What follows is the other side's reason.
-inline constexpr std::string_view kItRefuses = "it refuses: ";
+inline constexpr std::string_view kItRefuses = "the peer refused the connection: ";
 
 class PeerCall final : private TlsLink::Owner {
   public:

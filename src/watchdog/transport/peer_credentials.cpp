@@ -53,12 +53,12 @@ int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **sessi
     const auto name = PeerKeyName::from_text({reinterpret_cast<const char *>(id), size});
     *session = nullptr;
     if (!name) {
-        introduction->problem = "its key is of an unknown kind";
+        introduction->problem = "the peer's key is of an unknown kind";
         return 1;
     }
     const auto secret = introduction->keys->secret(*name);
     if (!secret) {
-        introduction->problem = "its wd_authkey is another one";
+        introduction->problem = "the peer has a different wd_authkey";
         return 1;
     }
     introduction->problem.clear();
@@ -75,7 +75,7 @@ Status check_readable(const std::string &parameter, const std::string &path) {
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
-        return system_error((parameter + ": cannot read").c_str(), path);
+        return system_error((parameter + ": could not read").c_str(), path);
     }
     return S_ISREG(status.st_mode)
                ? Status(Ok{})
@@ -113,7 +113,7 @@ bool certificate_names(X509 *certificate, const std::string &host) {
 Result<std::unique_ptr<PeerCredentials>> PeerCredentials::create(const Config &config) {
     PeerKeys keys{config.wd_authkey, config.wd_former_authkey};
     if (keys.count() == 0 && !config.wd_ssl) {
-        return Error{.message = "set wd_authkey: the peers know each other by it (or wd_ssl, for certificates)",
+        return Error{.message = "the watchdog needs wd_authkey (or wd_ssl with certificates) to authenticate its peers",
                      .sqlstate = {}};
     }
     std::unique_ptr<PeerCredentials> credentials(new PeerCredentials(config.pgbalancer_node_id, std::move(keys)));
@@ -129,7 +129,7 @@ Status PeerCredentials::make_context(const Config &config) {
     SSL_CTX *context = context_.get();
     if (context == nullptr || SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) != 1 ||
         SSL_CTX_set_ciphersuites(context, kCipher) != 1 || SSL_CTX_set1_groups_list(context, "P-256") != 1) {
-        return credentials_error("no TLS 1.3");
+        return credentials_error("could not set up TLS 1.3");
     }
     SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION | SSL_OP_NO_TICKET);
     SSL_CTX_set_num_tickets(context, 0);
@@ -177,7 +177,7 @@ std::string PeerCredentials::refused_text() const {
     const char *what = keys_.count() == 0  ? "certificate"
                        : has_certificates_ ? "wd_authkey or certificate"
                                            : "wd_authkey";
-    return std::string("it does not take this one's ") + what;
+    return std::string("the peer rejects this pgbalancer's ") + what;
 }
 
 Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer) const {
@@ -186,13 +186,13 @@ Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer)
     }
     const std::optional<PeerKeyName> &name = session.introduction().name;
     if (!name || !keys_.has(name->key)) {
-        return Error{.message = "its wd_authkey is another one", .sqlstate = {}};
+        return Error{.message = "the peer has a different wd_authkey", .sqlstate = {}};
     }
     // Whom it wants is looked at when it can be told that it is wrong: see judge_hello().
     const bool answers = SSL_is_server(session.raw()) == 1;
     const int other = answers ? name->from : name->to;
     if (other != peer.id || (answers ? name->to : name->from) != self_) {
-        return Error{.message = "its key is that of peer " + std::to_string(other), .sqlstate = {}};
+        return Error{.message = "the key presented belongs to peer " + std::to_string(other), .sqlstate = {}};
     }
     return Ok{};
 }
@@ -201,20 +201,20 @@ Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer)
 Status PeerCredentials::check_certificate(const TlsSession &session, const PeerConfig &peer) const {
     X509 *certificate = SSL_get0_peer_certificate(session.raw());
     if (certificate == nullptr) {
-        return Error{.message = "it has no certificate", .sqlstate = {}};
+        return Error{.message = "the peer sent no certificate", .sqlstate = {}};
     }
     const std::unique_ptr<X509_STORE_CTX, FreeSsl> chain(X509_STORE_CTX_new());
     if (!chain || X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context_.get()), certificate,
                                       SSL_get_peer_cert_chain(session.raw())) != 1) {
-        return credentials_error("its certificate cannot be verified");
+        return credentials_error("could not verify the peer's certificate");
     }
     if (X509_verify_cert(chain.get()) != 1) {
-        return Error{.message = std::string("its certificate is not trusted: ") +
+        return Error{.message = std::string("the peer's certificate is not trusted: ") +
                                 X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get())),
                      .sqlstate = {}};
     }
     if (!certificate_names(certificate, peer.hostname)) {
-        return Error{.message = "its certificate does not name \"" + peer.hostname + "\" (hostname" +
+        return Error{.message = "the peer's certificate does not name \"" + peer.hostname + "\" (hostname" +
                                 std::to_string(peer.id) + ")",
                      .sqlstate = {}};
     }

@@ -110,7 +110,7 @@ void PeerDial::on_found(int status, const addrinfo *found) {
             memcpy(&host_.known.emplace_back(), found->ai_addr, found->ai_addrlen);
         }
     } else {
-        why_ = "no address of \"" + host_.name + "\": " + uv_strerror(status);
+        why_ = "could not resolve \"" + host_.name + "\": " + uv_strerror(status);
     }
     addresses_ = host_.known;
     try_next();
@@ -165,7 +165,7 @@ void PeerDial::on_connected(int status) {
 
 void PeerDial::on_time_out() {
     if (next_ == 0) { // the lookup hangs
-        why_ = "looking up \"" + host_.name + "\" takes too long";
+        why_ = "looking up \"" + host_.name + "\" timed out";
         addresses_ = host_.known;
     } else {
         why_ = "no answer";

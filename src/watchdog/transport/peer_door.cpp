@@ -35,7 +35,8 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
             return;
         }
         const auto hello = found == FrameReader::Found::frame ? Hello::from_text(frame) : std::nullopt;
-        const std::string refusal = hello ? door_.owner_.judge(*hello, *link_) : "it is no pgbalancer of this release";
+        const std::string refusal =
+            hello ? door_.owner_.judge(*hello, *link_) : "the caller is not a compatible pgbalancer";
         if (!refusal.empty()) {
             refuse(refusal);
             return;
@@ -56,9 +57,9 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
     }
     void on_end(const Error &why) override {
         const std::string &problem = link_->session().introduction().problem;
-        leave(!problem.empty() || why.message.empty() ? problem : "it does not shake hands: " + why.message);
+        leave(!problem.empty() || why.message.empty() ? problem : "the handshake failed: " + why.message);
     }
-    void on_time_out() { leave("it does not say who it is"); }
+    void on_time_out() { leave("the caller did not identify itself in time"); }
     // `why`: empty if he has gone by himself, as who only looks whether the port is open.
     void leave(const std::string &why) {
         PeerDoor &door = door_;

@@ -6,7 +6,7 @@ std::string RefusalLog::note(uint64_t now_ms, const std::string &whom, const std
     std::string text = whom + ": " + why;
     auto found = kinds_.find(text);
     if (found == kinds_.end() && kinds_.size() >= kMostKinds) {
-        text = "others: refused as well";
+        text = "further watchdog connections were refused for other reasons";
         found = kinds_.find(text);
     }
     if (found != kinds_.end()) {
@@ -25,7 +25,7 @@ std::string RefusalLog::due(uint64_t now_ms) {
         } else if (kind.since == 0) {
             at = kinds_.erase(at);
         } else {
-            std::string again = text + " (" + std::to_string(kind.since) + " times since)";
+            std::string again = text + " (" + std::to_string(kind.since) + " more times)";
             kind = Kind{.said_ms = now_ms};
             return again;
         }

@@ -200,7 +200,7 @@ class Laboratory:
     @staticmethod
     def _ask_to_recover(balancer: HostBalancer, number: int) -> subprocess.CompletedProcess | None:
         done = balancer.command("ctl", "recover", str(number))
-        return None if "under way" in done.stderr else done
+        return None if "in progress" in done.stderr else done
 
     def promotions(self) -> list[verdict.Promotion]:
         return verdict.promotions(self.servers)

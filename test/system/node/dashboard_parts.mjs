@@ -24,7 +24,7 @@ test('numbers as people read them', () => {
   }
   assert.equal(format.percent(1, 3), '33 %')
   assert.equal(format.percent(1, 0), '–')
-  assert.equal(format.lag(0, 12), 'in step')
+  assert.equal(format.lag(0, 12), 'no lag')
   assert.equal(format.lag(16384, 0.23), '16 kB, 0.2 s')
 })
 
@@ -104,10 +104,10 @@ test('what a loss of the primary would mean, in words', () => {
   const name = (id) => `db${id}`
   const wait = { detection: 0, confirmation: 3, promotion: 0.25, replay: 0, measured_failovers: 2, silent_detection: 7 }
   const good = { ready: true, obstacle: null, successor: 1, primary_lost: false, lost_bytes: 2048, wait_seconds: 3.25, wait, sessions: [], transactions_failed: 0, remarks: [] }
-  assert.equal(summary(good, name), 'db1 would take its place, without the last 2.0 kB. Sessions wait for about 3.3 s.')
-  assert.deepEqual(details(good), ['3.0 s in case it comes back, 0.3 s for the promotion, as it took lately'])
+  assert.equal(summary(good, name), 'db1 would become the primary, losing the last 2.0 kB of WAL. Sessions wait for about 3.3 s.')
+  assert.deepEqual(details(good), ['3.0 s to confirm the failure, 0.3 s for the promotion (measured)'])
   const bad = { ...good, ready: false, successor: null, obstacle: 'no standby', primary_lost: true }
-  assert.equal(summary(bad, name), 'Nobody takes its place: no standby')
+  assert.equal(summary(bad, name), 'No standby can be promoted: no standby')
   const sessions = [{ application_name: 'report', reason: 'temporary table', sessions: 2 }]
   assert.deepEqual(details({ ...good, sessions, transactions_failed: 4, remarks: ['a remark'] }).slice(1), [
     '4 transactions would fail', '2 sessions of report would end: temporary table', 'a remark',
@@ -118,19 +118,19 @@ test('who leads the pgbalancers, in words', () => {
   const peer = { node_id: 0, hostname: 'a', status: 'STANDBY', is_leader: false, is_self: false, witness: false, silent_seconds: 0.1, has_virtual_ip: false, lost_nodes: [], clock_ahead_seconds: -2.9, gap: '' }
   const led = { reason: '', since: null, virtual_ip: null, writes: true, nodes: [peer, { ...peer, node_id: 1, hostname: 'b', is_leader: true, has_virtual_ip: true }] }
   const cases = [
-    [{}, 'b (1) leads.'],
-    [{ virtual_ip: '192.0.2.9' }, 'b (1) leads. The virtual address 192.0.2.9 is at b (1).'],
-    [{ virtual_ip: '192.0.2.9', nodes: [{ ...peer, is_leader: true }] }, 'a (0) leads. The virtual address 192.0.2.9 is nowhere.'],
-    [{ nodes: [peer], reason: 'alone', writes: false }, 'Nobody leads: alone. Writes are refused here.'],
-    [{ cut_off: true, writes: false }, 'b (1) leads. This one is cut off from most of the others. Writes are refused here.'],
+    [{}, 'b (1) is the leader.'],
+    [{ virtual_ip: '192.0.2.9' }, 'b (1) is the leader. The virtual address 192.0.2.9 is at b (1).'],
+    [{ virtual_ip: '192.0.2.9', nodes: [{ ...peer, is_leader: true }] }, 'a (0) is the leader. The virtual address 192.0.2.9 is not assigned.'],
+    [{ nodes: [peer], reason: 'alone', writes: false }, 'There is no leader: alone. This pgbalancer refuses writes.'],
+    [{ cut_off: true, writes: false }, 'b (1) is the leader. This pgbalancer cannot reach most of the others. This pgbalancer refuses writes.'],
   ]
   for (const [difference, expected] of cases) assert.equal(leadership({ ...led, ...difference }), expected)
   const peers = [
-    [{}, 'a (0): stands by'], [{ is_self: true, status: 'LEADER' }, 'a (0): this one leads'],
+    [{}, 'a (0): is on standby'], [{ is_self: true, status: 'LEADER' }, 'a (0): this pgbalancer is the leader'],
     [{ status: 'LOST', silent_seconds: 75, lost_nodes: [1, 2] }, 'a (0): is lost, silent for 1 min 15 s, does not reach servers 1, 2'],
-    [{ is_self: true, cut_off: true }, 'a (0): this one is cut off'],
+    [{ is_self: true, cut_off: true }, 'a (0): this pgbalancer is cut off'],
     [{ status: 'SHUTDOWN', witness: true }, 'a (0): was stopped, a witness'],
-    [{ clock_ahead_seconds: -75, gap: 'no file' }, 'a (0): stands by, its clock is 1 min 15 s behind, does not go by all that was agreed: no file'],
+    [{ clock_ahead_seconds: -75, gap: 'no file' }, 'a (0): is on standby, its clock is 1 min 15 s behind, has not applied all of the shared configuration: no file'],
   ]
   for (const [difference, expected] of peers) assert.equal(describePeer({ ...peer, ...difference }), expected)
 })
