@@ -50,13 +50,16 @@ void print_problems(const ConfigLoad &load, bool warnings) {
     }
 }
 
-// False, having said why: that account cannot do it.
-bool is_for_account(const Config &config, AccountFor purpose) {
-    const Status became = become_service_account(config, purpose);
+// Prints the reason if the change of account has failed.
+bool has_become(const Status &became) {
     if (!became) {
         fprintf(stderr, "%s\n", became.error().message.c_str());
     }
     return static_cast<bool>(became);
+}
+
+bool is_for_account(const Config &config, AccountFor purpose) {
+    return has_become(become_service_account(config, purpose));
 }
 
 bool are_named_files_good(Config config) {
@@ -108,7 +111,10 @@ int check(const Config &config, bool online) {
 int reload(const Config &config) {
     // Root's private keys are for the running one alone, which says itself what is wrong with them.
     const bool sees_less = !config.pgbalancer_user.empty() && geteuid() != 0;
-    const bool good = is_for_account(config, AccountFor::command) && (sees_less || are_named_files_good(config));
+    // The files are checked with the rights of the running pgbalancer, which owns the pid file.
+    const bool good = is_for_account(config, AccountFor::command) &&
+                      has_become(become_owner_of(config.pid_file_name, config)) &&
+                      (sees_less || are_named_files_good(config));
     const std::string request = "reload";
     const int exit_code =
         connect_control_socket(config.work_dir) ? run_ctl(config, {&request, 1}) : reload_instance(config);

@@ -396,7 +396,7 @@ class TestAfterInit:
     @follows("You are not root, or you need a second pgbalancer")
     def test_a_second_one_without_root(self, pool, steps):
         pool.run("runuser -u nobody -- env HOME=/tmp bash -e", translated(next(steps), NAMES))
-        assert pool.admits(port=9999) and pool.admits(port=9998)
+        assert pool.admits(port=9999) and pool.admits(port=10000)
         pool.run("pgbalancer -f DIR/pgbalancer.conf stop -m fast")
         pool.ask("DROP OWNED BY second; DROP ROLE second, second_admin", "db1")
 

@@ -242,7 +242,8 @@ std::vector<DraftPart> Initialisation::parts() const {
         parts.push_back({.comment = "The account that pgbalancer switches to when root starts it.",
                          .settings = {{"pgbalancer_user", owner_.name}}});
     }
-    if (!is_running(present_.config)) { // then it is itself who has its ports
+    // A running pgbalancer occupies its own ports. The default pid file is another pgbalancer's if this one is new.
+    if (!has_places || !is_running(present_.config)) {
         parts.push_back(draft_free_ports(present_));
         parts.push_back(draft_sockets(present_, owner_));
     }

@@ -68,9 +68,9 @@ void describe_account(const passwd &account) {
 
 } // namespace
 
-Status become_owner_of(const std::string &work_dir, const Config &config) {
+Status become_owner_of(const std::string &owned, const Config &config) {
     struct stat status {};
-    if (geteuid() != 0 || stat(work_dir.c_str(), &status) != 0 || status.st_uid == 0) {
+    if (geteuid() != 0 || stat(owned.c_str(), &status) != 0 || status.st_uid == 0) {
         return Ok{};
     }
     if (Status became = become_account(status.st_uid, status.st_gid, false); !became) {
@@ -84,7 +84,7 @@ Status become_owner_of(const std::string &work_dir, const Config &config) {
     }
     for (const std::string &path : paths) {
         if (access(path.c_str(), R_OK) != 0 && errno == EACCES) {
-            return Error{.message = "the account that owns \"" + work_dir + "\" cannot read \"" + path + "\"",
+            return Error{.message = "the account that owns \"" + owned + "\" cannot read \"" + path + "\"",
                          .sqlstate = {}};
         }
     }

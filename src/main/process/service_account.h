@@ -10,5 +10,7 @@ namespace pgbalancer {
 // where nobody is named, it is the account to whom work_dir belongs.
 enum class AccountFor { service, command, check };
 Status become_service_account(const Config &config, AccountFor purpose);
+// If run by root, becomes the account that owns the file or directory. Does nothing if that path does not exist.
+Status become_owner_of(const std::string &owned, const Config &config);
 
 } // namespace pgbalancer
