@@ -107,6 +107,19 @@ def test_a_process_that_nobody_waits_for_is_shown(balancer, dbname, processes):
     assert SLOWLY not in processes()
 
 
+def test_a_parse_waits_while_the_only_slot_is_closing(make_balancer, cluster, dbname, processes):
+    balancer = make_balancer(num_init_children=1, max_pool=1, query_wait_timeout="200ms")
+    with connected(balancer, dbname) as other, cluster.primary.connect(dbname=dbname) as blocker:
+        blocker.execute("BEGIN; LOCK items")
+        with connected(balancer, dbname) as client:
+            client.send(fe.query(SLOWLY))
+            await_condition(lambda: SLOWLY in processes())
+            reset(client)
+        await_condition(lambda: other.ask(fe.query("SHOW POOL_PROCESSES"))[1].values.count(b"closing"))
+        error, ready = other.ask(fe.parse("s", "SELECT 1"), fe.sync())
+        assert (error.sqlstate, ready.status) == ("53300", "I")
+
+
 @pytest.mark.plain_only("Python gives TLS up with the sending side")
 def test_who_has_only_closed_his_sending_side_gets_his_answer(balancer, dbname):
     with connected(balancer, dbname) as client:

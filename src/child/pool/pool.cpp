@@ -115,7 +115,8 @@ bool Pools::is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement 
         return false;
     }
     return std::ranges::any_of(slots_, [&](const auto &server) {
-        const auto *there = &lane_of(*server) == &lane ? server->statements().touch(statement) : nullptr;
+        const bool in_lane = server != nullptr && &lane_of(*server) == &lane;
+        const auto *there = in_lane ? server->statements().touch(statement) : nullptr;
         return there != nullptr && there->undecided == 0;
     });
 }
