@@ -141,6 +141,16 @@ def test_query_wait_timeout(make_balancer, dbname):
         holder.query("COMMIT")
 
 
+def test_a_statement_that_times_out_is_not_taken_for_an_earlier_begin(make_balancer, dbname):
+    """The client's previous unnamed statement was BEGIN. The refused batch replaces that statement, so it opens no transaction."""
+    balancer = make_balancer(num_init_children=1, max_pool=1, query_wait_timeout="200ms")
+    with connected(balancer, dbname) as client, connected(balancer, dbname) as holder:
+        client.ask(fe.extended("BEGIN"), fe.parse("end", "COMMIT"), fe.bind("", "end"), fe.execute(), fe.sync())
+        holder.query("BEGIN; SELECT txid_current()")
+        error, ready = client.ask(fe.extended("SELECT 1"), fe.sync())
+        assert (error.sqlstate, ready.status) == ("53300", "I")
+
+
 def test_waiters_are_served_first_come_first_served(module_balancer, dbname):
     balancer = module_balancer(num_init_children=1, max_pool=1)
     holder = connected(balancer, dbname)

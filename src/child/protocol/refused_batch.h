@@ -49,7 +49,7 @@ class RefusedBatch {
                 return;
             }
         }
-        if (what != Does::nothing) {
+        if (what != Does::nothing || name.empty()) { // a new unnamed statement replaces the previous one
             all.emplace_back(name, what);
         }
     }
