@@ -216,6 +216,12 @@ def test_ports_follow_the_nodes(make_balancer, cluster):
 
     await_condition(answers)
     assert [member["name"] for member in RestClient(port).get("/cluster").json["members"]] == ["server0", "server2"]
-    balancer.write_conf(backend_hostname2=None, backend_port2=None)
-    balancer.reload()
-    await_condition(lambda: not answers())
+    removed = RestClient(port + 2)
+    with removed.connect() as kept, kept.makefile("rb") as stream:  # as a load balancer keeps a connection
+        kept.sendall(removed.format("GET", "/health"))
+        assert read_answer(stream).status == 503
+        balancer.write_conf(backend_hostname2=None, backend_port2=None)
+        balancer.reload()
+        await_condition(lambda: not answers())
+        kept.settimeout(2)
+        assert stream.read() == b"", "the connection ends with its port"

@@ -39,6 +39,7 @@ class HttpConnection {
     // The deadline has passed.
     void time_out();
     void close();
+    uint32_t door() const { return peer_.door; }
 
   private:
     enum class State : uint8_t {

@@ -50,6 +50,13 @@ void HttpServer::listen(int fd, uint32_t door) {
 
 void HttpServer::close_door(uint32_t door) {
     std::erase_if(listeners_, [door](const auto &listener) { return listener->door == door; });
+    std::vector<HttpConnection *> entered;
+    for (const auto &[id, connection] : connections_) {
+        if (connection->door() == door) {
+            entered.push_back(connection.get());
+        }
+    }
+    std::ranges::for_each(entered, &HttpConnection::close);
 }
 
 void HttpServer::accept_from(Listener &listener) {
