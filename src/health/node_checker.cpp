@@ -33,6 +33,7 @@ void NodeChecker::configure(const Config &config) {
                  .max_retries = backend.health_check_max_retries,
                  .retry_delay = backend.health_check_retry_delay};
     timeout_ = backend.health_check_timeout;
+    node_number_ = backend.id;
     const std::vector<NodeTarget> before = std::exchange(targets_, {});
     for (const LoginPurpose purpose : kLoginPurposes) {
         if (purpose != LoginPurpose::health && !needs_login(purpose, config, backend)) {
@@ -220,7 +221,7 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
         retries_++;
         observation_.retries++;
         observation_.max_retries = std::max(observation_.max_retries, static_cast<uint32_t>(retries_));
-        log_at(LogLevel::info, "node %d: %s; retrying the health check (%d of %d)", index_, result.error.c_str(),
+        log_at(LogLevel::info, "node %d: %s; retrying the health check (%d of %d)", node_number_, result.error.c_str(),
                retries_, settings_.max_retries);
         next_.arm<&NodeChecker::begin_probe>(loop_, plan.next_in, this);
         return;

@@ -74,6 +74,7 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
     AddressBook &addresses_;
     Owner &owner_;
     int index_;
+    int node_number_ = 0;
     CheckSettings settings_;
     std::chrono::milliseconds timeout_{0};
     // Each with another login. What the first is refused, the next may learn; the one that did goes on.

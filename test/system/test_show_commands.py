@@ -1,5 +1,7 @@
 """SHOW POOL_…: pgpool's columns, in either protocol, inside and outside transactions."""
 
+import re
+
 import psycopg
 import pytest
 
@@ -82,8 +84,9 @@ def test_nodes_and_their_checks(make_balancer, cluster):
     server = cluster.primary
     balancer = make_balancer(
         backends=[], backend_hostname3=server.host, backend_port3=server.port, backend_weight3=2, backend_hostname7="127.0.0.1",
-        backend_port7=1, backend_weight7=6, health_check_max_retries=1, health_check_retry_delay="10ms",
+        backend_port7=1, backend_weight7=6, health_check_max_retries=1, health_check_retry_delay="10ms", log_min_messages="info",
     )  # fmt: skip
+    assert set(re.findall(r"node (\d+): .*retrying", balancer.log_text())) == {"7"}
     up, down = balancer.show("POOL_NODES")
     assert (up["node_id"], up["port"], up["status"], up["pg_status"]) == ("3", str(server.port), "up", "up")
     assert (up["role"], up["pg_role"], float(up["lb_weight"]), up["replication_delay"]) == ("primary", "primary", 0.25, "0")
