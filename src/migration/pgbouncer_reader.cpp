@@ -19,9 +19,8 @@ std::optional<std::string> take_text(std::string_view &rest, char quote, std::st
     }
     rest.remove_prefix(1);
     std::string text;
-    while (!rest.empty()) {
-        const std::string_view part = take_until(rest, quote);
-        text += part;
+    while (rest.find(quote) != std::string_view::npos) {
+        text += take_until(rest, quote);
         if (!rest.starts_with(quote)) {
             return text;
         }

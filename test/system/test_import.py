@@ -90,6 +90,12 @@ def test_what_data_depends_on_is_refused(tmp_path):
     assert "port" in imported(tmp_path, "pgpool.conf", "--accept=replication_mode")[0]
 
 
+def test_an_unclosed_quote_in_a_database_line_is_refused(tmp_path):
+    write(tmp_path, pgbouncer__ini="[databases]\n* = port=5433 host='db1 user=app\n[pgbouncer]\nauth_type = trust\n")
+    refused = run("import", tmp_path / "pgbouncer.ini")
+    assert refused.returncode == 2 and "pgbouncer.ini:2\n    the value of host has no closing quote" in refused.stderr
+
+
 NODES = "backend_hostname0 = a\nbackend_hostname1 = b\n"
 
 
