@@ -205,10 +205,6 @@ class Judge {
         });
     }
 
-    uint64_t least_replay() const {
-        return std::ranges::min_element(contenders_, {}, &Contender::replay_bytes)->replay_bytes;
-    }
-
     void choose() {
         const bool alone = contenders_.size() == 1;
         const uint32_t timeline = std::ranges::max_element(contenders_, {}, &Contender::timeline)->timeline;

@@ -136,7 +136,7 @@ int serve(ConfigLoad load, ProcessTitle &title, bool foreground) {
         return run_service(std::move(load), title, nobody).exit_code;
     }
     for (const std::string &problem : check_rest_api_files(*load.config)) {
-        fprintf(stderr, "%s; the REST API runs without this file until you correct it", problem.c_str());
+        fprintf(stderr, "%s; the REST API runs without this file until you correct it\n", problem.c_str());
     }
     auto notice = become_daemon();
     if (!notice) {

@@ -414,7 +414,7 @@ void ClusterOperations::on_message(ControlMessage message) {
     const auto report = message.body_as<OperationReportBody>();
     if (message.type != ControlType::operation_report || !report || report->id != operation_.id ||
         report->node >= shared_.node_count()) {
-        log_at(LogLevel::error, "the operation's process sent an invalid message; closing its control channel");
+        log_at(LogLevel::error, "the operation's process sent an invalid message, which is ignored");
         return;
     }
     on_report(*report);
