@@ -63,7 +63,7 @@ class RestApi {
     }
 
   private:
-    // Files that cannot be used now may be corrected by and by.
+    // Applies the configuration. While a file is unusable, retries with a growing delay, since it may be corrected.
     void configure() {
         const std::vector<std::string> problems = api_.configure(config_);
         for (const std::string &problem : problems) {
@@ -89,7 +89,7 @@ class RestApi {
         api_.set_gap(ports_.problem());
     }
 
-    // Above all the one to whoever has asked for the end.
+    // Sends pending responses before the process exits, above all the response to the stop request.
     void send_last_answers() {
         const auto deadline = monotonic_now() + kLastAnswers;
         while (api_.server().has_unsent() && monotonic_now() < deadline && loop_.turn()) {

@@ -13,11 +13,11 @@ namespace pgbalancer {
 
 namespace {
 
-// Some milliseconds: nobody else is answered while a password is checked.
+// Limits a password check to some milliseconds, because it delays all other requests.
 constexpr int kMostIterations = 16384;
 constexpr std::string_view kKeyPrefix = "pgb_";
 
-// 32 random bytes need no salt and no stretching.
+// An API key has 32 random bytes, so its hash needs no salt and no stretching.
 std::string hash_of_key(std::string_view key) {
     const Key hash = sha256(key);
     std::string hex;
@@ -28,7 +28,7 @@ std::string hash_of_key(std::string_view key) {
     return hex;
 }
 
-// What follows that scheme in `Authorization`, if it has it.
+// Returns the text after `scheme` in the Authorization header, or nullopt if the header lacks that scheme.
 std::optional<std::string_view> authorization_by(std::string_view scheme, const HttpRequest &request) {
     const std::string *authorization = request.header("authorization");
     if (authorization == nullptr || !same_word(authorization->substr(0, scheme.size()), scheme)) {
@@ -104,7 +104,7 @@ std::optional<Caller> Authenticator::identify(const HttpRequest &request, int64_
         return std::nullopt;
     }
     if (shown->starts_with(kKeyPrefix)) {
-        return owner_of(*shown); // some programs can send no header of their own
+        return owner_of(*shown); // an API key as bearer token: some programs cannot send X-API-Key
     }
     const auto claims = verify_token(*shown, secret_, now);
     if (!claims || claims->login.empty()) {
@@ -117,7 +117,7 @@ std::optional<Caller> Authenticator::identify(const HttpRequest &request, int64_
     return Caller{.name = claims->subject, .access = std::min(claims->access, user->access)};
 }
 
-// Another one when the user has another password.
+// Returns a value for the user's tokens that changes with the password, so a new password invalidates old tokens.
 std::string Authenticator::login_mark(const User &user) const {
     constexpr size_t kEnough = 16;
     return base64_encode(hmac_sha256(secret_, {"login", user.verifier.stored_key.view()}).view().substr(0, kEnough));
@@ -148,7 +148,7 @@ std::optional<Authenticator::Login> Authenticator::log_in(std::string_view user,
                  .access = found->access};
 }
 
-// ---- Passwords with each request ----
+// ---- HTTP Basic authentication ----
 
 std::optional<PasswordShown> password_shown(const HttpRequest &request) {
     const auto encoded = authorization_by("Basic ", request);

@@ -1,7 +1,7 @@
-// authenticator.h: who is calling, and what he may do: tokens, API keys, users and their passwords.
+// authenticator.h: identifies a caller and its role by token, API key, or user name and password.
 //
-// Secrets are compared in constant time and never written anywhere. What is wrong with credentials is not told: one
-// answer for all. REST API process; configure() and the changes of keys touch the disk, calls do not.
+// Secrets are compared in constant time and never written anywhere. All wrong credentials get the same answer. Runs in
+// the REST API process. configure() and changes of keys or users access the disk; checking credentials does not.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -20,43 +20,43 @@
 
 namespace pgbalancer {
 
-// What HTTP's Basic scheme carries (RFC 7617).
+// User name and password from HTTP Basic authentication (RFC 7617).
 struct PasswordShown {
     std::string user;
     SecretText password;
 };
-// Nothing: it is not there, or makes no sense.
+// Returns nullopt if the request has no Basic credentials, or if they are malformed.
 std::optional<PasswordShown> password_shown(const HttpRequest &request);
 
 class Authenticator {
   public:
-    // What is wrong with a file, as "PATH:LINE: why": then its former users or keys stay.
+    // Loads users and keys. Returns problems as "PATH:LINE: why"; a faulty file keeps its previous users or keys.
     std::vector<std::string> configure(const Config &config);
 
-    // Nothing: no credentials, or none that hold.
+    // Identifies the caller by token or API key. Returns nullopt if the request has no valid one.
     std::optional<Caller> identify(const HttpRequest &request, int64_t now) const;
 
     struct Login {
         std::string token;
         Access access;
     };
-    // Takes some milliseconds of computing, whether there is such a user or not.
+    // Checks the password and issues a token. Takes some milliseconds of CPU time, whether or not the user exists.
     std::optional<Login> log_in(std::string_view user, std::string_view password, int64_t now) const;
     bool gives_tokens() const { return !secret_.empty(); }
 
-    // Likewise, the first time that this password is right; later on it is remembered, as a hash with a key that nobody
-    // else has, until the users are read anew.
+    // As slow as log_in() until the password has been right once. After that the password is cached as a hash, made
+    // with a random key of this process, until the users are reloaded.
     std::optional<Caller> check_password(const PasswordShown &shown);
     bool remembers(const PasswordShown &shown) const;
     int64_t token_seconds() const { return token_seconds_; }
 
-    // -- API keys. Only hashes are kept; the key itself is shown once, here. Changes go by the file as it is now.
+    // -- API keys. Only hashes are stored; create_key() returns the key once. Each change rereads the file first.
     const std::vector<Credential> &keys() const { return keys_; }
     Result<std::string> create_key(const std::string &name, Access access);
-    // False: there is none of that name.
+    // Returns false if no key has this name.
     Result<bool> revoke_key(std::string_view name);
 
-    // -- Users, likewise.
+    // -- Users. Here, too, each change rereads the file first.
     std::vector<Credential> users() const; // without their secrets
     enum class UserChange : uint8_t { done, unknown, known, last_administrator };
     Result<UserChange> add_user(const std::string &name, Access access, std::string_view password);
@@ -72,7 +72,7 @@ class Authenticator {
     static Result<std::vector<User>> load_users(const std::string &path);
     Result<std::vector<Credential>> load_keys() const;
     void take_users(std::vector<User> users);
-    // What becomes of the file's text, with those in it, and the one in question if he is there.
+    // Edits the text of the users file. Arguments: all its users, the user to change (null if absent), the text.
     using UserEdit = std::function<UserChange(const std::vector<Credential> &, const Credential *, std::string &)>;
     Result<UserChange> change_user(const std::string &name, const UserEdit &edit);
     std::string login_mark(const User &user) const;
@@ -87,7 +87,7 @@ class Authenticator {
     std::vector<User> users_;
     std::vector<Credential> keys_;
     Key memory_key_;
-    std::map<std::string, Key, std::less<>> proven_; // user → mark of his password
+    std::map<std::string, Key, std::less<>> proven_; // user name → keyed hash of the verified password
 };
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// caller.h: who asks, and what he may do.
+// caller.h: the identity and the role of a caller of the REST API.
 #pragma once
 
 #include <cstdint>
@@ -8,20 +8,20 @@
 
 namespace pgbalancer {
 
-// What a caller may do; each includes those before it.
+// The role of a caller. Each role includes the rights of the roles before it.
 enum class Access : uint8_t {
     anyone,  // without credentials
-    viewer,  // read
-    operate, // nodes, pause, reload
-    admin,   // all
+    viewer,  // may read
+    operate, // may also change nodes, pause and reload
+    admin,   // may do everything
 };
 
-// "viewer", "operator", "admin".
+// Returns the role's name: "anyone", "viewer", "operator" or "admin".
 std::string_view access_name(Access access);
 std::optional<Access> access_named(std::string_view name);
 
 struct Caller {
-    std::string name = {}; // empty: nobody has said who he is
+    std::string name = {}; // empty if the caller is not authenticated
     Access access = Access::anyone;
 };
 

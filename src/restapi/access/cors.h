@@ -1,4 +1,4 @@
-// cors.h: which pages of other origins a browser lets use the API (Fetch standard, "HTTP CORS protocol"). Pure.
+// cors.h: decides which web pages of other origins may use the API (Fetch standard, "HTTP CORS protocol"). Pure.
 #pragma once
 
 #include "config/config.h"
@@ -8,10 +8,10 @@
 
 namespace pgbalancer {
 
-// Whether the list has this very origin; '*' does not count.
+// Whether the comma-separated list contains exactly this origin. '*' does not count as a match.
 bool names_origin(std::string_view list, std::string_view origin);
 
-// Adds to an answer what the configuration allows the page that asked.
+// Adds CORS headers to a response, if the configuration allows the origin of the request.
 void add_cors_headers(const Config &config, const HttpRequest &request, HttpResponse &response);
 
 } // namespace pgbalancer

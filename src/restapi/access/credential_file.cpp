@@ -20,7 +20,7 @@ std::string line_of(const Credential &credential) {
     return credential.name + ":" + std::string(access_name(credential.access)) + ":" + credential.secret + "\n";
 }
 
-// In place of the line of that name comes another one, or none.
+// Replaces the line for `name` with `line`, or appends `line` if there is none. An empty `line` removes the entry.
 std::string replace_line(std::string_view text, std::string_view name, const std::string &line) {
     std::string result;
     bool found = false;

@@ -30,8 +30,8 @@ std::string_view string_member(const Json &object, const char *name) {
                                  : std::string_view();
 }
 
-// A NumericDate (RFC 7519, section 2) may have a fraction. Of what lies within a second, the whole one is meant that
-// follows: compared with whole seconds, that is the same.
+// Reads a NumericDate (RFC 7519, section 2), which may have a fraction. The fraction is rounded up; this does not
+// change the result of a comparison with whole seconds.
 std::optional<int64_t> time_member(const Json &object, const char *name) {
     constexpr double kLatest = 1e15;
     const json_t *value = json_object_get(object.raw(), name);
@@ -43,7 +43,7 @@ std::optional<int64_t> time_member(const Json &object, const char *name) {
                : std::nullopt;
 }
 
-// Section 4.1.3: a token that names whom it is for must not be taken by anybody else.
+// RFC 7519, section 4.1.3: a token that has an audience claim is valid only if the claim names pgbalancer.
 bool is_for_us(const Json &payload) {
     const json_t *audience = json_object_get(payload.raw(), "aud");
     const auto names_us = [](const json_t *name) {

@@ -43,7 +43,7 @@ void RequestLimiter::forgive(const PeerAddress &peer) {
     }
 }
 
-// Those who have not asked for long; if there are none, everybody starts anew.
+// Drops the buckets that have refilled completely. If there are still too many buckets, drops all of them.
 void RequestLimiter::forget_full_ones(int64_t now_us) {
     std::erase_if(buckets_, [&](const auto &entry) {
         const Bucket &bucket = entry.second;

@@ -1,4 +1,4 @@
-// request_limits.h: how often an address may ask. Pure: the time comes from the caller.
+// request_limits.h: limits the rate of requests per client address. Pure: the caller supplies the time.
 #pragma once
 
 #include "common/auth_address.h"
@@ -10,15 +10,15 @@
 
 namespace pgbalancer {
 
-// A bucket per address that fills at a steady rate. Addresses of one IPv6 network (64 bits) share one.
+// Keeps a token bucket per address, refilled at a steady rate. Addresses of one IPv6 /64 network share a bucket.
 class RequestLimiter {
   public:
     // `per_second` may be a fraction; 0 = no limit.
     RequestLimiter(double per_second, double at_once) : per_second_(per_second), at_once_(at_once) {}
 
-    // Takes one from the bucket. False: it is empty.
+    // Takes one token from the address's bucket. Returns false if the bucket is empty.
     [[nodiscard]] bool allow(const PeerAddress &peer, int64_t now_us);
-    // Puts it back: it was no harm after all.
+    // Returns a token to the bucket, for a request that turned out to be harmless.
     void forgive(const PeerAddress &peer);
 
   private:

@@ -10,18 +10,18 @@ namespace pgbalancer {
 
 namespace {
 
-// The kernel's word for an account that has no number in this container, and the account of who is nobody in
-// particular.
+// The user ID of the account `nobody`. The kernel also reports this ID for any account that is not mapped into this
+// container.
 constexpr uid_t kNobody = 65534;
 
-// Names that nobody else can let point here.
+// Whether the host in `authority` is an address or a name that an attacker cannot point at this machine.
 bool is_own_name(const Config &config, std::string_view machine, std::string_view authority) {
     const std::string_view name = host_of(authority);
     return same_word(name, "localhost") || same_word(name, config.rest_api_hostname) || same_word(name, machine) ||
            PeerAddress::from_text(name).has_value();
 }
 
-// Proxies say for whom they ask; those that do not cannot be told from a program of this machine.
+// Recognizes a proxy by its forwarding headers. A proxy that sends none looks like a local program.
 bool is_from_proxy(const HttpRequest &request) {
     return std::ranges::any_of(request.headers, [](const HttpHeader &header) {
         return header.name == "forwarded" || header.name == "via" || header.name == "x-real-ip" ||
@@ -62,7 +62,7 @@ bool is_misdirected(const Config &config, std::string_view machine, const HttpRe
     if (!peer.is_loopback() || host == nullptr || is_own_name(config, machine, *host)) {
         return false;
     }
-    // Pages of these origins may read anyway.
+    // Allow the host names in rest_api_cors_origins, because pages of those origins may read anyway.
     const std::string &origins = config.rest_api_cors_origins;
     return !config.rest_api_cors_enabled || (trimmed(origins) != "*" && !names_origin(origins, "http://" + *host) &&
                                              !names_origin(origins, "https://" + *host));

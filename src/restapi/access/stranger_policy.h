@@ -1,8 +1,8 @@
-// stranger_policy.h: what callers may do where nobody is asked for credentials (rest_api_auth = off). Pure.
+// stranger_policy.h: the rights of callers when no credentials are required (rest_api_auth = off). Pure.
 //
-// Everybody may read and this machine may change, or of it only the account that pgbalancer runs as, and root
-// (rest_api_local_changes); but a program on this machine may speak for somebody else: a browser for the page it shows,
-// a proxy for its clients.
+// Every caller may read. Callers on this machine may make changes; rest_api_local_changes can limit that to root and
+// the account that runs pgbalancer. But a local program may act for a remote party: a browser for the page it shows, or
+// a proxy for its clients. Such requests do not count as local.
 #pragma once
 
 #include "config/config.h"
@@ -14,19 +14,19 @@
 
 namespace pgbalancer {
 
-// Whether that is root, or the account that pgbalancer runs as.
+// Whether the peer is root or the account that runs pgbalancer (`ours`).
 bool is_owner(const HttpPeer &peer, uid_t ours);
 
-// `machine` is this machine's own name.
+// Returns the role of an unauthenticated caller. `machine` is this machine's host name.
 Access judge_stranger(const Config &config, std::string_view machine, uid_t ours, const HttpRequest &request,
                       const HttpPeer &peer);
 
-// Whether a browser sends it for a page that is neither this API's own nor one of rest_api_cors_origins. Browsers name
-// the page's origin with whatever it changes, and add credentials of their own accord.
+// Whether a browser sent the request for a page that is neither this API's own nor in rest_api_cors_origins. Browsers
+// send the Origin header with every request that changes something, and add stored credentials automatically.
 bool is_from_foreign_page(const Config &config, std::string_view machine, const HttpRequest &request);
 
-// Whether a request from this machine is meant for another one: then it comes from a page whose name was made to point
-// here (DNS rebinding), which may not even read. From elsewhere any name will do.
+// Whether a loopback request names an unknown host. Such a request comes from a web page whose name was made to resolve
+// to this machine (DNS rebinding), and may not even read. Requests from other machines may name any host.
 bool is_misdirected(const Config &config, std::string_view machine, const HttpRequest &request, const HttpPeer &peer);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// Changes of rest_api_users_file. They go by the file as it is now, and leave whatever else people have written there.
+// Changes to rest_api_users_file. Each change rereads the file first and keeps all other lines, including comments.
 #include "restapi/access/authenticator.h"
 
 #include "common/edited_file.h"
@@ -75,7 +75,7 @@ Result<Authenticator::UserChange> Authenticator::change_password(const std::stri
     });
 }
 
-// Nobody could make another one.
+// Refuses to remove the last administrator, because only an administrator can create another one.
 Result<Authenticator::UserChange> Authenticator::remove_user(const std::string &name) {
     return change_user(name, [&](const std::vector<Credential> &all, const Credential *known, std::string &text) {
         if (known == nullptr || is_last_administrator(all, *known)) {

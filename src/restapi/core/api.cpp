@@ -21,11 +21,11 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// Wrong passwords from one address: ten at once, then one every six seconds.
+// Limit on wrong passwords from one address: ten at once, then one every six seconds.
 constexpr double kLoginsPerSecond = 1.0 / 6;
 constexpr double kLoginsAtOnce = 10;
 constexpr size_t kMostBytesOfStranger = 16384;
-// Which pgbalancer a request is meant for, as refuse_other_accounts() says it.
+// This header names the pgbalancer that a request is meant for. refuse_other_accounts() gives the value to the client.
 constexpr std::string_view kInstanceHeader = "x-pgbalancer-instance";
 
 std::string name_of_machine() {
@@ -134,7 +134,7 @@ void Api::on_request(HttpTicket ticket, HttpRequest request, const HttpPeer &pee
     }
 }
 
-// Whoever may not ask need not send more, and whoever has not shown who he is (a login, too) has little to say.
+// Refuses a forbidden request before its body is read. Unauthenticated requests, even logins, get a small body limit.
 Api::HeadVerdict Api::on_head(const HttpRequest &request, const HttpPeer &peer) {
     ApiCall call = call_of(request, peer);
     Reply refusal = refuse_address(call);
@@ -144,14 +144,14 @@ Api::HeadVerdict Api::on_head(const HttpRequest &request, const HttpPeer &peer) 
     if (!refusal) {
         return call.caller.name.empty() ? limits_of_stranger(call) : HeadVerdict();
     }
-    if (Reply haste = refuse_haste(call)) { // others are counted when they are complete
+    if (Reply haste = refuse_haste(call)) { // on_request() counts the requests that are not refused here
         refusal = std::move(haste);
     }
     complete(call, *refusal);
     return {.refusal = std::move(refusal)};
 }
 
-// Without rest_api_auth nobody's credentials are looked at.
+// Without rest_api_auth all callers get this limit, so the error message then points to that parameter.
 Api::HeadVerdict Api::limits_of_stranger(const ApiCall &call) const {
     const bool may_show_some = !config_.rest_api_auth && call.route != nullptr && call.route->access > Access::anyone;
     return {.body_bytes = kMostBytesOfStranger,
@@ -171,7 +171,7 @@ Reply Api::answer(ApiCall &call) {
     return call.route->handler(*this, call);
 }
 
-// All that can be said without the body. Nothing: the route's handler is to be asked.
+// Runs the route and permission checks, which need no body. Returns nullopt if the route's handler should run.
 Reply Api::judge(ApiCall &call) {
     RouteMatch match = find_route(call.face->routes, call.request.method, call.request.path);
     if (call.request.method == HttpMethod::options && match.route == nullptr &&
@@ -210,7 +210,7 @@ Reply Api::refuse_haste(const ApiCall &call) {
     return std::nullopt;
 }
 
-// By who he is.
+// Returns a refusal if the caller's certificate, credentials or role do not suffice for the route.
 Reply Api::refuse_caller(ApiCall &call) {
     const Access needed = call.route->access;
     if (Reply refusal = refuse_without_certificate(call)) {
@@ -258,7 +258,7 @@ HttpResponse Api::refuse_unknown(const ApiCall &call) const {
     return response;
 }
 
-// rest_api_ssl_verify_client = optional
+// With rest_api_ssl_verify_client = optional, routes above the viewer role need a client certificate over TCP.
 Reply Api::refuse_without_certificate(const ApiCall &call) const {
     const bool asked = !config_.rest_api_ssl_cert.empty() && !config_.rest_api_ssl_ca_cert.empty() &&
                        config_.rest_api_ssl_verify_client == VerifyClient::optional;
@@ -268,7 +268,7 @@ Reply Api::refuse_without_certificate(const ApiCall &call) const {
     return call.face->refuse(403, "certificate_needed", "this request requires a client certificate");
 }
 
-// By name and password, which browsers add to the requests of any page once they were typed in.
+// Checks Basic credentials. Refuses foreign web pages, because browsers add a stored password to any page's requests.
 Reply Api::refuse_password(ApiCall &call, const PasswordShown &shown) {
     if (is_from_foreign_page(config_, machine_, call.request)) {
         return call.face->refuse(403, "forbidden", "web pages of another origin cannot make changes");
@@ -315,7 +315,7 @@ Reply Api::refuse_stranger(ApiCall &call) const {
     return std::nullopt;
 }
 
-// Who asks from this machine is told where he can show which account he has.
+// A loopback caller also gets the path of the Unix-domain socket, so it can retry where its account is visible.
 HttpResponse Api::refuse_other_accounts(const ApiCall &call) const {
     Json body = Json::object({{"error", "only root and the account that runs pgbalancer can make changes, and only "
                                         "over the Unix-domain socket (rest_api_local_changes = owner)"},
@@ -327,7 +327,7 @@ HttpResponse Api::refuse_other_accounts(const ApiCall &call) const {
     return json_response(body, 403);
 }
 
-// No other has been started at the same microsecond with the same process number.
+// Identifies this pgbalancer by its start time in microseconds and the supervisor's process ID.
 std::string Api::instance() const { return std::to_string(shared_.start_time_us()) + "-" + std::to_string(getppid()); }
 
 HttpResponse Api::on_bad_request(const HttpRequest &request, const HttpPeer &peer, int status, const std::string &why) {
@@ -343,7 +343,7 @@ HttpResponse Api::on_bad_request(const HttpRequest &request, const HttpPeer &pee
 void Api::complete(const ApiCall &call, HttpResponse &response) {
     log_request(config_, call, response, monotonic_now_us());
     if (call.route != nullptr && call.changes()) {
-        log_write(LogLevel::notice, "%s", audit_text(call, response.status).c_str()); // whatever log_min_messages says
+        log_write(LogLevel::notice, "%s", audit_text(call, response.status).c_str()); // ignores log_min_messages
     }
     add_cors_headers(config_, call.request, response);
     response.headers.emplace_back("Cache-Control", "no-store");

@@ -1,7 +1,7 @@
-// api.h: from a request to its answer: may this caller do that, who handles it, what is written about it.
+// api.h: takes a request to its response: checks the caller's rights, calls the handler, and logs the request.
 //
-// The owner of the HTTP server. What handlers need they get from here: shared memory, the configuration, who may do
-// what, the rates of the last seconds. REST API process, single-threaded; nothing blocks.
+// Api owns the HTTP server. It gives handlers what they need: shared memory, the configuration, the authenticator, and
+// the query rates of the last seconds. Runs in the single thread of the REST API process; nothing blocks.
 #pragma once
 
 #include "common/event_loop.h"
@@ -30,27 +30,27 @@ class Api final : public HttpServer::Owner,
                   private SqlRequests::Owner,
                   private EventStream::Owner {
   public:
-    // All but the configuration must outlive the API. `face`: what is spoken at the first door.
+    // All arguments but `config` must outlive the Api. `face` serves the listeners passed to listen() (door 0).
     Api(EventLoop &loop, SharedState &shared, ControlChannel &control, const Config &config, const Face &face);
 
-    // For connections and requests from now on; reads certificate, users and keys anew. Where one of these files cannot
-    // be used, what it had before stays, and there is a "PATH:LINE: why" here. Without a certificate that was wanted,
-    // nobody is served.
+    // Applies `config` to new connections and requests, and reloads the certificate, users and keys. An unusable file
+    // keeps its previous contents and is reported as "PATH:LINE: why". If TLS is configured but no certificate has ever
+    // been loaded, all connections are refused.
     std::vector<std::string> configure(const Config &config);
     HttpServer &server() { return server_; }
-    // Bound, listening and non-blocking; must stay open.
+    // Accepts connections on `fd`, which must be bound, listening and non-blocking, and must stay open.
     void listen(int fd);
-    // At one more door another face is spoken, and perhaps of one node alone (N of backend_*N; else -1). Nothing that
-    // came in there stays when it is closed.
+    // Opens a door: further listeners that serve `face`. `node` is the N of backend_*N if the door is for one node
+    // only, else -1. Closing a door closes its listeners, but not the connections they have accepted.
     uint32_t open_door(std::vector<TcpListener> listeners, const Face &face, int node);
     void close_door(uint32_t door);
 
     const SharedState &shared() const { return shared_; }
     const Config &config() const { return config_; }
-    // The configuration as it was read last, whether it is in force already or waits for a restart; it has a config.
+    // The configuration as last read, including values that wait for a restart. Its `config` is always set.
     const ConfigLoad &config_file() const { return config_file_; }
     void set_config_file(ConfigLoad load) { config_file_ = std::move(load); }
-    // What of it the API lacks for now, for people; empty: nothing.
+    // A message that says which part of the configuration the API could not apply yet; empty if all is applied.
     const std::string &gap() const { return gap_; }
     void set_gap(std::string gap) { gap_ = std::move(gap); }
     Authenticator &authenticator() { return authenticator_; }
@@ -63,7 +63,7 @@ class Api final : public HttpServer::Owner,
     // Whether the caller has logged in as an administrator. Checks its credentials also where the route needs none.
     bool is_administrator(ApiCall &call);
 
-    // Whether one more wrong password may be tried from there.
+    // Counts a password attempt from the caller's address. Returns false if that address has failed too often.
     bool allows_login(const ApiCall &call) { return login_limiter_.allow(call.peer, call.began_us); }
     void forgive_login(const ApiCall &call) { login_limiter_.forgive(call.peer); }
 
@@ -105,12 +105,12 @@ class Api final : public HttpServer::Owner,
     EventLoop &loop_;
     SharedState &shared_;
     Config config_;
-    const std::string machine_; // its name
-    const uid_t account_;       // that this runs as
-    std::string socket_;        // the Unix-domain socket where others can be told from it; empty: there is none
+    const std::string machine_; // this machine's host name
+    const uid_t account_;       // the account that runs this process
+    std::string socket_;        // path of the Unix-domain socket, which reveals a caller's account; empty if none
     ConfigLoad config_file_;
     std::string gap_;
-    std::vector<AddressRange> allowlist_; // empty: everybody
+    std::vector<AddressRange> allowlist_; // empty allows every address
     Authenticator authenticator_;
     RequestLimiter limiter_{0, 0};
     RequestLimiter login_limiter_;

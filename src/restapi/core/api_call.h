@@ -1,4 +1,4 @@
-// api_call.h: one request on its way through the API, and what a handler is.
+// api_call.h: the state of one request while the API handles it, and the type of a handler.
 #pragma once
 
 #include "restapi/access/caller.h"
@@ -21,18 +21,18 @@ struct ApiCall {
     HttpTicket ticket;
     HttpRequest request;
     HttpPeer peer;
-    const Face *face = nullptr;         // in whose words it is answered
-    int node = -1;                      // N of backend_*N, where it came to a port of that node's own
-    const ApiRoute *route = nullptr;    // null: there is none for it
-    std::vector<std::string> arguments; // what stands for the ":name"s of the route's pattern
+    const Face *face = nullptr;         // the API dialect that answers the request
+    int node = -1;                      // N of backend_*N if the request is about one node (by port or path), else -1
+    const ApiRoute *route = nullptr;    // null if no route matches
+    std::vector<std::string> arguments; // values of the ":name" parts of the route's pattern
     Caller caller;
     int64_t began_us = 0; // monotonic
-    std::string detail;   // for the audit: what was asked for, without secrets
+    std::string detail;   // for the audit log: what was requested, without secrets
 
     bool changes() const { return request.method != HttpMethod::get && request.method != HttpMethod::head; }
 };
 
-// Nothing: the handler has passed the call on, and it is answered later.
+// A handler's result. nullopt means that the handler has passed the call on, to be answered later.
 using Reply = std::optional<HttpResponse>;
 using Handler = Reply (*)(Api &api, ApiCall &call);
 

@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// RFC 8259 has no other media type; a charset behind it means nothing.
+// RFC 8259 defines only this media type for JSON. A charset parameter has no effect and is ignored.
 bool is_json(const std::string *type) {
     return type != nullptr &&
            lower_case(trimmed(std::string_view(*type).substr(0, type->find(';')))) == "application/json";

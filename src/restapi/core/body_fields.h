@@ -1,6 +1,6 @@
-// body_fields.h: the members of a request's JSON object, each checked as it is taken. Pure.
+// body_fields.h: reads and validates the members of a request's JSON object. Pure.
 //
-// The first thing wrong is what the caller is told; whatever is taken after it is the default.
+// Only the first problem is reported to the caller. An invalid member yields a default value.
 #pragma once
 
 #include "restapi/http/http_message.h"
@@ -17,24 +17,24 @@ class BodyFields {
   public:
     explicit BodyFields(const HttpRequest &request);
 
-    // Nothing: it is not there, or null.
+    // These return nullopt (flag: false) if the member is missing, null or invalid.
     std::optional<double> number(const char *name, double min, double max);
     std::optional<int> integer(const char *name, int min, int max);
     bool flag(const char *name);
     std::optional<std::string> text(const char *name);
-    // RFC 3339 with a time zone, in microseconds since the Unix epoch.
+    // Reads an RFC 3339 time with a time zone, and returns microseconds since the Unix epoch.
     std::optional<int64_t> time(const char *name);
-    // These have to be there; what is returned otherwise is never used, since there is a problem().
+    // A missing member becomes a problem(). The value returned in that case must not be used.
     double required_number(const char *name, double min, double max);
     std::string required_text(const char *name);
     bool required_flag(const char *name);
 
-    // Nothing: it is an object, whatever is in it.
+    // Returns the first problem recorded so far. Unlike problem(), this accepts unknown members.
     std::optional<HttpResponse> syntax_problem() { return problem_; }
-    // What is wrong: something above, or a member that was never asked for.
+    // Returns the error response for the first problem, or else for a member that was never read; nullopt if none.
     std::optional<HttpResponse> problem();
     const Json &object() const { return object_; }
-    // A value of the right type that makes no sense.
+    // Records a problem: the member has the right type, but an invalid value.
     void complain(const char *name, const std::string &what);
 
   private:

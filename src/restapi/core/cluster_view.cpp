@@ -26,7 +26,7 @@ NodeTotals read_totals(const NodeCountersShm &counters) {
     totals.errors = read(counters.errors) + read(counters.fatals) + read(counters.panics);
     std::ranges::transform(counters.durations.counts, totals.durations.begin(), read);
     totals.duration_ms = read(counters.durations.sum_ms);
-    totals.closings = read(counters.closings); // first: never more than were made
+    totals.closings = read(counters.closings); // read first, so closings never exceed openings
     totals.openings = read(counters.openings);
     totals.waiting = read(counters.waiting);
     return totals;
@@ -49,7 +49,7 @@ void count_connections(const SharedState &shared, std::vector<NodeReport> &nodes
     }
 }
 
-// As of the present primary only: a position that was compared with another one says nothing.
+// Sets each node's lag behind the current primary. Positions measured against an earlier primary are ignored.
 void find_lags(std::vector<NodeReport> &nodes, int primary) {
     if (primary < 0) {
         return;

@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The number of the node at that index, null for none.
+// Returns the number (N of backend_*N) of the node at that index, or JSON null if there is none.
 Json node_id(const SharedState &shared, int index) {
     const int id = id_of_node(shared, index);
     return id < 0 ? Json() : Json(id);

@@ -1,4 +1,4 @@
-// event_json.h: what has happened, and what is under way, as every answer shows it.
+// event_json.h: events and operations as JSON, in the form that all responses use.
 #pragma once
 
 #include "restapi/http/json.h"

@@ -13,7 +13,7 @@ namespace {
 
 constexpr auto kEventLook = 100ms;
 constexpr int kEventLooksPerBeat = 150;    // a comment every 15 s keeps proxies from closing the connection
-constexpr int kEventLooksPerQuestion = 10; // whether he may still listen
+constexpr int kEventLooksPerQuestion = 10; // polls between checks of a listener's credentials
 constexpr size_t kMostListeners = 100;
 
 } // namespace
@@ -37,7 +37,7 @@ void EventStream::look() {
     }
 }
 
-// False: it has gone.
+// Sends new events to a listener. Returns false if it has disconnected or is no longer authorized.
 bool EventStream::tell(Listener &listener, bool beat) {
     const HttpTicket ticket = listener.call.ticket;
     if (looks_ % kEventLooksPerQuestion == 0 && !owner_.may_go_on(listener.call)) {
@@ -47,7 +47,7 @@ bool EventStream::tell(Listener &listener, bool beat) {
     const uint64_t last = shared_.last_event();
     std::string text = beat ? ":\n\n" : "";
     if (listener.last_seen < last) {
-        // Who was away for too long gets what is still there.
+        // A client that was away for long gets only the events that are still in the history.
         shared_.for_each_event([&](const Event &event) {
             if (event.number > listener.last_seen && event.number <= last) {
                 text += "id: " + std::to_string(event.number) + "\nevent: " + std::string(name_of(event.type)) +

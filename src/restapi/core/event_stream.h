@@ -1,6 +1,6 @@
-// event_stream.h: GET events: what happens, told as it happens (server-sent events, HTML standard, section 9.2).
+// event_stream.h: streams events to the clients of GET events (server-sent events, HTML standard, section 9.2).
 //
-// Looks at the history in shared memory a few times per second, as long as somebody listens. REST API process.
+// Polls the history in shared memory several times per second while any client listens. Runs in the REST API process.
 #pragma once
 
 #include "common/event_loop.h"
@@ -17,18 +17,19 @@ class EventStream {
   public:
     class Owner {
       public:
-        // Whether he would get what he asked for now, too: tokens expire, keys are revoked.
+        // Whether the caller is still authorized. Checked repeatedly, because tokens expire and keys are revoked.
         virtual bool may_go_on(ApiCall &call) = 0;
 
       protected:
         ~Owner() = default;
     };
 
-    // All must outlive the stream.
+    // All arguments must outlive the EventStream.
     EventStream(EventLoop &loop, const SharedState &shared, HttpServer &server, Owner &owner)
         : loop_(loop), shared_(shared), server_(server), owner_(owner) {}
 
-    // From the event after `last_seen` on. The answer's head is about to be sent. False: there are too many already.
+    // Subscribes a client to the events after `last_seen`, just before the response head is sent. Returns false if
+    // there are too many listeners.
     [[nodiscard]] bool add(const ApiCall &call, uint64_t last_seen);
 
   private:

@@ -1,7 +1,7 @@
-// face.h: a dialect of the REST API: what can be asked for, and in whose words it is refused.
+// face.h: a Face is one dialect of the REST API: its routes and its error format.
 //
-// A face words what the core reads from shared memory and asks of the supervisor; it keeps no state, and knows no other
-// face. Which one a request is for depends on the port it came to.
+// A face formats what the core reads from shared memory or asks of the supervisor. It keeps no state and knows no other
+// face. The port of a request determines its face.
 #pragma once
 
 #include "restapi/core/route.h"
@@ -12,19 +12,19 @@
 namespace pgbalancer {
 
 struct Face {
-    std::string_view name; // in the log
+    std::string_view name; // shown in the log
     std::span<const ApiRoute> routes;
-    // What the core refuses by itself: no such path, not allowed, too many requests. `code`: a word for programs.
+    // Formats an error of the core: unknown path, not allowed, too many requests. `code` is a keyword for programs.
     HttpResponse (*refuse)(int status, std::string_view code, std::string_view message);
-    // Load balancers ask for it as often as they like: rest_api_rate_limit does not count that.
+    // Whether the path is a health check. Load balancers poll those often, so rest_api_rate_limit exempts them.
     bool (*is_probe)(std::string_view path);
-    std::string_view way_out;   // for who asks for a path that there is not
-    std::string_view challenge; // WWW-Authenticate, for who has no credentials
-    // Those of rest_api_users_file may come with each request, too (HTTP's Basic scheme).
+    std::string_view way_out;   // hint added to the "unknown path" error
+    std::string_view challenge; // WWW-Authenticate header of a 401 response
+    // Whether users of rest_api_users_file may send their password with each request (HTTP Basic authentication).
     bool takes_passwords = false;
-    // Whoever is let in may read, also with rest_api_auth = on.
+    // Whether reading needs no credentials, even with rest_api_auth = on.
     bool is_open_to_readers = false;
-    // Before anything else: a path may say more than what is asked for, such as of which node. Null: none does.
+    // Optional hook that runs before routing. It takes extra information, such as a node name, out of the path.
     void (*read_path)(const Api &api, ApiCall &call) = nullptr;
 };
 

@@ -1,5 +1,5 @@
-// face_ports.h: the ports of the faces beside the API's own, opened and closed while the process runs: nodes come and
-// go, and some faces have a port for each. REST API process.
+// face_ports.h: the ports of the faces other than the native one. The REST API process opens and closes them at run
+// time, because nodes are added and removed, and some faces have a port for each node.
 #pragma once
 
 #include "restapi/core/api.h"
@@ -16,15 +16,15 @@ class FacePorts {
     struct Wanted {
         uint16_t port;
         const Face *face;
-        int node = -1; // N of backend_*N, if all that is asked there is about it
+        int node = -1; // N of backend_*N if the port is for one node only, else -1
         bool operator==(const Wanted &) const = default;
     };
 
     explicit FacePorts(Api &api) : api_(api) {}
 
-    // These, and no others, from now on. One that cannot be had is said once, and tried again at the next call.
+    // Opens these ports and closes all others. A port that fails to open is logged once, and retried at the next call.
     void want(const std::string &address, const std::vector<Wanted> &ports);
-    // Why the first of those is missing that could not be had; empty: none is.
+    // Returns the error of the lowest port that could not be opened, or an empty string if all are open.
     std::string problem() const { return missing_.empty() ? "" : missing_.begin()->second; }
 
   private:
@@ -36,7 +36,7 @@ class FacePorts {
 
     Api &api_;
     std::vector<Open> open_;
-    std::map<uint16_t, std::string> missing_; // port → why, as it is said
+    std::map<uint16_t, std::string> missing_; // port → the error that was logged for it
 };
 
 } // namespace pgbalancer

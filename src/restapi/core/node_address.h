@@ -1,4 +1,4 @@
-// node_address.h: nodes by "host:port", for faces that know them by no number.
+// node_address.h: finds a node by "host:port", for faces that do not use node numbers.
 #pragma once
 
 #include "shm/shared_state.h"
@@ -8,8 +8,8 @@
 
 namespace pgbalancer {
 
-// The node that address_of() (shm/names.h) gives this text, or another for the same: names in any case, IPv6 addresses
-// in any form, with brackets or without. Index in the node table.
+// Returns the index in the node table of the node with this address, as address_of() (shm/names.h) writes it. Host
+// names match in any case, and IPv6 addresses in any form, with or without brackets.
 std::optional<int> find_node_at(const SharedState &shared, std::string_view address);
 
 } // namespace pgbalancer

@@ -16,7 +16,7 @@ LoadRates RateSampler::rates() const {
     const Sample &last = samples_[(count_ - 1) % samples_.size()];
     const Sample &first = samples_[(count_ - std::min(count_, samples_.size())) % samples_.size()];
     const auto grown = [&](uint64_t LoadTotals::*member) {
-        // A place that another node was given counts from the beginning.
+        // Counters restart from zero when another node takes over the slot, so treat a decrease as no growth.
         return static_cast<double>(std::max(last.totals.*member, first.totals.*member) - first.totals.*member);
     };
     const double seconds = static_cast<double>(last.time_us - first.time_us) / 1e6;

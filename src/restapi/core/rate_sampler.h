@@ -1,4 +1,4 @@
-// rate_sampler.h: how fast the counters in shared memory have grown lately. Pure: given totals and times.
+// rate_sampler.h: computes recent rates from the counters in shared memory. Pure: the caller supplies totals and times.
 #pragma once
 
 #include <array>
@@ -7,12 +7,12 @@
 
 namespace pgbalancer {
 
-// Of a node, or of all.
+// The counters of one node, or of all nodes together.
 struct LoadTotals {
     uint64_t queries = 0;
     uint64_t errors = 0;
     uint64_t timed = 0;   // queries whose duration was measured
-    uint64_t time_us = 0; // theirs together
+    uint64_t time_us = 0; // total duration of the timed queries
 };
 
 struct LoadRates {
@@ -21,7 +21,7 @@ struct LoadRates {
     double error_rate = 0; // errors per query
 };
 
-// Remembers what the totals were during the last ten seconds, a second apart.
+// Keeps one sample of the totals per second, for the last ten seconds.
 class RateSampler {
   public:
     void add(int64_t monotonic_us, const LoadTotals &totals);

@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Visible ASCII. The query is left out, since some put a secret there.
+// Returns the path, which is visible ASCII. Omits the query string, because some clients put secrets there.
 std::string path_of(const HttpRequest &request) {
     const std::string path = request.target.substr(0, request.target.find('?'));
     return path.empty() ? "?" : path;

@@ -1,5 +1,5 @@
-// request_log.h: what is written about a request: a line for each if wanted, and always one for each change. REST API
-// process.
+// request_log.h: logging of requests: an optional line for each request, and always an audit line for each change. Runs
+// in the REST API process.
 #pragma once
 
 #include "config/config.h"
@@ -7,10 +7,10 @@
 
 namespace pgbalancer {
 
-// rest_api_log_requests, rest_api_log_level.
+// Logs the request if rest_api_log_requests and rest_api_log_level ask for it.
 void log_request(const Config &config, const ApiCall &call, const HttpResponse &response, int64_t now_us);
 
-// Who, from where, what, and the outcome. Secrets are not in there: `detail` comes from the handler, never the body.
+// Returns the audit line: caller, address, request and outcome. It holds no secrets, because it never quotes the body.
 std::string audit_text(const ApiCall &call, int status);
 
 } // namespace pgbalancer

@@ -7,11 +7,11 @@ namespace pgbalancer {
 
 namespace {
 
-// The parts of the path that stand for the pattern's ":name"s; nothing when it is another path.
+// Returns the parts of the path that match the pattern's placeholders, or nullopt if the path does not match.
 std::optional<std::vector<std::string>> match(std::string_view pattern, std::string_view path) {
     std::vector<std::string> arguments;
     while (!pattern.empty() && !path.empty()) {
-        // Both start with '/'.
+        // Both `pattern` and `path` start with '/' here.
         const size_t pattern_end = std::min(pattern.find('/', 1), pattern.size());
         const size_t path_end = std::min(path.find('/', 1), path.size());
         const std::string_view wanted = pattern.substr(0, pattern_end);

@@ -11,11 +11,11 @@ namespace pgbalancer {
 namespace {
 
 constexpr size_t kLargestKept = 1 << 20;
-// In one turn of the loop, so that nobody else waits.
+// Limits on the work done in one turn of the event loop, so that other requests are not delayed.
 constexpr int kRowsAtOnce = 50;
 constexpr size_t kBytesAtOnce = 32768;
 
-// Where pgbalancer listens that needs no looking up: a socket directory or an address; empty: nowhere.
+// Returns a socket directory or IP address at which pgbalancer listens (no name lookup needed), or an empty string.
 std::string own_address(const Config &config) {
     if (!config.unix_socket_directories.empty()) {
         return config.unix_socket_directories.front();
@@ -31,8 +31,8 @@ std::string own_address(const Config &config) {
     return {};
 }
 
-// See ClientWishes. Whoever waits for a server connection gives up before the time for the statement is over, so that
-// it is known which of the two it was.
+// Returns the startup options (see ClientWishes). The wait for a server connection times out before the statement does,
+// so the error shows which of the two took too long.
 std::string options_for(const Config &config) {
     return "-c pgbalancer.report_route=on -c pgbalancer.cancel_abandoned=on -c pgbalancer.max_row_size=" +
            std::to_string(std::clamp<uint64_t>(config.rest_api_sql_max_size, 1, INT32_MAX)) +
@@ -97,7 +97,7 @@ void SqlConnection::on_io(short) {
         event_.disarm();
         owner_.on_sql_ready(*this);
         break;
-    case Stage::idle: // it closes, or has news that nobody asked for
+    case Stage::idle: // the peer is closing the connection, or has sent an unrequested message
         if (PQconsumeInput(connection_.get()) == 0 || PQstatus(connection_.get()) != CONNECTION_OK) {
             fail();
         }
@@ -106,7 +106,7 @@ void SqlConnection::on_io(short) {
     }
 }
 
-// libpq may close its socket and open another within PQconnectPoll, so it is never registered across that.
+// PQconnectPoll may close its socket and open another, so the event is unregistered before each call.
 void SqlConnection::poll_login() {
     event_.disarm();
     switch (PQconnectPoll(connection_.get())) {
@@ -136,8 +136,8 @@ void SqlConnection::send() {
     watch(EV_READ | EV_WRITE);
 }
 
-// libpq reads more only when it has handed out what it has. It reads a row in one go, however large that is, and then
-// copies it in one go: these two have a turn each.
+// Reads from the socket only when libpq has no complete result left. libpq reads a row in one step, however large it
+// is, and copies it in another step. Each of these steps gets its own turn of the event loop.
 void SqlConnection::go_on() {
     PGconn *connection = connection_.get();
     const int unsent = PQflush(connection);
@@ -162,7 +162,7 @@ void SqlConnection::go_on() {
     }
 }
 
-// False: there are no more.
+// Delivers one result to the owner. Returns false if no more results will follow.
 bool SqlConnection::read_result(size_t &room) {
     LibpqAnswer answer(unfinished_ ? unfinished_.release() : PQgetResult(connection_.get()));
     if (!answer) {

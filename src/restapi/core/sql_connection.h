@@ -1,9 +1,9 @@
-// sql_connection.h: a connection to pgbalancer's own SQL port, as any client has it: one statement at a time, its rows
-// as they come. libpq, never blocking. REST API process.
+// sql_connection.h: an ordinary client connection from the REST API process to pgbalancer's own SQL port. It runs one
+// statement at a time and delivers rows as they arrive. Uses libpq and never blocks.
 //
-// Logs in when it is first asked something. It is told where its statements run, and what it does not wait for any more
-// is cancelled (ClientWishes in src/child/protocol/startup.h): to close it ends whatever is under way. No row is larger
-// than rest_api_sql_max_size.
+// The first statement triggers the login. The worker reports where each statement ran, and cancels a running statement
+// when this connection closes (ClientWishes in src/child/protocol/startup.h). No row is larger than
+// rest_api_sql_max_size.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,22 +20,22 @@ namespace pgbalancer {
 
 struct SqlQuestion {
     std::string text;                                    // one statement
-    std::vector<std::optional<std::string>> values = {}; // of $1, $2 …, as text
+    std::vector<std::optional<std::string>> values = {}; // values of $1, $2 …, as text
 };
 
 class SqlConnection {
   public:
-    // Any member of the connection may be called from within these, but it must not be destroyed there.
+    // These callbacks may call any member of the SqlConnection, but must not destroy it.
     class Owner {
       public:
-        // There is something to do: go_on() is to be called, in another turn of the loop.
+        // The connection has work to do. The owner must call go_on() in a later turn of the event loop.
         virtual void on_sql_ready(SqlConnection &connection) = 0;
-        // A row, or the end of a statement. `room`: how many bytes of text may still be made of rows in this turn of
-        // the loop; to be lowered. False: that was too little; the same result comes again in the next turn.
+        // Delivers a row or the end of a statement. `room` is the output budget of this turn in bytes; the owner lowers
+        // it. Returns false if the budget was too small; the same result is then delivered again in the next turn.
         virtual bool on_sql_result(SqlConnection &connection, PGresult &result, size_t &room) = 0;
-        // All of the answer is here; the connection is idle.
+        // The whole answer has been delivered, and the connection is idle.
         virtual void on_sql_done(SqlConnection &connection) = 0;
-        // Closed, but not by close(). `message`: libpq's own, with the SQLSTATE in it (server/server_error.h).
+        // The connection has failed and is closed. `message` is libpq's, with the SQLSTATE (server/server_error.h).
         virtual void on_sql_lost(SqlConnection &connection, const std::string &message) = 0;
 
       protected:
@@ -44,17 +44,17 @@ class SqlConnection {
 
     SqlConnection(EventLoop &loop, Owner &owner) : loop_(loop), owner_(owner) {}
 
-    // Closed or idle only.
+    // Sends a statement, after logging in if needed. The connection must be closed or idle.
     void ask(const Config &config, SqlQuestion question);
     void close();
-    // Reads a little of the answer.
+    // Reads and delivers a limited part of the answer.
     void go_on();
 
     bool is_open() const { return stage_ != Stage::closed; }
     bool is_logging_in() const { return stage_ == Stage::connecting; }
-    // What was reported last under that name; empty: nothing.
+    // Returns the last value that the worker reported for this parameter, or an empty string.
     std::string_view reported(const char *name) const;
-    // The next statement finds it as new, and it holds little memory.
+    // Whether the connection can be reused: it is idle, has no changed session state, and holds little memory.
     bool is_as_new() const;
 
   private:
@@ -72,11 +72,11 @@ class SqlConnection {
     Owner &owner_;
     Stage stage_ = Stage::closed;
     SqlQuestion question_;
-    size_t largest_row_ = 0; // that it has ever read: libpq keeps the room
+    size_t largest_row_ = 0; // largest row read so far; libpq never shrinks its buffer
     LibpqConnection connection_;
-    bool has_news_ = false;  // that have been read, but not been looked at
-    LibpqAnswer unfinished_; // what the owner had no room for
-    IoEvent event_;          // after the connection: unregistered before PQfinish
+    bool has_news_ = false;  // input has been read, but not parsed yet
+    LibpqAnswer unfinished_; // a result that exceeded the owner's budget, to be delivered again
+    IoEvent event_;          // declared after connection_, so it is unregistered before PQfinish
 };
 
 } // namespace pgbalancer

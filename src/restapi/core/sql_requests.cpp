@@ -15,7 +15,7 @@ namespace {
 
 constexpr auto kLook = 250ms;
 constexpr auto kKept = 30s;
-constexpr std::string_view kRowTooLarge = "54000"; // of pgbalancer.max_row_size
+constexpr std::string_view kRowTooLarge = "54000"; // SQLSTATE for a row above pgbalancer.max_row_size
 constexpr std::string_view kCannotServe = "57P03";
 constexpr std::string_view kNoPrimary = "No healthy primary node available";
 
@@ -24,9 +24,9 @@ std::string field(const PGresult &result, int code) {
     return text == nullptr ? "" : text;
 }
 
-// A server or pgbalancer itself cannot serve it now. A protocol violation (08P01) is the caller's fault, such as a
-// parameter too few. 40001 is the server's word for transactions that collide, too, but then it says where in its
-// source.
+// Whether the error is temporary: a server or pgbalancer cannot serve the statement now. A protocol violation (08P01)
+// is the caller's fault, such as a missing parameter. 40001 counts only if pgbalancer sent it, since a server uses it
+// for serialization failures. Only a server's errors name a source file (`by_server`).
 bool is_passing(std::string_view sqlstate, bool by_server) {
     return (sqlstate.starts_with("08") && sqlstate != "08P01") || sqlstate.starts_with("53") ||
            sqlstate.starts_with("57P0") || (sqlstate == "40001" && !by_server);
@@ -39,7 +39,7 @@ std::string command_of(std::string_view tag) { return std::string(tag.substr(0, 
 
 void SqlRequests::configure(const Config &config) {
     config_ = config;
-    kept_.clear(); // they may have been another's
+    kept_.clear(); // the kept connections may belong to the previous rest_api_sql_user
 }
 
 void SqlRequests::run(ApiCall &call, SqlQuestion question, Then then) {
@@ -77,7 +77,7 @@ SqlRequests::Task *SqlRequests::task_of(const SqlConnection &connection) {
     return found == tasks_.end() ? nullptr : found->get();
 }
 
-// ---- From the connection ----
+// ---- Callbacks of SqlConnection ----
 
 void SqlRequests::on_sql_ready(SqlConnection &connection) {
     ready_.push_back(&connection);
@@ -86,7 +86,7 @@ void SqlRequests::on_sql_ready(SqlConnection &connection) {
     }
 }
 
-// One of them in each turn of the loop: however many there are, whoever asks for something else waits for one at most.
+// Serves one ready connection per turn of the event loop, so another request waits for at most one such step.
 void SqlRequests::go_on() {
     if (!ready_.empty()) {
         SqlConnection *next = ready_.front();
@@ -115,7 +115,7 @@ bool SqlRequests::on_sql_result(SqlConnection &connection, PGresult &result, siz
     return true;
 }
 
-// False: they go on in the next turn. Who has been given up has none left.
+// Returns false if the rest of the result must wait for the next turn. Returns true if the task was aborted.
 bool SqlRequests::take_rows(Task &task, PGresult &result, size_t &room) {
     const bool whole = task.rows.write(result, room);
     if (task.rows.count() > static_cast<size_t>(config_.rest_api_sql_max_rows)) {
@@ -143,7 +143,7 @@ void SqlRequests::note_error(Task &task, const PGresult &result) const {
                    .sqlstate = sqlstate,
                    .detail = field(result, PG_DIAG_MESSAGE_DETAIL),
                    .hint = field(result, PG_DIAG_MESSAGE_HINT)};
-    if (task.answer.error.empty()) { // libpq's own
+    if (task.answer.error.empty()) { // the error comes from libpq itself
         task.answer.end = SqlAnswer::End::unavailable;
         task.answer.error = tidy_message(PQresultErrorMessage(&result));
     } else if (sqlstate == kCannotServe && !owner_.has_primary()) {
@@ -164,7 +164,7 @@ void SqlRequests::note_end(Task &task, PGresult &result) const {
                 (affected.empty() ? "0" : affected);
     }
     text += "}";
-    // One that pgbalancer answers for all nodes, such as BEGIN, controls a transaction unless it shows something.
+    // Default for statements that pgbalancer answers itself, such as BEGIN: "read" with rows, otherwise "write".
     task.answer.kind = has_rows ? "read" : "write";
     if (command == "LISTEN" || command == "UNLISTEN") {
         task.answer.end = SqlAnswer::End::refused;
@@ -189,10 +189,10 @@ void SqlRequests::on_sql_lost(SqlConnection &connection, const std::string &mess
     Task *task = task_of(connection);
     const std::string_view sqlstate = find_sqlstate(message);
     if (task == nullptr) {
-        return; // it was kept
+        return; // an idle connection from kept_
     }
     if (!task->answer.error.empty()) {
-        finish(*task); // the server has said why
+        finish(*task); // keep the error that the server has already sent
     } else if (sqlstate == kRowTooLarge) {
         give_up(*task, SqlAnswer::End::refused, too_large());
     } else {
@@ -207,9 +207,9 @@ std::string SqlRequests::too_large() const {
            " bytes (rest_api_sql_max_size): the statement was canceled";
 }
 
-// ---- The end ----
+// ---- Ending a task ----
 
-// Whatever is under way for it is cancelled.
+// Ends the task with an error. Closing its connection cancels the running statement.
 void SqlRequests::give_up(Task &task, SqlAnswer::End end, std::string error, std::string_view sqlstate) {
     task.connection->close();
     task.answer = {.end = end, .error = std::move(error), .sqlstate = std::string(sqlstate)};

@@ -1,9 +1,8 @@
-// sql_requests.h: calls that wait for a statement of their own. REST API process; nothing blocks.
+// sql_requests.h: API calls that wait for the result of an SQL statement. Runs in the REST API process; nothing blocks.
 //
-// Each runs over an ordinary session of pgbalancer, with the rights of rest_api_sql_user. A connection that a statement
-// has left as it was is kept for the next one for a while; any other is closed, so that nothing goes from one call to
-// another. Closing one cancels what is under way there: for a caller who has gone, an answer that is too large or takes
-// too long.
+// Each statement runs in an ordinary pgbalancer session, as rest_api_sql_user. A connection whose session state is
+// unchanged is kept for reuse for a while. Any other is closed, so that no state leaks from one call to another.
+// Closing also cancels the running statement: when the caller disconnects, or the result is too large or too slow.
 #pragma once
 
 #include "common/event_loop.h"
@@ -23,15 +22,15 @@ namespace pgbalancer {
 struct SqlAnswer {
     enum class End : uint8_t {
         done,
-        refused,     // the statement is at fault, or larger or slower than allowed
-        unavailable, // it may succeed another time
+        refused,     // the statement is wrong, too large or too slow
+        unavailable, // a retry may succeed
     };
     End end = End::done;
-    std::string error = {}; // why, unless it is done
+    std::string error = {}; // the error message; empty if `end` is done
     std::string sqlstate = {};
     std::string detail = {};
     std::string hint = {};
-    // done: where it ran, as the worker says (doc/ROUTING.md); empty: nowhere, pgbalancer has answered.
+    // If done: the node that ran the statement (doc/ROUTING.md). Empty if pgbalancer answered it itself.
     std::string node = {};
     std::string node_role = {};
     std::string kind = {};                // "read" or "write"
@@ -43,9 +42,9 @@ class SqlRequests final : private SqlConnection::Owner {
     class Owner {
       public:
         virtual void on_reply(const ApiCall &call, HttpResponse response) = 0;
-        // False: he has gone.
+        // Returns false if the HTTP client has disconnected.
         virtual bool is_still_waiting(const ApiCall &call) = 0;
-        // False: no node takes writes.
+        // Returns false if no node accepts writes.
         virtual bool has_primary() const = 0;
 
       protected:
@@ -53,12 +52,12 @@ class SqlRequests final : private SqlConnection::Owner {
     };
     using Then = HttpResponse (*)(const ApiCall &call, SqlAnswer answer);
 
-    // Both must outlive it.
+    // `loop` and `owner` must outlive this object.
     SqlRequests(EventLoop &loop, Owner &owner) : loop_(loop), owner_(owner) {}
 
-    // For statements from now on.
+    // Applies `config` to later statements.
     void configure(const Config &config);
-    // Takes the call over.
+    // Runs the statement. Takes ownership of `call`, and answers it with the response that `then` builds.
     void run(ApiCall &call, SqlQuestion question, Then then);
 
   private:
@@ -95,11 +94,10 @@ class SqlRequests final : private SqlConnection::Owner {
     Owner &owner_;
     Config config_;
     std::vector<std::unique_ptr<Task>> tasks_;
-    std::vector<Kept> kept_; // the one that was used last is at the end
-    std::vector<std::unique_ptr<SqlConnection>>
-        finished_; // until the next look: some callback of theirs may be running
+    std::vector<Kept> kept_;                               // idle connections; the most recently used is last
+    std::vector<std::unique_ptr<SqlConnection>> finished_; // freed by look(); a callback may still be running
     TimerEvent timer_;
-    std::vector<SqlConnection *> ready_; // of tasks; the first is the next
+    std::vector<SqlConnection *> ready_; // connections with work to do, in the order of their turns
     TimerEvent turn_;
 };
 

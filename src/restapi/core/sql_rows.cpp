@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-// As pg_type.dat has them; they never change.
+// Type OIDs from pg_type.dat; they never change.
 enum BuiltinType : Oid {
     kBool = 16,
     kInt8 = 20,
@@ -30,7 +30,7 @@ bool is_exact_integer(std::string_view text) {
     return value && *value >= -kMost && *value <= kMost;
 }
 
-// A double has 15 decimal digits that outlive it.
+// Whether a double can hold the number exactly: a double preserves 15 significant decimal digits.
 bool is_exact_fraction(std::string_view text) {
     constexpr size_t kMostBytes = 40;
     const size_t first = text.find_first_of("123456789");
@@ -57,7 +57,7 @@ bool is_json_number(Oid type, std::string_view text) {
 } // namespace
 
 std::string &SqlRows::open_piece() {
-    constexpr size_t kSlack = 128; // a number and brackets
+    constexpr size_t kSlack = 128; // spare room for a number and brackets
     if (pieces_.empty() || pieces_.back().size() >= kPieceBytes) {
         full_bytes_ = bytes();
         pieces_.emplace_back().reserve(kPieceBytes + kSlack);
@@ -95,7 +95,7 @@ bool SqlRows::write(const PGresult &result, size_t &room) {
     return whole;
 }
 
-// False: it goes on another time.
+// Writes one value. Returns false if the budget ran out inside a string; the next call continues it.
 bool SqlRows::write_value(const PGresult &result, size_t end) {
     const Oid type = PQftype(&result, column_);
     const std::string_view text(PQgetvalue(&result, row_, column_),

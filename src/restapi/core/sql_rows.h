@@ -1,7 +1,6 @@
-// sql_rows.h: rows of a statement's answer, as the text of a JSON array of arrays, made as they come, a little at a
-// time.
+// sql_rows.h: converts a statement's rows to the text of a JSON array of arrays, a little at a time as they arrive.
 //
-// The text is kept in pieces, since to let a large one grow means to copy it.
+// The text is kept in pieces, because growing one large string would copy it.
 #pragma once
 
 #include <cstddef>
@@ -16,15 +15,15 @@ class SqlRows {
   public:
     static constexpr size_t kPieceBytes = 32768;
 
-    // Writes the rows of a result, with its columns if they are the first. `room`: for so many bytes of text, give or
-    // take a row of small values; becomes what is left of it. False: there was too little, and the same result is to
-    // come again. Numbers and booleans are written as such, everything else as a string. So are numbers that programs
-    // would not read exactly: beyond 2^53, of more than 15 digits, NaN.
+    // Writes the rows of a result; the first call also writes the column names. `room` is the output budget in bytes,
+    // and is lowered by the bytes written; a row of small values may exceed it. Returns false if the budget ran out;
+    // call again with the same result. Numbers and booleans are written as such, and everything else as strings.
+    // Numbers that a JSON reader could not hold exactly also become strings: beyond 2^53, more than 15 digits, NaN.
     [[nodiscard]] bool write(const PGresult &result, size_t &room);
 
     size_t count() const { return count_; }
     size_t bytes() const { return full_bytes_ + (pieces_.empty() ? 0 : pieces_.back().size()); }
-    // {"columns": […], "rows": […], "row_count": …}, without the brace at its end.
+    // Returns {"columns": […], "rows": […], "row_count": …}, without the closing brace.
     std::vector<std::string> take_text();
 
   private:
@@ -33,9 +32,9 @@ class SqlRows {
     bool write_text(std::string_view text, size_t end);
 
     std::vector<std::string> pieces_;
-    size_t full_bytes_ = 0; // of all pieces but the last
-    size_t count_ = 0;      // of rows that have been begun
-    // Where it is in the result that is being written
+    size_t full_bytes_ = 0; // total size of all pieces but the last
+    size_t count_ = 0;      // rows started so far
+    // The position in the result that is being written.
     int row_ = 0;
     int column_ = 0;
     bool in_text_ = false;

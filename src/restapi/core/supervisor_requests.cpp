@@ -54,7 +54,7 @@ bool SupervisorRequests::on_answer(const ControlMessage &message) {
     }
     auto asked = asked_.extract(answer->tag);
     if (asked.empty()) {
-        return true; // too late: the caller was told
+        return true; // the answer is late: the caller has already received a timeout error
     }
     ApiCall &call = asked.mapped().call;
     if (Reply reply = asked.mapped().then(call, *answer)) {

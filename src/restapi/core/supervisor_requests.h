@@ -1,5 +1,5 @@
-// supervisor_requests.h: calls that wait: for the supervisor, which alone changes anything, and for operations that
-// take long. REST API process; nothing blocks.
+// supervisor_requests.h: API calls that wait for the supervisor, which makes all changes, or for a long operation to
+// end. Runs in the REST API process; nothing blocks.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,29 +20,29 @@ class SupervisorRequests {
   public:
     class Owner {
       public:
-        // A call that was passed on has its answer.
+        // Delivers the response to a call that was waiting.
         virtual void on_reply(const ApiCall &call, HttpResponse response) = 0;
 
       protected:
         ~Owner() = default;
     };
-    // What the supervisor's answer means for the call; nothing if it goes on waiting.
+    // Turns the supervisor's answer into a response. Returns nullopt if the call continues to wait.
     using Then = std::function<Reply(ApiCall &call, const AnswerBody &answer)>;
     using Outcome = std::function<HttpResponse(const Operation &operation)>;
 
-    // All must outlive it.
+    // All arguments must outlive this object.
     SupervisorRequests(EventLoop &loop, const SharedState &shared, ControlChannel &control, Owner &owner)
         : loop_(loop), shared_(shared), control_(control), owner_(owner) {}
 
-    // Takes the call over, unless the supervisor cannot be asked: then the reply says so. `text`: a sealed memfd, or
-    // -1. A refusal is worded as refusal_response() has it.
+    // Sends `request` and takes ownership of `call`. Returns an error response only if the request cannot be sent.
+    // `text` is a sealed memfd, or -1. `then` gets only successes; refusal_response() formats refusals.
     Reply ask(ApiCall &call, RequestBody request, std::chrono::milliseconds patience, Then then, int text = -1);
-    // Here refusals, too, are for `then` to word.
+    // Like ask(), but `then` also receives refusals.
     Reply ask_anyhow(ApiCall &call, RequestBody request, std::chrono::milliseconds patience, Then then, int text = -1);
-    // The supervisor has answered. False: that makes no sense.
+    // Handles an answer of the supervisor. Returns false if the message is malformed.
     [[nodiscard]] bool on_answer(const ControlMessage &message);
 
-    // Takes the call over until the operation has ended.
+    // Takes ownership of `call`, and answers it when the operation ends or `patience` runs out.
     void follow(ApiCall &call, uint64_t operation, std::chrono::seconds patience, Outcome outcome);
 
   private:
@@ -86,7 +86,7 @@ inline std::string text_of(const AnswerBody &answer) {
     return {answer.message, strnlen(answer.message, sizeof answer.message)};
 }
 
-// For a face that answers a success in words of its own.
+// Returns a face's own success text, plus the supervisor's warning if the change could not be stored.
 inline std::string own_words(std::string words, const AnswerBody &answer) {
     return answer.not_stored ? std::move(words) + ": " + text_of(answer) : std::move(words);
 }
@@ -95,7 +95,7 @@ inline bool is_good(const AnswerBody &answer) {
     return answer.code == AnswerCode::done || answer.code == AnswerCode::begun || answer.code == AnswerCode::incomplete;
 }
 
-// An answer that is no success, as the caller gets it.
+// Converts a refusal of the supervisor into the face's error response.
 HttpResponse refusal_response(const Face &face, const AnswerBody &answer);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// values.h: numbers and tags as people and programs expect them. Pure.
+// values.h: numbers and node tags as JSON values. Pure.
 #pragma once
 
 #include "config/config.h"
@@ -6,11 +6,11 @@
 
 namespace pgbalancer {
 
-// A whole number without a fraction, any other with it.
+// Returns a JSON integer if the value is a whole number, otherwise a JSON real.
 Json number_json(double value);
 
-// backend_tagsN of the node at that index. One that a reload has just added may not be in this process's configuration
-// yet.
+// Returns backend_tagsN of the node at that index. The object is empty if a reload has just added the node and this
+// process's configuration does not have it yet.
 Json tags_json(const Config &config, int node);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// static_files.h: src/restapi/static, as part of the program. The table is made by scripts/embed-files.
+// static_files.h: the files of src/restapi/static, compiled into the program. scripts/embed-files generates the table.
 #pragma once
 
 #include <span>
@@ -12,7 +12,7 @@ struct StaticFile {
 };
 
 std::span<const StaticFile> static_files();
-// Null: there is none.
+// Returns null if there is no such file.
 const StaticFile *find_static_file(std::string_view name);
 
 } // namespace pgbalancer

@@ -28,7 +28,7 @@ Reply serve(std::string_view name) {
     if (file == nullptr) {
         return error_response(404, "not_found", "there is no such file");
     }
-    // Nothing from elsewhere is loaded, run or sent to, and no other page can show this one in a frame.
+    // These headers forbid loading from or sending to other origins, and forbid showing the page in a frame.
     return HttpResponse{.content_type = std::string(type_of(name)),
                         .body = std::string(file->content),
                         .headers = {{"Content-Security-Policy",

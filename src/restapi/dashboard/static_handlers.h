@@ -1,4 +1,4 @@
-// static_handlers.h: the dashboard, as a browser gets it.
+// static_handlers.h: the handlers that serve the dashboard's files.
 #pragma once
 
 #include "restapi/core/api_call.h"

@@ -26,7 +26,7 @@ constexpr ApiRoute kHeliosRoutes[] = {
     {post, "/api/sql", Access::operate, post_helios_sql},
 };
 
-// With "error", as there, and more. What is not possible now, or takes too long, is all one there: unavailable.
+// Errors have an "error" member as in HeliosProxy, plus extras. HeliosProxy reports conflicts and timeouts as 503.
 HttpResponse refuse_as_helios(int status, std::string_view code, std::string_view message) {
     return error_response(status == 409 || status == 504 ? 503 : status, code, message);
 }

@@ -1,4 +1,4 @@
-// helios_handlers.h: the handlers that the table in helios_face.cpp names, by the file they are in.
+// helios_handlers.h: the handlers of the route table in helios_face.cpp, grouped by source file.
 #pragma once
 
 #include "restapi/core/api_call.h"

@@ -1,4 +1,4 @@
-// The nodes, and taking them out of use and in again.
+// Handlers of the HeliosProxy face that list, enable and disable nodes.
 #include "restapi/core/api.h"
 #include "restapi/core/cluster_view.h"
 #include "restapi/core/node_address.h"

@@ -1,4 +1,4 @@
-// POST /api/sql: one statement, wherever it belongs.
+// POST /api/sql: runs one statement on the node that pgbalancer routes it to.
 #include "common/words.h"
 #include "restapi/core/api.h"
 #include "restapi/core/body_fields.h"
@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kMostParameters = 65535; // of the protocol
+constexpr size_t kMostParameters = 65535; // limit of the PostgreSQL protocol
 
 HttpResponse sql_response(const ApiCall &call, SqlAnswer answer) {
     if (answer.end == SqlAnswer::End::done) {
@@ -42,8 +42,8 @@ Reply post_helios_sql(Api &api, ApiCall &call) {
     if (api.config().rest_api_sql_user.empty()) {
         return call.face->refuse(404, "not_configured", "SQL over HTTP is off: rest_api_sql_user is not set");
     }
-    // Scripts that were written for this API say nothing of the body's type, and it ignores members that it does not
-    // know.
+    // Scripts written for HeliosProxy send no Content-Type, so JSON is assumed. Unknown members are ignored, as
+    // HeliosProxy ignores them.
     HttpRequest request;
     request.headers = {{"content-type", "application/json"}};
     const std::string written = std::exchange(call.request.body, {});
@@ -52,14 +52,14 @@ Reply post_helios_sql(Api &api, ApiCall &call) {
     BodyFields body(request);
     SqlQuestion question{.text = body.required_text("query")};
     if (auto problem = body.syntax_problem()) {
-        request.body = written; // the message is to quote what the client wrote
+        request.body = written; // parse the original, so the message quotes what the client wrote
         return BodyFields(request).syntax_problem().value_or(*problem);
     }
     if (trimmed(question.text).empty()) {
         return call.face->refuse(400, "invalid_value", "Empty query");
     }
     const json_t *parameters = json_object_get(body.object().raw(), "params");
-    const size_t count = json_array_size(parameters); // 0 of what is none
+    const size_t count = json_array_size(parameters); // 0 if `params` is missing or not an array
     if (parameters != nullptr && !json_is_null(parameters) && (!json_is_array(parameters) || count > kMostParameters)) {
         return call.face->refuse(400, "invalid_value",
                                  "params must be an array of at most " + std::to_string(kMostParameters) + " values");

@@ -1,4 +1,4 @@
-// Configuration, counters and connections.
+// Handlers of the HeliosProxy face that show the configuration, counters and connections.
 #include "common/host_port.h"
 #include "config.h"
 #include "restapi/core/api.h"
@@ -26,7 +26,7 @@ struct Totals {
     uint64_t failovers;
 
     explicit Totals(const SharedState &shared)
-        : closed(sum_of(shared, &WorkerCountersShm::disconnections)), // first: never more than were accepted
+        : closed(sum_of(shared, &WorkerCountersShm::disconnections)), // read first, so closed <= accepted
           accepted(sum_of(shared, &WorkerCountersShm::connections)),
           received(sum_of(shared, &WorkerCountersShm::client_bytes_in)),
           sent(sum_of(shared, &WorkerCountersShm::client_bytes_out)),
@@ -59,7 +59,7 @@ std::string exposition(const Totals &totals) {
     return text;
 }
 
-// Prometheus takes this format whatever else it likes better.
+// Returns text format 0.0.4 if the Accept header asks for metrics text. Prometheus accepts it in place of OpenMetrics.
 Reply exposition_if_wanted(const ApiCall &call, const Totals &totals) {
     const std::string *accept = call.request.header("accept");
     if (accept == nullptr || !wants_metrics_text(*accept)) {
@@ -83,7 +83,7 @@ Reply get_helios_config(Api &api, ApiCall &) {
     return json_response(
         Json::object({{"listen_address", listen.empty() ? "" : endpoint(listen, config.port)},
                       {"admin_address", endpoint(config.rest_api_hostname, config.rest_api_helios_port)},
-                      // Sessions outlive their server connections.
+                      // tr_enabled is always true, because sessions outlive their server connections.
                       {"tr_enabled", true},
                       {"tr_mode", "session"},
                       {"pool_min_connections", 0},
@@ -128,7 +128,7 @@ Reply get_helios_pools(Api &api, ApiCall &) {
     return json_response(pools);
 }
 
-// The time of a build is in none, so that two builds of the same source are the same.
+// build_time repeats the version. The program contains no build time, so that builds are reproducible.
 Reply get_helios_version(Api &, ApiCall &) {
     return json_response(
         Json::object({{"version", PGBALANCER_VERSION}, {"build_time", PGBALANCER_VERSION}, {"name", "pgbalancer"}}));

@@ -36,7 +36,7 @@ bool is_json_number(std::string_view text) {
     return text.empty();
 }
 
-// Of the string, the number or else the one byte at the start of `text`.
+// Returns the length of the string or number at the start of `text`, or 1 for any other byte.
 size_t token_length(std::string_view text) {
     if (text.front() == '"') {
         size_t end = 1;
@@ -48,7 +48,7 @@ size_t token_length(std::string_view text) {
     return std::clamp<size_t>(text.find_first_not_of("0123456789+-.eE"), 1, text.size());
 }
 
-// Programs write a whole number as 7.0 or 1.0E7 when they keep it in a double. The server's integer types refuse both.
+// Rewrites 7.0 or 1.0E7 as an integer. Programs write doubles that way, but the server's integer types refuse both.
 std::string whole_if_exact(std::string_view number) {
     if (number.ends_with(".0")) {
         return std::string(number.substr(0, number.size() - 2));

@@ -1,4 +1,4 @@
-// sql_parameters.h: the `params` of POST /api/sql, as the text that the server gets for them.
+// sql_parameters.h: converts the `params` of POST /api/sql to the text values that the server receives.
 //
 // jansson reads a number into a double or a 64-bit integer, which hold fewer digits than PostgreSQL's numeric. So the
 // numbers are taken out of the body before it is parsed, and passed on as the client wrote them. Pure.
@@ -18,9 +18,9 @@ class SqlParameters {
     // `body` must outlive this object.
     explicit SqlParameters(std::string_view body);
 
-    // The body with the index of each number in its place. It is JSON exactly if the original is.
+    // Returns the body with each number replaced by its index. The result is valid JSON exactly if the original is.
     std::string take_indexed_body() { return std::move(indexed_); }
-    // `value`: a part of the indexed body. Nothing: SQL's null.
+    // Returns the text for `value`, which is a part of the parsed indexed body. nullopt stands for SQL NULL.
     std::optional<std::string> text_of(const json_t *value) const;
 
   private:

@@ -17,9 +17,9 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr size_t kReadAheadBytes = 16384;
-// So much may be on its way to a client before its next request is looked at,
+// The client's next request is not processed while this many bytes are unsent.
 constexpr size_t kMostUnsentBytes = 32768;
-// or before it is taken to have stopped reading a stream.
+// A stream is closed if more bytes than this are unsent, because the client has stopped reading.
 constexpr size_t kMostUnsentOfStream = 262144;
 constexpr int kRequestsAtOnce = 8;
 constexpr std::string_view kContinue = "HTTP/1.1 100 Continue\r\n\r\n";
@@ -57,7 +57,7 @@ void HttpConnection::go_on() {
     if (has_input()) {
         if (unsent() < kMostUnsentBytes) {
             server_.go_on_later(*this);
-        } // else drained() comes back to it
+        } // otherwise drained() resumes reading
     } else if (ended_) {
         state_ = State::flushing;
         if (unsent() == 0) {
@@ -66,7 +66,7 @@ void HttpConnection::go_on() {
     }
 }
 
-// Up to the end of one request, or of what is there.
+// Parses buffered input until one request is complete or the input runs out.
 void HttpConnection::read_once() {
     evbuffer *input = bufferevent_get_input(stream_.get());
     while (state_ == State::reading && evbuffer_get_length(input) > 0) {
@@ -119,7 +119,7 @@ void HttpConnection::refuse(int status, const std::string &why) {
     refuse(server_.owner_.on_bad_request(parser_.request(), peer_, status, why));
 }
 
-// Nothing that follows is read as a request.
+// Sends the response and then closes the connection. Further input is not read as a request.
 void HttpConnection::refuse(HttpResponse response) {
     state_ = State::answering;
     requests_++;
@@ -148,7 +148,7 @@ void HttpConnection::respond(HttpResponse response) {
     }
 }
 
-// Little at a time, since to encrypt and to write it keeps everybody else waiting.
+// Sends one piece at a time, because encrypting and writing a large response would delay all other clients.
 void HttpConnection::send_piece() {
     if (!pieces_.empty()) {
         bufferevent_write(stream_.get(), pieces_.back().data(), pieces_.back().size());
@@ -192,7 +192,7 @@ void HttpConnection::drained() {
     }
 }
 
-// Closing at once would make the kernel throw away what the client has not read yet, if it is still sending.
+// Half-closes the connection. A full close while the client still sends would make the kernel discard unread output.
 void HttpConnection::linger() {
     if (ended_) {
         close();
@@ -242,8 +242,8 @@ void HttpConnection::on_read(bufferevent *stream, void *self) noexcept {
 
 void HttpConnection::on_written(bufferevent *, void *self) noexcept { static_cast<HttpConnection *>(self)->drained(); }
 
-// Whoever speaks plain HTTP to a TLS port would see nothing but its end. What he has sent is read first: unread, it
-// would take the answer along.
+// Sends a plain error to a client that speaks plain HTTP to a TLS port; it would otherwise see only a closed
+// connection. Reads the client's input first, because closing with unread input would discard the response.
 void HttpConnection::explain_tls(bufferevent *stream) {
     constexpr std::string_view kBody = "{\"error\":\"this port requires TLS: use a URL that begins with https://\","
                                        "\"code\":\"https_needed\",\"status\":400}\n";
@@ -266,7 +266,7 @@ void HttpConnection::explain_tls(bufferevent *stream) {
 
 void HttpConnection::on_event(bufferevent *stream, short what, void *self) noexcept {
     auto &connection = *static_cast<HttpConnection *>(self);
-    if ((what & BEV_EVENT_CONNECTED) != 0) { // the TLS handshake is over
+    if ((what & BEV_EVENT_CONNECTED) != 0) { // the TLS handshake is complete
         connection.peer_.has_certificate = SSL_get0_peer_certificate(bufferevent_openssl_get_ssl(stream)) != nullptr;
         return;
     }
@@ -274,7 +274,7 @@ void HttpConnection::on_event(bufferevent *stream, short what, void *self) noexc
         explain_tls(stream);
     }
     connection.ended_ = true;
-    // It may have closed its side only, and still want its answers.
+    // The client may have closed only its sending side, and still wait for its responses.
     const bool in_order = (what & BEV_EVENT_EOF) != 0 && (what & BEV_EVENT_READING) != 0;
     if (!in_order || connection.state_ == State::streaming || connection.state_ == State::lingering) {
         connection.close();

@@ -18,21 +18,21 @@ struct HttpHeader {
     std::string value;
 };
 
-// A request that was read whole and is well formed; what it asks for may still be nonsense.
+// A complete, well-formed HTTP request. Its path and body may still be invalid for the API.
 struct HttpRequest {
     HttpMethod method = HttpMethod::other;
-    std::string target; // as it came: visible ASCII
+    std::string target; // as received; visible ASCII only
     std::string path;   // percent-decoded, without control characters; "*" for the server as a whole
     std::string query;  // not decoded
     std::vector<HttpHeader> headers;
     std::string body;
     bool keep_alive = true;
 
-    // The first of that name (in lower case), or null.
+    // Returns the value of the first header with this lower-case name, or null.
     const std::string *header(std::string_view name) const;
-    // Of the query string, decoded: "x=1", "x" (empty). Nothing when it is not there.
+    // Returns the decoded value of a query parameter: "1" for "x=1", empty for "x", nullopt if it is absent.
     std::optional<std::string> parameter(std::string_view name) const;
-    // All of them; a value that cannot be decoded is as it came.
+    // Returns all query parameters. A value that cannot be decoded is returned as received.
     std::vector<std::pair<std::string, std::string>> parameters() const;
 };
 
@@ -40,22 +40,22 @@ struct HttpResponse {
     int status = 200;
     std::string content_type = "application/json";
     std::string body = {};
-    // What follows the body where that is large: each piece is handed on when the one before has left.
+    // Further pieces of a large body. Each piece is queued only after the previous one has been sent.
     std::vector<std::string> more = {};
     std::vector<std::pair<std::string, std::string>> headers = {};
-    bool close = false;  // the connection, once this is sent
-    bool stream = false; // no length: more follows until the connection ends
+    bool close = false;  // close the connection after this response
+    bool stream = false; // no Content-Length: data follows until the connection ends
 
-    size_t length() const; // of all that is the body
+    size_t length() const; // size of `body` plus `more`
 };
 
-// "Not Found"; for a status without a name of its own, that of its class.
+// Returns the reason phrase, such as "Not Found". An unlisted status gets the phrase of its class.
 std::string_view status_text(int status);
 
-// The head as it is sent, with the empty line. `now` in seconds since the epoch.
+// Returns the status line and headers, including the final empty line. `now` is in seconds since the epoch.
 std::string format_head(const HttpResponse &response, bool keep_alive, int64_t now);
 
-// Nothing: a '%' that no two hexadecimal digits follow.
+// Returns nullopt if a '%' is not followed by two hexadecimal digits.
 std::optional<std::string> percent_decode(std::string_view text, bool plus_is_space);
 
 } // namespace pgbalancer

@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The size in digits, and extensions that nobody uses.
+// Limit for a chunk's size line: the digits, plus chunk extensions, which are ignored.
 constexpr size_t kChunkLineBytes = 256;
 
 bool is_token(std::string_view text) {
@@ -116,7 +116,7 @@ size_t HttpParser::take_line(std::string_view data) {
 void HttpParser::on_line(std::string_view line) {
     switch (state_) {
     case State::request_line:
-        // Some clients send an empty line behind a body (RFC 9112, section 2.2).
+        // Skip one empty line, which some clients send after a body (RFC 9112, section 2.2).
         if (!line.empty() || head_bytes_ > 2) {
             on_request_line(line);
         }
@@ -166,7 +166,7 @@ void HttpParser::on_request_line(std::string_view line) {
     state_ = State::header;
 }
 
-// "/path?query", "http://host/path?query", or "*" with OPTIONS.
+// Accepts "/path?query", "http://host/path?query", or "*" with OPTIONS. Returns false for anything else.
 bool HttpParser::read_target(std::string_view target) {
     request_.target = target;
     if (target == "*") {
@@ -204,7 +204,7 @@ void HttpParser::on_header(std::string_view line, bool trailer) {
         return fail(400, "a header field has a control character in its value");
     }
     if (trailer) {
-        return; // nobody here wants one
+        return; // trailer fields are validated, but not kept
     }
     if (request_.headers.size() >= limits_.header_count) {
         return fail(431, "more than " + std::to_string(limits_.header_count) + " header fields");
@@ -212,7 +212,7 @@ void HttpParser::on_header(std::string_view line, bool trailer) {
     request_.headers.push_back({.name = lower_case(line.substr(0, colon)), .value = std::string(trimmed(value))});
 }
 
-// ---- What the head means ----
+// ---- Interpreting the head ----
 
 void HttpParser::on_head_end() {
     const auto count = [this](std::string_view name) {

@@ -1,8 +1,8 @@
-// http_parser.h: one HTTP/1.1 request after the other out of bytes that come in any pieces (RFC 9110, RFC 9112).
+// http_parser.h: an incremental parser for HTTP/1.1 requests (RFC 9110, RFC 9112).
 //
-// Strict on purpose: what proxies are known to read differently (bare line feeds, folded lines, blanks before the
-// colon, Content-Length beside Transfer-Encoding or twice) is refused, so that nobody can hide a request in another.
-// Memory is bounded by the limits. Pure; REST API process.
+// The parser is strict, to prevent request smuggling. It refuses what proxies are known to read differently: bare line
+// feeds, folded lines, blanks before the colon, and Content-Length given twice or with Transfer-Encoding. HttpLimits
+// bounds its memory. Pure; used in the REST API process.
 #pragma once
 
 #include "restapi/http/http_message.h"
@@ -25,29 +25,29 @@ class HttpParser {
   public:
     explicit HttpParser(const HttpLimits &limits) : limits_(limits) {}
 
-    // Takes what belongs to the present request, and returns how much that was. Takes nothing once it is complete or
-    // has failed.
+    // Consumes the bytes that belong to the current request, and returns their number. Consumes nothing once the
+    // request is complete or has failed.
     size_t feed(std::string_view data);
 
     bool complete() const { return state_ == State::complete; }
     bool failed() const { return state_ == State::failed; }
-    // Whether something of the request is there.
+    // Whether any byte of the request has arrived.
     bool started() const { return state_ != State::request_line || head_bytes_ > 0; }
-    // True once: the head is there, and more of the body is to come. Headers can be looked at in request().
+    // Returns true once per request, when the head is complete but the body is not. request() then has the headers.
     bool take_head() { return std::exchange(head_is_new_, false) && !complete() && !failed(); }
-    // How long this request's body may be, if less than the limits say. `advice`, a literal, ends the refusal of a
-    // longer one.
+    // Lowers the body limit for the current request. `advice`, a string literal, is appended to the error message for a
+    // longer body.
     void limit_body(size_t bytes, std::string_view advice = {});
-    // True once: the client waits for "100 Continue" before it sends the body.
+    // Returns true once if the client waits for "100 Continue" before it sends the body.
     bool take_expectation();
 
-    // Of a failed one; the connection cannot be used for another request.
+    // Status and message after a failure. The connection cannot be used for another request.
     int error_status() const { return error_status_; }
     const std::string &error() const { return error_; }
-    // What has been read. Of a failed one at least its method, if that was readable.
+    // The request as parsed so far. After a failure it has at least the method, if that was readable.
     const HttpRequest &request() const { return request_; }
 
-    // The complete request; the next one begins.
+    // Returns the complete request, and resets the parser for the next one.
     HttpRequest take();
 
   private:
@@ -72,7 +72,7 @@ class HttpParser {
     HttpRequest request_;
     std::string line_;
     size_t head_bytes_ = 0;
-    size_t payload_left_ = 0; // of the body, or of the chunk
+    size_t payload_left_ = 0; // bytes still expected of the body or the current chunk
     bool http_1_0_ = false;
     bool expectation_ = false;
     bool head_is_new_ = false;

@@ -1,4 +1,4 @@
-// http_peer.h: who is at the other end of a connection, as far as the kernel says. A value.
+// http_peer.h: the identity of an HTTP client: its address, account and certificate. A plain value.
 #pragma once
 
 #include "common/auth_address.h"
@@ -10,9 +10,9 @@
 namespace pgbalancer {
 
 struct HttpPeer : PeerAddress {
-    uint32_t door = 0;            // at which listener it came in: HttpServer::listen()
-    std::optional<uid_t> account; // that has connected to a Unix-domain socket; an address tells of none
-    bool has_certificate = false; // one that was asked for, and is good
+    uint32_t door = 0;            // the `door` of the accepting listener; see HttpServer::listen()
+    std::optional<uid_t> account; // the client's user ID; known only on a Unix-domain socket
+    bool has_certificate = false; // the client was asked for a certificate, and sent a valid one
 
     HttpPeer() = default;
     HttpPeer(const PeerAddress &address, std::optional<uid_t> uid = {}) // NOLINT: implicit, an address is a peer

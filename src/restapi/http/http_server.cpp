@@ -20,7 +20,7 @@ namespace {
 constexpr auto kTick = 200ms;
 constexpr int kAcceptsAtOnce = 64;
 
-// Nothing: it has gone already.
+// Returns the client's address and, on a Unix-domain socket, its account. Returns nullopt if these are unavailable.
 std::optional<HttpPeer> peer_of(const UniqueFd &fd, const sockaddr *address, socklen_t size) {
     const auto found = PeerAddress::from_sockaddr(address, size);
     if (!found || !found->is_local_socket()) {
@@ -68,11 +68,11 @@ void HttpServer::accept_from(Listener &listener) {
         if (!fd) {
             const bool none_left = errno == EMFILE || errno == ENFILE;
             if (none_left && make_room()) {
-                reap(); // no connection's callback is running here
+                reap(); // safe, because no connection's callback is running here
                 continue;
             }
             if (none_left) {
-                listener.event.disarm(); // until the next tick: it would be readable in every turn
+                listener.event.disarm(); // until the next tick; otherwise the listener would fire in every turn
             }
             return;
         }
@@ -88,7 +88,7 @@ void HttpServer::serve(UniqueFd fd, const HttpPeer &peer) {
     const int on = 1;
     setsockopt(fd.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     Bufferevent stream;
-    if (tls_ && !peer.is_local_socket()) { // what stays in the kernel needs none
+    if (tls_ && !peer.is_local_socket()) { // a Unix-domain socket needs no TLS
         SSL *ssl = SSL_new(tls_.get());
         if (ssl == nullptr) {
             return;
@@ -105,13 +105,13 @@ void HttpServer::serve(UniqueFd fd, const HttpPeer &peer) {
             return;
         }
     }
-    (void)fd.release(); // the bufferevent's
+    (void)fd.release(); // the bufferevent owns the socket now
     const uint64_t id = ++last_id_;
     connections_.emplace(id, std::make_unique<HttpConnection>(*this, id, std::move(stream), peer));
 }
 
-// Closes the connection that would time out first among those that nothing is owed to. If there is none it closes a
-// stream, whose client can come back and say where it was.
+// Closes the connection that would time out first among those that await no response. If there is none, closes a
+// stream, whose client can reconnect and resume. Returns false if no connection can be closed.
 bool HttpServer::make_room() {
     HttpConnection *first = nullptr;
     HttpConnection *stream = nullptr;
@@ -175,7 +175,7 @@ void HttpServer::closed(HttpConnection &connection) {
     connections_.erase(found);
 }
 
-// Whoever sends many requests at once does not hold up the others.
+// Defers a connection's further requests to the next turn, so a client that sends many at once cannot delay the others.
 void HttpServer::go_on_later(HttpConnection &connection) {
     more_.push_back(connection.id());
     if (!more_timer_.pending()) {

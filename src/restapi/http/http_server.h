@@ -1,9 +1,9 @@
-// http_server.h: HTTP/1.1 connections: accepting them, reading requests, sending what the owner answers.
+// http_server.h: an HTTP/1.1 server: accepts connections, reads requests, and sends its owner's responses.
 //
-// Knows nothing of what is asked. libevent's bufferevents carry the bytes, with TLS or without; http_parser reads them.
-// Nothing blocks. A connection has a deadline for everything that depends on the other side (a whole request, the whole
-// of an answer being taken, the pause between two requests), and when there are too many, the one closest to its
-// deadline gives way, so that clients who never finish a request keep nobody out. REST API process, single-threaded.
+// The server does not interpret requests. libevent's bufferevents carry the bytes, with or without TLS; http_parser
+// parses them. Nothing blocks. A client has a deadline to send a whole request, to read a whole response, and to begin
+// the next request. At the connection limit, the connection closest to its deadline is closed, so clients that never
+// finish a request cannot lock others out. Runs in the single thread of the REST API process.
 #pragma once
 
 #include "common/event_loop.h"
@@ -23,7 +23,7 @@
 
 namespace pgbalancer {
 
-// A request that is to be answered: as good as a reference, but it does not matter whether the client is still there.
+// Identifies a request that awaits its response. Unlike a reference, it is safe to use after the client has gone.
 struct HttpTicket {
     uint64_t connection = 0;
     uint64_t request = 0;
@@ -35,16 +35,16 @@ class HttpServer {
   public:
     class Owner {
       public:
-        // To be answered by respond(), at once or later.
+        // A request is complete. The owner must answer it with respond(), at once or later.
         virtual void on_request(HttpTicket ticket, HttpRequest request, const HttpPeer &peer) = 0;
-        // A request's head is here, its body still on the way. An answer is the end of it: nobody waits for that body.
+        // The owner's decision on a request head, made before the body arrives. A refusal does not wait for the body.
         struct HeadVerdict {
             std::optional<HttpResponse> refusal = {};
-            size_t body_bytes = SIZE_MAX; // that the body may have, if less than the limits say
-            std::string_view advice = {}; // ends the refusal of a body above that; a literal
+            size_t body_bytes = SIZE_MAX; // a lower limit for this request's body
+            std::string_view advice = {}; // a string literal, appended to the error for a longer body
         };
         virtual HeadVerdict on_head(const HttpRequest &request, const HttpPeer &peer) = 0;
-        // What came was no request, or took too long: what is said before the connection is closed.
+        // Returns the response to a malformed or timed-out request. The connection is closed after it.
         virtual HttpResponse on_bad_request(const HttpRequest &request, const HttpPeer &peer, int status,
                                             const std::string &why) = 0;
 
@@ -62,36 +62,36 @@ class HttpServer {
     HttpServer(EventLoop &loop, Owner &owner, const Options &options);
     ~HttpServer();
 
-    // Bound, listening and non-blocking; must stay open as long as the server, or until close_door(). `door`: the
-    // owner's own, tells him where somebody came in.
+    // Accepts connections on `fd`, which must be bound, listening and non-blocking, and stay open until close_door() or
+    // the server's end. `door` is a number of the owner's choice; HttpPeer::door reports it for each request.
     void listen(int fd, uint32_t door = 0);
-    // Nobody comes in there any more. Who is in stays.
+    // Stops accepting on the listeners of that door. Existing connections stay open.
     void close_door(uint32_t door);
     void configure(const Options &options) { options_ = options; }
-    // For connections from now on; null for plain HTTP. Whoever comes before that is sent away.
+    // Sets TLS for new connections; null means plain HTTP. Until the first call, new connections are closed at once.
     void use_tls(TlsContext context) {
         tls_ = std::move(context);
         open_ = true;
     }
     SSL_CTX *tls() const { return tls_.get(); }
 
-    // A connection that has been accepted already, by whomever.
+    // Serves a connection that has already been accepted, by this server or by the caller.
     void serve(UniqueFd fd, const HttpPeer &peer);
     size_t connection_count() const { return connections_.size(); }
-    // Streams have no end, so they get half of the connections at most.
+    // Streams never end, so they may use at most half of the connections.
     size_t most_streams() const { return (options_.connections + 1) / 2; }
-    // Whether some answer has not left yet.
+    // Whether any connection has unsent output.
     bool has_unsent() const;
 
     void respond(HttpTicket ticket, HttpResponse response);
-    // More of a response that is a stream. False: the client has gone, or does not keep up and was cut off.
+    // Sends more data of a streamed response. Returns false if the client has gone, or was too slow and is cut off.
     [[nodiscard]] bool stream(HttpTicket ticket, std::string_view data);
     void end_stream(HttpTicket ticket);
     bool is_waiting(HttpTicket ticket) const;
-    // The same, but asks the client, if it has hung up or looks like it: the next time tells.
+    // Like is_waiting(), but also probes a client that may have disconnected. A later call shows the result.
     [[nodiscard]] bool is_still_waiting(HttpTicket ticket) const;
 
-    // Between two turns of the loop: forgets the connections that have ended.
+    // Frees the connections that have been closed. Call between two turns of the event loop.
     void reap();
 
   private:
@@ -122,7 +122,7 @@ class HttpServer {
     std::vector<std::unique_ptr<Listener>> listeners_;
     std::unordered_map<uint64_t, std::unique_ptr<HttpConnection>> connections_;
     std::vector<std::unique_ptr<HttpConnection>> graveyard_;
-    std::vector<uint64_t> more_; // connections with further requests that have been read
+    std::vector<uint64_t> more_; // connections that may have further requests in their input buffers
     TimerEvent more_timer_;
     TimerEvent tick_;
     uint64_t last_id_ = 0;

@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::string_view kReplacement = "\xef\xbf\xbd"; // U+FFFD
 
-// Bytes of the UTF-8 sequence at the start of `text` (RFC 3629); 0 = there is none.
+// Returns the length of the UTF-8 sequence at the start of `text` (RFC 3629), or 0 if it is invalid.
 size_t sequence_length(std::string_view text) {
     const auto byte = [text](size_t i) { return i < text.size() ? static_cast<unsigned char>(text[i]) : 0U; };
     const unsigned first = byte(0);
@@ -34,7 +34,7 @@ size_t sequence_length(std::string_view text) {
     return overlong || surrogate || too_large ? 0 : length;
 }
 
-// Of the text's beginning that stands for itself in a JSON string. Looks no further than `most`, but for the end of a
+// Returns the length of the prefix of `text` that needs no JSON escaping. Stops at `most` bytes, but completes the last
 // character.
 size_t plain_length(std::string_view text, size_t most) {
     size_t length = 0;
@@ -93,7 +93,7 @@ size_t append_json_text(std::string &out, std::string_view text, size_t most) {
     return done;
 }
 
-// jansson returns null only when there is no memory, once the text is UTF-8 and the number finite.
+// Aborts on null. Given valid UTF-8 and finite numbers, jansson returns null only when it is out of memory.
 Json::Json(json_t *owned) : value_(owned) {
     if (owned == nullptr) {
         abort();
@@ -159,7 +159,7 @@ std::vector<const char *> Json::names() const {
 }
 
 std::string Json::text() const {
-    // 15 digits show every decimal fraction as it was meant.
+    // With 15 digits, decimal fractions such as 0.1 print without binary rounding errors.
     const CHandle<char, free> text(json_dumps(value_.get(), JSON_COMPACT | JSON_ENCODE_ANY | JSON_REAL_PRECISION(15)));
     if (!text) {
         abort();

@@ -1,6 +1,6 @@
-// json.h: jansson behind a value type, for building answers and reading bodies. REST API process.
+// json.h: a value type around jansson, for building responses and reading request bodies in the REST API process.
 //
-// Text comes from servers and clients too: what is not UTF-8 is shown with U+FFFD in its place, never dropped.
+// Some text comes from servers and clients. Bytes that are not valid UTF-8 are replaced with U+FFFD, never dropped.
 #pragma once
 
 #include "common/result.h"
@@ -27,26 +27,26 @@ class Json {
     Json(std::string_view text);                                    // NOLINT: implicit, so that answers read like JSON
     Json(const char *text) : Json(std::string_view(text)) {}        // NOLINT
     Json(const std::string &text) : Json(std::string_view(text)) {} // NOLINT
-    Json(double value);                                             // NOLINT; null where it is no number
+    Json(double value);                                             // NOLINT; NaN and infinity become null
     template <std::same_as<bool> Bool> Json(Bool value) : Json(json_boolean(value)) {}                       // NOLINT
     template <WholeNumber Number> Json(Number value) : Json(json_integer(static_cast<json_int_t>(value))) {} // NOLINT
     template <class T> Json(const std::optional<T> &value) : Json(value ? Json(*value) : Json()) {}          // NOLINT
 
     static Json object(std::initializer_list<std::pair<const char *, Json>> members = {});
     static Json array() { return Json(json_array()); }
-    // An object or an array; the message says where the text is wrong.
+    // Parses a JSON object or array. An error message gives the line and column.
     static Result<Json> parse(std::string_view text);
 
-    // A reference to a value that belongs to another.
+    // Wraps a value that is owned elsewhere, and adds a reference to it.
     static Json share(const json_t *value) { return Json(json_incref(const_cast<json_t *>(value))); }
 
     Json &set(const char *name, Json value);
     Json &remove(const char *name);
-    Json &add(Json value); // to an array
-    // Takes over the members of another object.
+    Json &add(Json value); // appends to an array
+    // Adds the members of another object, replacing members of the same name.
     Json &merge(const Json &other);
 
-    // Of an object's members; they last as long as the object is left alone.
+    // Returns the names of an object's members. The pointers are valid until the object is changed.
     std::vector<const char *> names() const;
 
     std::string text() const;
@@ -69,11 +69,11 @@ class Json {
     }
 };
 
-// The text itself if it is UTF-8, else with U+FFFD for what is not.
+// Returns the text with each byte that is not valid UTF-8 replaced by U+FFFD.
 std::string valid_utf8(std::string_view text);
 
-// Appends what stands between the quotes of a JSON string for the beginning of `text`: all of it, or `most` bytes and a
-// few more. How much of `text` that was; the rest may follow another time. Nothing for `most` = 0.
+// Appends the beginning of `text` to `out`, escaped for a JSON string, without quotes. Stops after about `most` bytes
+// of output, and appends nothing if `most` is 0. Returns the number of bytes of `text` consumed.
 size_t append_json_text(std::string &out, std::string_view text, size_t most);
 
 } // namespace pgbalancer

@@ -32,7 +32,7 @@ void append_escaped(std::string &text, std::string_view value) {
     }
 }
 
-// How much a header wants this media type, from 0 to 1; 0 if it does not name it.
+// Returns the weight (q, 0 to 1) that an Accept header gives this media type, or 0 if it does not name the type.
 double weight_of(std::string_view accept, std::string_view type) {
     while (!accept.empty()) {
         std::string_view item = take_until(accept, ',');
@@ -66,7 +66,7 @@ bool wants_metrics_text(std::string_view accept) {
 void MetricsText::family(std::string_view name, MetricType type, std::string_view help) {
     name_ = std::string(prefix_) + std::string(name);
     counter_ = type == MetricType::counter;
-    // OpenMetrics names a counter's family without its ending.
+    // OpenMetrics names a counter's family without `_total`.
     const std::string family = counter_ && format_ == MetricsFormat::prometheus ? name_ + "_total" : name_;
     text_.append("# HELP ").append(family).append(" ").append(help);
     text_.append("\n# TYPE ").append(family).append(" ").append(type_name(type)).append("\n");

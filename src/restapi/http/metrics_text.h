@@ -1,7 +1,7 @@
-// metrics_text.h: Prometheus' text format 0.0.4, and OpenMetrics 1.0, which differs in a few details. Pure.
+// metrics_text.h: writes Prometheus' text format 0.0.4, and OpenMetrics 1.0, which differs in a few details. Pure.
 //
-// Samples of a family follow it directly. Names are given without the endings that the formats add or want: `_total` of
-// counters is added here.
+// Write the samples of a family directly after family(). Pass names without suffixes: this class adds `_total` to
+// counters.
 #pragma once
 
 #include <concepts>
@@ -14,12 +14,12 @@
 namespace pgbalancer {
 
 enum class MetricsFormat : uint8_t { prometheus, openmetrics };
-// By an Accept header (RFC 9110, section 12.5.1): OpenMetrics if it names that, and does not like plain text better.
+// Chooses OpenMetrics if the Accept header (RFC 9110, section 12.5.1) names it and does not prefer plain text.
 MetricsFormat wanted_format(std::string_view accept);
-// Whether it asks for either of them by name, and rather than for JSON, as Prometheus does.
+// Whether the Accept header names one of the two formats and prefers it to JSON, as Prometheus does.
 bool wants_metrics_text(std::string_view accept);
 
-// bare_counter: one that had its name before there were such rules.
+// A bare_counter is a counter without the `_total` suffix, for names that are older than that convention.
 enum class MetricType : uint8_t { gauge, counter, histogram, summary, bare_counter };
 
 using MetricLabels = std::initializer_list<std::pair<std::string_view, std::string_view>>;
@@ -33,16 +33,16 @@ class MetricsText {
 
     void family(std::string_view name, MetricType type, std::string_view help);
     void sample(MetricLabels labels, double value) { sample({}, labels, value); }
-    // `ending` as of a histogram: "_bucket", "_sum", "_count".
+    // `ending` is a suffix of the name, such as a histogram's "_bucket", "_sum" or "_count".
     void sample(std::string_view ending, MetricLabels labels, double value);
 
-    // A family with a single sample without labels.
+    // Writes a family that has a single sample without labels.
     void single(std::string_view name, MetricType type, std::string_view help, double value) {
         family(name, type, help);
         sample({}, value);
     }
 
-    // Call once, at the end.
+    // Returns the complete text. Call once, at the end.
     std::string finish();
 
   private:

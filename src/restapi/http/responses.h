@@ -1,4 +1,4 @@
-// responses.h: answers in the API's own forms.
+// responses.h: builds JSON responses and errors in the native API's format.
 #pragma once
 
 #include "restapi/http/http_message.h"
@@ -10,7 +10,7 @@ inline HttpResponse json_response(const Json &body, int status = 200) {
     return {.status = status, .body = body.text() + "\n"};
 }
 
-// The one form of every error: what went wrong for a person, a word for a program, and the status again.
+// Builds the standard error body: a message for people, a code for programs, and the HTTP status.
 inline HttpResponse error_response(int status, std::string_view code, std::string_view message) {
     return json_response(Json::object({{"error", message}, {"code", code}, {"status", status}}), status);
 }

@@ -32,7 +32,7 @@ std::optional<TlsContext> remake_tls_context(const Config &config, SSL_CTX *form
         trust_authorities(context, config.rest_api_ssl_ca_cert, {}, former, errors);
         const bool required = config.rest_api_ssl_verify_client == VerifyClient::required;
         SSL_CTX_set_verify(&context, SSL_VERIFY_PEER | (required ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0), nullptr);
-        // Without it, a session could not be resumed by a client that was asked for a certificate.
+        // Without a session ID context, a client that was asked for a certificate could not resume its TLS session.
         constexpr unsigned char kIdentity[] = "pgbalancer";
         SSL_CTX_set_session_id_context(&context, kIdentity, sizeof kIdentity);
     }

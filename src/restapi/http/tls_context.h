@@ -11,12 +11,12 @@
 
 namespace pgbalancer {
 
-// TLS 1.2 or later, by rest_api_ssl_*; null when these ask for plain HTTP. Reads the files; the message of a failure
-// names the file.
+// Makes a context for TLS 1.2 or later from the rest_api_ssl_* files; null if TLS is not configured. An error message
+// names the faulty file.
 Result<TlsContext> make_tls_context(const Config &config);
 
-// For a reload: each file that cannot be used is named in `errors` and keeps what it has in `former` (null: there is
-// none). Nothing: there is no certificate at all.
+// Like make_tls_context(), for a reload. An unusable file is reported in `errors`, and its previous contents are taken
+// from `former`, which may be null. Returns nullopt if no certificate is available at all.
 std::optional<TlsContext> remake_tls_context(const Config &config, SSL_CTX *former, std::vector<std::string> &errors);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// auth/login and auth/keys: getting a token, and the API keys.
+// Handlers for auth/login, which issues tokens, and auth/keys, which manages API keys.
 #include "restapi/native/handlers.h"
 
 #include "common/clock.h"
@@ -13,7 +13,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A key made by a stranger would still be good when he is asked who he is.
+// Requires a login, because a key created without one would stay valid after rest_api_auth is turned on.
 Reply refuse_to_change_keys(const Api &api, const ApiCall &call) {
     if (api.config().rest_api_keys_file.empty()) {
         return error_response(409, "not_configured", "rest_api_keys_file is not set");
@@ -34,7 +34,7 @@ Reply post_login(Api &api, ApiCall &call) {
     if (auto problem = body.problem()) {
         return problem;
     }
-    // What else he typed could be a password, or meant for whoever reads the log.
+    // Do not log an invalid user name: it could be a password, or text meant to mislead readers of the log.
     call.detail = is_credential_name(user) ? "as " + user : "with an invalid user name";
     if (!api.authenticator().gives_tokens()) {
         return error_response(409, "not_configured", "cannot issue a token: rest_api_secret_key is not set");

@@ -1,4 +1,4 @@
-// The configuration: GET, PATCH.
+// Handlers for GET and PATCH config.
 #include "restapi/native/handlers.h"
 
 #include "config/config_loader.h"
@@ -15,7 +15,7 @@ namespace pgbalancer {
 
 namespace {
 
-// As it could stand in the file; nothing for null.
+// Converts a JSON value to the text of a configuration value. JSON null becomes nullopt.
 Result<std::optional<std::string>> text_of(const char *name, const json_t *value) {
     if (json_is_null(value)) {
         return std::optional<std::string>();
@@ -33,7 +33,7 @@ Result<std::optional<std::string>> text_of(const char *name, const json_t *value
 }
 
 struct Changes {
-    std::string lines; // as the supervisor takes them
+    std::string lines; // configuration lines for the supervisor
     std::vector<std::string> names;
 };
 
@@ -62,7 +62,7 @@ std::string joined(const std::vector<std::string> &names) {
     return text;
 }
 
-// The weights that operators have given nodes hold in place of the configured ones.
+// Returns `config` with the nodes' current weights, which operators may have changed, in place of the configured ones.
 Config with_weights_in_force(const SharedState &shared, Config config) {
     for (BackendConfig &backend : config.backends) {
         NodeSnapshot node;
@@ -76,8 +76,8 @@ Config with_weights_in_force(const SharedState &shared, Config config) {
 
 } // namespace
 
-// Values as they could stand in the file; secrets are masked where they are read. The value is the one in force: where
-// another waits for a restart, or an operator's weight has taken its place, that one stands beside it.
+// Lists the values in force, in configuration file notation; describe_parameters() masks secrets. Also shows a value
+// that waits for a restart (pending_value), or a configured weight that an operator overrode (configured_value).
 Reply get_config(Api &api, ApiCall &call) {
     const Viewer viewer = api.is_administrator(call) ? Viewer::administrator : Viewer::anybody;
     Json parameters = Json::array();
@@ -111,7 +111,7 @@ Reply get_config(Api &api, ApiCall &call) {
     return json_response(Json::object({{"parameters", std::move(parameters)}, {"total", statuses.size()}}));
 }
 
-// The supervisor checks all of it together, keeps it, and answers when it is in force in every process.
+// The supervisor validates all changes together, stores them, and answers when every process has applied them.
 Reply patch_config(Api &api, ApiCall &call) {
     BodyFields body(call.request);
     if (auto problem = body.syntax_problem()) {

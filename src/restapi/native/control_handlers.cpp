@@ -1,4 +1,4 @@
-// control/*: the service as a whole.
+// Handlers for control/*: reload, log rotation, pause, maintenance mode and shutdown.
 #include "restapi/native/handlers.h"
 
 #include "restapi/core/api.h"
@@ -34,7 +34,7 @@ Reply post_logrotate(Api &api, ApiCall &call) { return ask_plainly(api, call, Re
 
 Reply post_resume(Api &api, ApiCall &call) { return ask_plainly(api, call, RequestKind::resume); }
 
-// Answered when nothing is under way any more, or after wait_seconds.
+// Responds when no transaction is running any more, or after wait_seconds.
 Reply post_pause(Api &api, ApiCall &call) {
     constexpr int kWait = 5;
     BodyFields body(call.request);

@@ -1,4 +1,4 @@
-// done_reply.h: the answer when the supervisor has done what was asked, and says so in a sentence.
+// done_reply.h: the standard success response, which carries the supervisor's message.
 #pragma once
 
 #include "restapi/core/supervisor_requests.h"

@@ -9,7 +9,7 @@
 
 namespace pgbalancer {
 
-// From now on, or after the event that the client has seen last.
+// Streams the events after the one that the Last-Event-ID header names, or else the events from now on.
 Reply get_events(Api &api, ApiCall &call) {
     uint64_t last_seen = api.shared().last_event();
     if (const std::string *text = call.request.header("last-event-id")) {
@@ -22,7 +22,7 @@ Reply get_events(Api &api, ApiCall &call) {
     if (call.request.method == HttpMethod::get && !api.events().add(call, last_seen)) {
         return error_response(503, "too_many_listeners", "too many clients are listening to events");
     }
-    // The id alone is no event, but who loses the connection before the first one knows from where to go on.
+    // Send the current ID without an event, so a client that is disconnected before the first event can resume.
     last_seen = std::min(last_seen, api.shared().last_event());
     return HttpResponse{.content_type = "text/event-stream",
                         .body = "retry: 1000\nid: " + std::to_string(last_seen) + "\n\n",

@@ -10,7 +10,7 @@
 
 namespace pgbalancer {
 
-// Oldest first, as far back as anything is kept.
+// Lists all events that are still kept, oldest first.
 Reply get_failover_history(Api &api, ApiCall &) {
     const SharedState &shared = api.shared();
     Json events = Json::array();

@@ -1,4 +1,4 @@
-// GET failover/forecast: who would take the place of a primary that is lost now, and what its loss would cost.
+// GET failover/forecast: which standby would be promoted if the primary failed now, and what the failure would cost.
 #include "restapi/native/handlers.h"
 
 #include "cluster/forecast.h"
@@ -16,11 +16,11 @@ namespace {
 
 double in_seconds(std::chrono::milliseconds time) { return static_cast<double>(time.count()) / 1000; }
 
-// Whose connections to the primary would break.
+// The transactions and sessions that would fail if the connections to the primary broke.
 struct Affected {
     uint64_t transactions = 0;
-    uint64_t sessions = 0;                                            // that end
-    std::map<std::pair<std::string, std::string>, uint64_t> by_cause; // application and what ties them to their server
+    uint64_t sessions = 0;                                            // pinned sessions, which would end
+    std::map<std::pair<std::string, std::string>, uint64_t> by_cause; // by application and reason for pinning
 };
 
 Affected find_affected(const SharedState &shared, int primary) {

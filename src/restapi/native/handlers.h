@@ -1,5 +1,5 @@
-// handlers.h: the handlers that the table in native_face.cpp names, by the file they are in. Each reads shared memory
-// and answers at once, or asks the supervisor and answers later.
+// handlers.h: the handlers of the route table in native_face.cpp, grouped by source file. Each handler reads shared
+// memory and answers at once, or asks the supervisor and answers later.
 #pragma once
 
 #include "restapi/core/api_call.h"

@@ -1,4 +1,4 @@
-// GET health and what is below it: for people, for load balancers and for Kubernetes.
+// Handlers for GET health and health/*, used by people, load balancers and Kubernetes.
 #include "restapi/native/handlers.h"
 
 #include "cluster/conditions.h"
@@ -34,7 +34,7 @@ bool is_usable_standby(const NodeReport &node) {
 
 bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
 
-// What the supervisor has found wrong with this instance, or with the supervisor itself.
+// Returns the problems that the supervisor has found in this pgbalancer, including a supervisor that does not respond.
 std::vector<std::string> own_problems(const SharedState &shared) {
     constexpr int64_t kSupervisorSilenceUs = 5'000'000;
     const SupervisionShm &supervision = shared.supervision();
@@ -57,7 +57,7 @@ std::vector<std::string> own_problems(const SharedState &shared) {
 
 struct HealthReport {
     std::string_view status;
-    std::string reason; // empty = "ok"
+    std::string reason; // empty if the status is "ok"
 };
 
 HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
@@ -85,7 +85,7 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
         if (node.seen.is_full && snapshot.status == NodeStatus::up) {
             add("node " + std::to_string(snapshot.id) + " refuses logins because it has too many connections");
         }
-        // For anybody who asks, so nothing that a server has said of users.
+        // This route needs no login, so omit the servers' error messages, which name users.
         if (const std::string remark = login_remark(node.logins, false);
             !remark.empty() && !is_taken_out(node.snapshot.status)) {
             add("node " + std::to_string(snapshot.id) + ": " + remark);

@@ -1,4 +1,4 @@
-// GET /metrics: everything that is counted, summed up over the workers at the moment of the scrape.
+// GET /metrics: all counters and gauges, summed over the workers at the time of the scrape.
 #include "restapi/native/handlers.h"
 
 #include "cluster/forecast.h"
@@ -20,7 +20,7 @@ namespace {
 
 using enum MetricType;
 
-// A node and the labels every sample about it has.
+// A node, with the label values that all its samples carry.
 struct LabelledNode {
     const NodeReport *view;
     std::string id;
@@ -32,7 +32,7 @@ std::string seconds_text(uint32_t ms) {
     return text.substr(0, std::max(text.find_last_not_of('0'), text.find('.') + 1) + 1);
 }
 
-// Of the workers where it is not 0.
+// Returns the smallest nonzero value of a counter among the workers, or 0 if there is none.
 uint64_t least_of(const SharedState &shared, CounterShm WorkerCountersShm::*counter) {
     uint64_t least = 0;
     for (int i = 0; i < shared.worker_count(); i++) {
@@ -111,7 +111,7 @@ class ClusterMetrics {
         }
         per_node("backend_queries", counter, "Statements sent to a node",
                  [](const NodeReport &node) { return node.totals.queries(); });
-        // What is not known has no sample.
+        // A node whose lag is unknown has no sample.
         text_.family("backend_replication_lag_bytes", gauge, "How far a node's replay is behind the primary");
         for (const LabelledNode &node : labelled_) {
             if (node.view->lag_bytes) {
@@ -152,7 +152,7 @@ class ClusterMetrics {
         text_.single("maintenance", gauge,
                      "Whether maintenance mode is on, which disables automatic failover (1=yes, 0=no)",
                      shared_.in_maintenance() ? 1 : 0);
-        // What was not tried, or is not needed, has no sample.
+        // A login that was not tried, or is not needed, has no sample.
         text_.family("backend_login_ok", gauge, "Whether this login works on a node and has the required privileges");
         for (const LabelledNode &node : labelled_) {
             for (const LoginPurpose purpose : kLoginPurposes) {
@@ -165,7 +165,7 @@ class ClusterMetrics {
         }
     }
 
-    // What operators and failovers have done.
+    // Writes the counts of detaches, attaches, changes of the primary, and worker restarts.
     void write_operations() {
         per_node("backend_detach", counter, "Times that a node was detached on request",
                  [](const NodeReport &node) { return node.detaches; });
@@ -178,14 +178,14 @@ class ClusterMetrics {
                      static_cast<double>(shared_.operations_succeeded(OperationKind::switchover)));
         uint64_t restarts = 0;
         for (int i = 0; i < shared_.worker_count(); i++) {
-            // The first one of each is no restart.
+            // A worker's first start is not a restart.
             restarts += std::max(shared_.worker(i).generation.load(std::memory_order_relaxed), 1U) - 1;
         }
         text_.single("worker_restarts", counter, "Workers that exited and were replaced",
                      static_cast<double>(restarts));
     }
 
-    // The other pgbalancers.
+    // Writes the watchdog state of this pgbalancer and of its peers.
     void write_watchdog() {
         const WatchdogReport watchdog = read_watchdog(shared_, config_.use_watchdog);
         text_.single("watchdog_state", gauge,
@@ -252,7 +252,7 @@ class ClusterMetrics {
         text_.family("tls_handshakes", counter, "TLS handshakes with clients, by result");
         text_.sample({{"result", "success"}}, sum(&WorkerCountersShm::tls_handshakes));
         text_.sample({{"result", "failure"}}, sum(&WorkerCountersShm::tls_failures));
-        // Of the worker with the oldest one; there is no sample without a certificate.
+        // Report the earliest expiry among the workers. There is no sample without a certificate.
         text_.family("tls_certificate_expires_seconds", gauge,
                      "Expiry time of the certificate presented to clients, in seconds since the Unix epoch");
         if (const uint64_t expires = least_of(shared_, &WorkerCountersShm::certificate_expires); expires != 0) {

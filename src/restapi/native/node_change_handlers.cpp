@@ -1,5 +1,5 @@
-// What operators do with nodes: weight, detach, attach, promote, recovery, restart. Asked of the supervisor, and
-// answered when it is in force, or, of what takes long, when it has begun.
+// Handlers that change nodes: weight, detach, attach, promote, recovery, restart. They ask the supervisor, and respond
+// when the change is in force or, for a long operation, when it has begun.
 #include "restapi/native/handlers.h"
 
 #include "common/number_text.h"
@@ -18,18 +18,18 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr double kMostWeight = 1000000; // as backend_weightN
+constexpr double kMostWeight = 1000000; // the same limit as for backend_weightN
 constexpr int kLongestDrain = 7 * 86400;
 constexpr int kLongestWait = 3600;
 
-// ?wait=SECONDS; 0 when it is not there, nothing when it is no such number.
+// Parses ?wait=SECONDS. Returns 0 if the parameter is absent, and nullopt if it is invalid.
 std::optional<std::chrono::seconds> wait_of(const HttpRequest &request) {
     const auto seconds = parse_number<int>(request.parameter("wait").value_or("0"));
     return seconds && *seconds >= 0 && *seconds <= kLongestWait ? std::optional(std::chrono::seconds(*seconds))
                                                                 : std::nullopt;
 }
 
-// What is asked for the node that the path names, with the fields that `take` finds in the body; or what is wrong.
+// Builds the supervisor request for the node in the path; `take` reads the body's fields. Or returns an error response.
 template <class Take>
 Result<RequestBody, HttpResponse> read_request(const Api &api, ApiCall &call, RequestKind kind, const Take &take) {
     const std::optional<int> index = find_node(api.shared(), call.arguments[0]);
@@ -82,7 +82,7 @@ Reply change_node(Api &api, ApiCall &call, const RequestBody &request) {
         });
 }
 
-// The answer to what begins an operation: at once, or with its outcome; or that it will begin later.
+// Starts or schedules an operation. Responds when it has begun or, with ?wait, when it has ended.
 Reply begin_operation(Api &api, ApiCall &call, const RequestBody &request, std::string message) {
     const auto wait = wait_of(call.request);
     if (!wait) {

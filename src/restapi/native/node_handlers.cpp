@@ -1,4 +1,4 @@
-// The nodes: GET.
+// Handlers for GET nodes and GET nodes/:id.
 #include "restapi/native/handlers.h"
 
 #include "common/clock.h"
@@ -30,7 +30,7 @@ Reply get_node(Api &api, ApiCall &call) {
     }
     const std::vector<NodeReport> nodes = read_nodes(api.shared());
     const auto found = std::ranges::find(nodes, *index, &NodeReport::index);
-    if (found == nodes.end()) { // removed just now
+    if (found == nodes.end()) { // the node was removed after find_node()
         return unknown_node(call.arguments[0]);
     }
     const NodeReport &node = *found;

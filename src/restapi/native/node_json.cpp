@@ -11,12 +11,12 @@ namespace pgbalancer {
 
 namespace {
 
-// In the words of the API: whoever asks wants to know whether the node is used. `state` has the exact word.
+// Reports "connecting" and "starting" as "down", since such a node is not in use. The `state` field has the exact word.
 std::string_view public_status(NodeStatus status) {
     return status == NodeStatus::connecting || status == NodeStatus::starting ? "down" : name_of(status);
 }
 
-// Why it is not used, or what is the matter with it all the same.
+// Returns why the node is not in use, and any problems it has even while in use.
 std::string remark_on(const Api &api, const NodeReport &node) {
     const NodeSnapshot &snapshot = node.snapshot;
     const bool is_at_fault = !snapshot.is_used() || snapshot.refuses_logins;

@@ -1,4 +1,4 @@
-// node_json.h: a node as every answer shows it, and how paths name one.
+// node_json.h: the JSON form of a node that all responses use, and the lookup of a node named in a path.
 #pragma once
 
 #include "restapi/core/cluster_view.h"
@@ -16,7 +16,7 @@ class Api;
 
 Json node_json(Api &api, const NodeReport &node);
 
-// The index of the node that a path names by its number, N of backend_*N.
+// Returns the index of the node whose number (N of backend_*N) is `name`, or nullopt if there is none.
 std::optional<int> find_node(const SharedState &shared, std::string_view name);
 HttpResponse unknown_node(std::string_view name);
 

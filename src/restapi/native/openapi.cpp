@@ -21,7 +21,7 @@ template <class Use> void for_each_word(std::string_view words, const Use &use) 
     }
 }
 
-// "/api/v1/nodes/:id" is "/api/v1/nodes/{id}" there.
+// Converts "/api/v1/nodes/:id" to OpenAPI's "/api/v1/nodes/{id}", and adds each placeholder to `parameters`.
 std::string path_template(std::string_view pattern, Json &parameters) {
     std::string path;
     while (!pattern.empty()) {
@@ -43,7 +43,7 @@ Json schema_named(std::string_view name) {
     return Json::object({{"$ref", "#/components/schemas/" + std::string(name)}});
 }
 
-// `types` are separated by blanks; "*/*" is any.
+// `types` are media types separated by blanks; "*/*" means any type.
 Json content(std::string_view types, const Json &schema) {
     Json media = Json::object();
     for_each_word(types, [&](std::string_view type) {
@@ -60,19 +60,19 @@ Json describe_answers(const ApiRoute &route) {
                                                    : content(route.answer, Json::object({{"type", "string"}}))}})}});
     const auto add_error = [&](std::string_view status) {
         const std::string name(status);
-        // The health of everything has one form, whatever it is.
+        // GET health uses the Health schema for status 503, too.
         const std::string_view schema = route.answer == "Health" && status == "503" ? "Health" : "Error";
         answers.set(name.c_str(), Json::object({{"description", status_text(std::stoi(name))},
                                                 {"content", content("application/json", schema_named(schema))}}));
     };
     for_each_word(route.errors, add_error);
-    add_error("403"); // rest_api_allowlist
+    add_error("403"); // rest_api_allowlist can refuse any route
     if (!route.body.empty()) {
         for_each_word("400 413 415", add_error);
     }
     if (route.access != Access::anyone) {
         add_error("401");
-        add_error("421"); // stranger_policy.h
+        add_error("421"); // see is_misdirected() in stranger_policy.h
     }
     if (!native_face().is_probe(route.pattern)) {
         add_error("429");
@@ -104,7 +104,7 @@ Json describe_schemas() {
     const StaticFile *file = find_static_file("openapi-schemas.json");
     auto parsed = file == nullptr ? Result<Json>(Error{}) : Json::parse(file->content);
     if (!parsed) {
-        abort(); // it is part of the program, and a test reads it
+        abort(); // cannot happen: the file is compiled in, and a test parses it
     }
     return std::move(*parsed);
 }

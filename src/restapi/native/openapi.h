@@ -1,4 +1,4 @@
-// openapi.h: the API as OpenAPI 3.1 describes it: paths from the table of routes, schemas from
+// openapi.h: the OpenAPI 3.1 description of the API: paths from the route table, schemas from
 // static/openapi-schemas.json.
 #pragma once
 

@@ -1,4 +1,4 @@
-// pool/*: the server connections.
+// Handlers for pool/*, which list and replace server connections.
 #include "restapi/native/handlers.h"
 
 #include "restapi/core/api.h"
@@ -38,7 +38,7 @@ Json connection_json(const SharedState &shared, const Connection &connection) {
          {"client_user", lent ? Json(info.client_user.view()) : Json()}});
 }
 
-// The first fields describe the server connection that was used last; they are null where there is none.
+// Describes one worker. "database" to "backend_id" show its most recently used server connection, or are null.
 Json process_json(const SharedState &shared, int index, bool &active) {
     const WorkerShm &worker = shared.worker(index);
     Json pools = Json::array();
@@ -76,7 +76,7 @@ Reply get_pool_processes(Api &api, ApiCall &) {
     int active = 0;
     for (int i = 0; i < shared.worker_count(); i++) {
         if (shared.worker(i).pid.load(std::memory_order_relaxed) == 0) {
-            continue; // has ended, and its successor is not there yet
+            continue; // the worker has exited and has not been replaced yet
         }
         bool is_active = false;
         processes.add(process_json(shared, i, is_active));

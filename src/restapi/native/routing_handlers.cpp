@@ -1,4 +1,4 @@
-// routing/*: why reads stay on the primary.
+// Handler for routing/tables, which lists the tables that keep reads on the primary.
 #include "restapi/native/handlers.h"
 
 #include "common/number_text.h"

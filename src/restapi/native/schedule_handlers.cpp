@@ -1,4 +1,4 @@
-// schedules: switchovers and restarts that are to happen at a certain time. They are asked for as any other, with `at`.
+// Handlers that list and delete scheduled switchovers and restarts. The usual requests create them when given `at`.
 #include "restapi/native/handlers.h"
 
 #include "common/number_text.h"

@@ -1,4 +1,4 @@
-// auth/users: who may log in to the API.
+// Handlers for auth/users, which manage the users who may log in to the API.
 #include "restapi/native/handlers.h"
 
 #include "restapi/core/api.h"
@@ -13,7 +13,7 @@ namespace {
 
 using UserChange = Authenticator::UserChange;
 
-// One whom a stranger has made would still be there when strangers are asked who they are.
+// Requires a login, because a user created without one would still exist after rest_api_auth is turned on.
 Reply refuse_to_change_users(const Api &api, const ApiCall &call) {
     if (api.config().rest_api_users_file.empty()) {
         return error_response(409, "not_configured", "rest_api_users_file is not set");

@@ -1,4 +1,4 @@
-// watchdog: the pgbalancers that agree, who leads them, and what an operator can change about that.
+// Handlers for watchdog/*: show the pgbalancers and their leader, transfer the leadership, and remove a peer.
 #include "restapi/native/handlers.h"
 
 #include "common/number_text.h"

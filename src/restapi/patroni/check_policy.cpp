@@ -23,7 +23,7 @@ bool serves_reads(const ClusterMember &member, const HttpRequest &request) {
            (!state || *state == replication_state_of(member));
 }
 
-// Each tag_NAME=VALUE that the query has.
+// Whether the member has every tag that the query names as tag_NAME=VALUE.
 bool has_tags(const ClusterMember &member, const HttpRequest &request) {
     constexpr std::string_view kPrefix = "tag_";
     for (const auto &[name, value] : request.parameters()) {
@@ -60,7 +60,7 @@ bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &r
         default: return false;
         }
     };
-    // Whoever leads does so whatever tags he has.
+    // The primary and leader checks ignore tags.
     return check == MemberCheck::primary || check == MemberCheck::leader ? member.leads
                                                                          : fits() && has_tags(member, request);
 }

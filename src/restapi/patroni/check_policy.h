@@ -1,7 +1,7 @@
-// check_policy.h: which health check says yes of which member. Pure.
+// check_policy.h: decides whether a member passes each of Patroni's health checks. Pure.
 //
-// Load balancers and probes read the status alone, so it must be right for the statement that follows: a yes means that
-// pgbalancer would send one there, too.
+// Load balancers and probes read only the HTTP status, and then send statements to the member. So a check passes only
+// if pgbalancer itself would send such a statement there.
 #pragma once
 
 #include "restapi/http/http_message.h"
@@ -16,7 +16,7 @@ namespace pgbalancer {
 enum class MemberCheck : uint8_t {
     primary,
     leader,
-    standby_leader, // of a cluster that follows another one: there is none
+    standby_leader, // leader of a standby cluster; this check never passes
     replica,
     read_only,
     synchronous,
@@ -26,7 +26,7 @@ enum class MemberCheck : uint8_t {
     asynchronous,
     health,
 };
-// By their paths.
+// The health checks by URL path.
 inline constexpr std::pair<std::string_view, MemberCheck> kMemberChecks[] = {
     {"/", MemberCheck::primary},
     {"/primary", MemberCheck::primary},
@@ -50,11 +50,11 @@ inline constexpr std::pair<std::string_view, MemberCheck> kMemberChecks[] = {
 };
 std::optional<MemberCheck> check_named(std::string_view path);
 
-// With what the query asks for beyond it: lag, replication_state, tag_NAME. What cannot be honoured is a no.
+// Also applies the query's conditions: lag, replication_state, tag_NAME. An invalid condition fails the check.
 bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &request);
 
-// /readiness: it can be used, and is not further behind than `lag` says, in what it shows or, with mode=write, in what
-// it has.
+// The /readiness check: the member is the leader, or a usable replica within the `lag` parameter. The replay lag
+// counts, or with mode=write the receive lag.
 bool is_ready(const ClusterMember &member, const HttpRequest &request);
 
 } // namespace pgbalancer

@@ -19,7 +19,7 @@ constexpr size_t kMostBytesKept = 1 << 20;
 
 std::string path_of(const Config &config) { return config.work_dir + "/pgbalancer.patroni.json"; }
 
-// A number, or a text as Patroni reads it, in the parameter's own unit.
+// Reads a JSON integer, or a string in Patroni's notation, as a number in the parameter's unit.
 std::optional<uint64_t> number_in(const json_t *value, std::optional<uint64_t> (*parse)(std::string_view)) {
     if (json_is_integer(value) && json_integer_value(value) >= 0) {
         return static_cast<uint64_t>(json_integer_value(value));
@@ -35,10 +35,10 @@ std::optional<uint64_t> parse_whole_seconds(std::string_view text) {
     return seconds ? std::optional<uint64_t>(*seconds) : std::nullopt;
 }
 
-// A key of the document that is a parameter of pgbalancer. One that nobody has written there is shown where it is not
-// the default.
+// A key of the document that maps to a parameter of pgbalancer. If the document lacks the key, the key is shown only
+// when the parameter differs from its default.
 struct Counterpart {
-    std::array<const char *, 2> keys; // as it is called now, and was before
+    std::array<const char *, 2> keys; // the key's current name and its former name
     const char *parameter;
     std::optional<uint64_t> (*parse)(std::string_view);
     uint64_t (*in_force)(const Config &config);
@@ -47,7 +47,7 @@ struct Counterpart {
 };
 
 constexpr Counterpart kCounterparts[] = {
-    // 0 allows no lag at all there, and any here; no record is as short as a byte.
+    // 0 allows no lag in Patroni, but any lag in pgbalancer. Use 1 instead: every WAL record is longer than a byte.
     {{"maximum_lag_on_failover", "maximum_lag_on_failover"},
      "failover_require_lag_below",
      parse_bytes,
@@ -73,7 +73,7 @@ const json_t *member_of(const Json &document, const Counterpart &counterpart) {
 
 bool is_paused(const Json &document) { return BodyReader(document).flag("pause"); }
 
-// The document has no fixed keys, so the end of a key says what its value is.
+// Whether to mask the key's value. The document has no fixed keys, so secrets and commands are recognized by suffix.
 bool is_hidden_key(std::string_view key, Viewer viewer) {
     constexpr std::array<std::string_view, 7> kSecrets{"password", "passwd",     "passphrase", "secret",
                                                        "token",    "secret_key", "access_key"};
@@ -83,7 +83,7 @@ bool is_hidden_key(std::string_view key, Viewer viewer) {
            (viewer != Viewer::administrator && std::ranges::any_of(kCommands, ends_key));
 }
 
-// `hidden`: the value lies below a key that hides it.
+// `hidden` is true if the value is nested under a key that must be masked.
 Json masked_value(const json_t *value, bool hidden, Viewer viewer) {
     if (json_is_object(value)) {
         Json result = Json::object();
@@ -105,7 +105,7 @@ Json masked_value(const json_t *value, bool hidden, Viewer viewer) {
     return is_secret ? Json(kMask) : Json::share(value);
 }
 
-// `kept`: what the stored document has in the same place, or null.
+// `kept` is the value at the same place in the stored document, or null.
 Json unmasked_value(const json_t *value, const json_t *kept) {
     if (json_is_object(value)) {
         Json result = Json::object();
@@ -118,7 +118,7 @@ Json unmasked_value(const json_t *value, const json_t *kept) {
     if (!json_is_array(value)) {
         return Json::share(is_mask(value) && kept != nullptr ? kept : value);
     }
-    // Lines may have been added to a list such as pg_hba, so its masks take the lines with passwords in order.
+    // A list such as pg_hba may have gained lines, so match its masks to the stored lines with passwords in order.
     std::vector<const json_t *> with_password;
     for (size_t i = json_array_size(kept); i > 0; i--) {
         const json_t *line = json_array_get(kept, i - 1);
@@ -168,7 +168,7 @@ Status save_dynamic_config(const Config &config, const Json &document) {
 }
 
 Json patched(const Json &document, const Json &patch) {
-    Json result = Json::object().merge(document); // what is in it is never changed, only replaced
+    Json result = Json::object().merge(document); // a shallow copy is safe: members are replaced, never modified
     for (const char *name : patch.names()) {
         const Json value = Json::share(json_object_get(patch.raw(), name));
         if (json_is_null(value.raw())) {
@@ -188,7 +188,7 @@ Json with_values_in_force(const Json &document, const Config &config, bool in_ma
     for (const Counterpart &counterpart : kCounterparts) {
         const auto meant = number_in(member_of(document, counterpart), counterpart.parse);
         if (meant && counterpart.to_parameter(*meant) == counterpart.in_force(config)) {
-            continue; // as it was written
+            continue; // the stored value matches, so keep its notation
         }
         for (const char *key : counterpart.keys) {
             result.remove(key);

@@ -1,8 +1,8 @@
-// dynamic_config.h: the one document that Patroni keeps for all members, for those who go on using it.
+// dynamic_config.h: Patroni's dynamic configuration, one JSON document for all members, kept for tools that use it.
 //
-// Some of its keys are parameters of pgbalancer, or its maintenance: these are shown as they are in force, whoever has
-// set them. The others are kept and given back. The document is a file of its own in work_dir, read and written when it
-// is asked for.
+// Some keys map to pgbalancer's parameters or its maintenance mode; these show the values in force, however they were
+// set. All other keys are only stored and returned. The document is a file in work_dir, which is read or written for
+// each request.
 #pragma once
 
 #include "common/result.h"
@@ -15,29 +15,29 @@
 
 namespace pgbalancer {
 
-// What was kept; where there is nothing yet, what scripts count on that read Patroni's.
+// Returns the stored document. If there is none yet, returns the defaults that scripts for Patroni expect.
 Result<Json> load_dynamic_config(const Config &config);
 Status save_dynamic_config(const Config &config, const Json &document);
 
 // ---- Pure ----
 
-// Whatever is null in the patch goes; objects are patched in turn, everything else is replaced.
+// Applies a patch: null removes a key, objects are patched recursively, and any other value replaces the old one.
 Json patched(const Json &document, const Json &patch);
 
-// With what is in force in place of what was kept.
+// Returns the document with the values in force in place of the stored ones.
 Json with_values_in_force(const Json &document, const Config &config, bool in_maintenance);
 
-// As a caller is shown it: with a mask in place of passwords, and of commands unless the caller is an administrator.
+// Returns the document with passwords masked. Commands are also masked unless the viewer is an administrator.
 Json with_masks(const Json &document, Viewer viewer);
-// A client that reads the document and writes it back sends masks. They stand for what `kept` has in their place.
+// Replaces masks with the values in `kept`. A client that reads the document and writes it back sends masks.
 Json without_masks(const Json &document, const Json &kept);
 
-// What the supervisor must be asked for so that this document is in force.
+// The changes that the supervisor must make to put a document into force.
 struct DynamicChanges {
-    std::string lines; // of the configuration; empty: none changes
+    std::string lines; // configuration lines; empty if no parameter changes
     std::optional<bool> maintenance;
 };
-// Error: a value that cannot be.
+// Returns an error if the document has an invalid value.
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance);
 
 } // namespace pgbalancer

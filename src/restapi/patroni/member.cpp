@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Who waits for whom is said by the primary, to who may know; else that commits wait for somebody like it.
+// Uses the primary's sync_state, which only privileged users see. Without it, falls back on is_synchronous().
 SyncRole sync_role(const SharedState &shared, const ClusterMember &member) {
     const std::string_view state = member.position.replication_sync_state.view();
     if (state == "sync" || (state.empty() && shared.is_synchronous(member.index))) {
@@ -25,7 +25,7 @@ void find_lag(const SharedState &shared, ClusterMember &member) {
         return;
     }
     const auto behind = [end](uint64_t lsn) { return end > lsn ? end - lsn : 0; };
-    // A level standby may have the beginning of a record left, whose end the primary has not flushed.
+    // A standby that has caught up has no lag, even if it holds the start of a record whose end is not flushed yet.
     const bool level = position.timeline != 0 && position.delay_us == 0 && position.received_lsn == end;
     member.replay_lag = level ? 0 : behind(position.lsn);
     member.receive_lag = behind(std::max(position.lsn, position.received_lsn));
@@ -35,19 +35,19 @@ ClusterMember member_at(const Api &api, int index, const std::vector<std::string
     const SharedState &shared = api.shared();
     ClusterMember member;
     member.index = index;
-    // In this order: while another node takes its place, or may have taken it, or it is restarted, nobody leads, and of
-    // two that are looked at one after the other never both do.
+    // Read the hold before the primary. No member leads while the primary is being replaced or restarted, or may have
+    // been replaced. In this order, two members that are read one after the other never both lead.
     const bool held = (shared.hold() & (kHoldsToStop | kHoldFailover | kHoldIsolated)) != 0;
     member.leads = !held && shared.primary_node() == index;
     (void)shared.read_node(index, member.snapshot);
     (void)shared.read_observation(index, member.seen);
-    NodePosition position; // g++ 12 takes its first member for the whole where it is part of something
+    NodePosition position; // a local copy: g++ 12 mistakes a nested NodePosition for its first member
     (void)shared.read_position(index, position);
     member.position = position;
     (void)shared.read_details(index, member.details);
     member.leads = member.leads && member.snapshot.is_used();
     const auto place = static_cast<size_t>(index);
-    // One that was just added may not be in this process's configuration yet.
+    // A node that was just added may not be in this process's configuration yet.
     member.name = place < names.size() && !names[place].empty()
                       ? names[place]
                       : std::string(member.snapshot.hostname.view()) + ":" + std::to_string(member.snapshot.port);
@@ -142,7 +142,7 @@ std::string_view state_of(const Api &api, const ClusterMember &member) {
     switch (member.snapshot.status) {
     case NodeStatus::starting: return "starting";
     case NodeStatus::connecting: return "unknown";
-    default: return "stopped"; // or out of reach
+    default: return "stopped"; // or unreachable
     }
 }
 

@@ -1,5 +1,5 @@
-// member.h: a node as Patroni's tools know it: a member of a cluster, with a name of its own. REST API process; reads
-// shared memory only.
+// member.h: a node as Patroni's tools see it: a named member of a cluster. Runs in the REST API process, and only reads
+// shared memory.
 #pragma once
 
 #include "config/config.h"
@@ -14,44 +14,44 @@ namespace pgbalancer {
 
 class Api;
 
-// Whether commits on the primary wait for it.
+// Whether commits on the primary wait for a standby: no, as a synchronous standby, or as one of a quorum.
 enum class SyncRole : uint8_t { none, sync, quorum };
 
 struct ClusterMember {
-    int index = -1; // in the node table; -1: there is no such node
+    int index = -1; // index in the node table; -1 if there is no such node
     std::string name;
     NodeSnapshot snapshot;
     NodeObservation seen;
     NodePosition position;
     NodeDetails details;
     NodeTags tags;
-    bool leads = false;       // it takes writes
-    bool is_balanced = false; // reads may go there
+    bool leads = false;       // the member is the primary and accepts writes
+    bool is_balanced = false; // the member may receive reads
     SyncRole sync = SyncRole::none;
-    std::optional<uint64_t> replay_lag; // bytes behind the primary, or behind what is known of the last one
+    std::optional<uint64_t> replay_lag; // bytes behind the primary, or behind its last known position
     std::optional<uint64_t> receive_lag;
 
     bool is_replica() const {
         return !leads && snapshot.is_used() && snapshot.role == NodeRole::standby && !snapshot.unconfirmed;
     }
-    // Answers; what it is used for is another question.
+    // Whether the server responds, even if pgbalancer does not use it.
     bool is_running() const;
     bool is_standby() const { return is_running() && !leads && seen.in_recovery; }
 };
 
-// By their places in the node table: backend_application_nameN; where two have the same, host:port, and where these are
-// the same, too, with N behind it. Pure.
+// Returns the members' names by index in the node table. A name is backend_application_nameN. Duplicates become
+// host:port, and remaining duplicates get "-N" appended. Pure.
 std::vector<std::string> member_names(const Config &config);
 
-// N of backend_*N.
+// `id` is the N of backend_*N.
 ClusterMember read_member(const Api &api, int id);
-// All there are, in the order of their names.
+// Returns all members, sorted by name.
 std::vector<ClusterMember> read_members(const Api &api);
 std::optional<ClusterMember> find_member(const Api &api, std::string_view name);
 
 // "running", "starting", "restarting", "creating replica", "stopped" or "unknown".
 std::string_view state_of(const Api &api, const ClusterMember &member);
-// "streaming", "in archive recovery" or nothing.
+// Returns "streaming", "in archive recovery" or an empty string.
 std::string_view replication_state_of(const ClusterMember &member);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// The cluster as a whole: its members, and how it came to its present timeline.
+// Handlers of the Patroni face for the whole cluster: its members and its timeline history.
 #include "restapi/patroni/patroni_handlers.h"
 
 #include "restapi/core/api.h"
@@ -29,7 +29,7 @@ std::string_view role_of(const ClusterMember &member) {
     return "replica";
 }
 
-// A number, or "unknown".
+// Sets a lag and a WAL position in `json`. An unknown value is written as "unknown".
 void add_lag(Json &json, const char *lag_name, const char *lsn_name, const std::optional<uint64_t> &lag, uint64_t lsn) {
     json.set(lag_name, lag ? Json(*lag) : Json("unknown"));
     json.set(lsn_name, lsn != 0 ? Json(lsn_text(lsn)) : Json("unknown"));
@@ -73,7 +73,7 @@ struct PastSuccession {
     int node;
 };
 
-// Who took over from another, as far as that is remembered. The first primary that was found is nobody's successor.
+// Returns the changes of the primary in the event history. Finding the first primary does not count as a change.
 std::vector<PastSuccession> read_successions(const Api &api) {
     std::vector<PastSuccession> found;
     int primary = -1;
@@ -109,14 +109,14 @@ Reply get_patroni_cluster(Api &api, ApiCall &call) {
     return json_response(cluster);
 }
 
-// [timeline, position, reason, time, member]: how each one ended, and when and where the next was made.
+// Lists [timeline, position, reason, time, member]: how each timeline ended, and when and where the next one began.
 Reply get_patroni_history(Api &api, ApiCall &) {
     TimelineHistory history;
     (void)api.shared().read_timelines(history);
     const std::vector<ClusterMember> members = read_members(api);
     Json lines = Json::array();
-    // Servers tell the time in whole seconds, in which there may have been two changes: each is for one line. The file
-    // whose time they tell may be written last.
+    // Match each change of the primary to at most one timeline. Servers report the time in whole seconds, so two
+    // changes may share a time. That time belongs to a file that may be written after the change.
     constexpr int64_t kSoonUs = 60000000;
     constexpr int64_t kBeforeUs = 5000000;
     const std::vector<PastSuccession> successions = read_successions(api);
@@ -142,7 +142,7 @@ Reply get_patroni_history(Api &api, ApiCall &) {
     return json_response(lines);
 }
 
-// Patroni has it for the time when nobody can say who leads. There is no such time here: whoever answers knows.
+// Patroni's failsafe mode is for times when the leader cannot be determined. pgbalancer does not need that mode.
 Reply get_patroni_failsafe(Api &, ApiCall &call) {
     return call.face->refuse(502, "no_failsafe_mode", "failsafe_mode is not enabled");
 }

@@ -1,4 +1,4 @@
-// The dynamic configuration: one document for all members.
+// Handlers of the Patroni face for /config, the dynamic configuration that all members share.
 #include "restapi/patroni/patroni_handlers.h"
 
 #include "common/log.h"
@@ -16,11 +16,11 @@ Json document_in_force(const Api &api, const Json &document) {
     return with_values_in_force(document, api.config(), api.shared().in_maintenance());
 }
 
-// What is asked for: a patch of the document, or another one.
+// A requested change: a patch of the document, or a replacement.
 struct Change {
     Json json;
     bool is_patch;
-    Viewer viewer; // of the answer
+    Viewer viewer; // decides which values the response masks
 };
 
 Viewer viewer_of(Api &api, ApiCall &call) {
@@ -35,7 +35,7 @@ Result<Json> document_with(const Api &api, const Change &change) {
     return kept ? without_masks(patched(document_in_force(api, *kept), change.json), *kept) : kept;
 }
 
-// Last of all, so that nothing is kept that was refused. Somebody else may have changed the document meanwhile.
+// Stores the document. Runs last, so a refused change is never stored. Rereads the file, which may have changed.
 HttpResponse keep(const Api &api, const Change &change) {
     const auto document = document_with(api, change);
     const Status saved = document ? save_dynamic_config(api.config(), *document) : Status(document.error());
@@ -57,7 +57,7 @@ Reply turn_maintenance(Api &api, ApiCall &call, const Change &change, std::optio
                               });
 }
 
-// The parameters first, which may be refused; the supervisor answers when they are in force.
+// Changes the parameters first, because the supervisor may refuse them. It answers when they are in force.
 Reply bring_into_force(Api &api, ApiCall &call, bool is_patch) {
     const auto body = read_object(call.request, BodyNeed::required);
     if (!body) {

@@ -54,8 +54,8 @@ constexpr auto kPatroniRoutes = [] {
 
 bool is_probe(std::string_view path) { return check_named(path) || path == "/liveness" || path == "/readiness"; }
 
-// "/nodes/NAME/…" is about that node, and OPTIONS is as good as HEAD for a health check. An unknown name stays in the
-// path, where nothing is found.
+// Strips "/nodes/NAME" from the path and selects that node. An unknown name stays in the path, so no route matches.
+// Also treats OPTIONS as HEAD for health checks.
 void read_path(const Api &api, ApiCall &call) {
     std::string &path = call.request.path;
     if (path.starts_with(kNodes)) {
@@ -88,7 +88,7 @@ constexpr Face kPatroniFace{.name = "Patroni",
                             .is_open_to_readers = true,
                             .read_path = read_path};
 
-// The parameter leaves room for the highest N.
+// The sum cannot overflow: a valid rest_api_patroni_port leaves room for the highest node number.
 uint16_t port_of(const Config &config, int id) { return static_cast<uint16_t>(config.rest_api_patroni_port + id); }
 
 } // namespace

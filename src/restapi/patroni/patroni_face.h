@@ -1,8 +1,8 @@
 // patroni_face.h: Patroni's REST API, at rest_api_patroni_port and the ports after it, for load balancers, probes,
-// tools and scripts that were made for it. doc/REST_API.md says where it differs.
+// tools and scripts that were made for Patroni. doc/REST_API.md lists the differences.
 //
-// Patroni runs beside one server and speaks of it. Here server N has a port of its own, or the path begins with
-// /nodes/NAME.
+// Each Patroni answers for the one server it runs beside. In pgbalancer, a request selects node N by that node's own
+// port, or by a path that begins with /nodes/NAME.
 #pragma once
 
 #include "restapi/core/face.h"
@@ -15,10 +15,10 @@ namespace pgbalancer {
 
 const Face &patroni_face();
 
-// One for each node there is now, and the first one in any case.
+// Returns one port for each current node. The port of node 0 is included even if that node does not exist.
 std::vector<FacePorts::Wanted> patroni_ports(const Api &api);
 
-// Where the caller finds that node's API, by the name that he has used for this machine.
+// Returns the base URL of that node's Patroni API, with the host name that the caller used.
 std::string patroni_url(const Api &api, const ApiCall &call, int id);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// patroni_handlers.h: the handlers that the table in patroni_face.cpp names, by the file they are in.
+// patroni_handlers.h: the handlers of the route table in patroni_face.cpp, grouped by source file.
 #pragma once
 
 #include "restapi/core/api_call.h"

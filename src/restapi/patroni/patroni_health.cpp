@@ -1,4 +1,4 @@
-// Health checks and the status of one member. All of it is in shared memory: a server that hangs makes nobody wait.
+// Health checks and the status of one member. They read only shared memory, so a hanging server cannot delay them.
 #include "restapi/patroni/patroni_handlers.h"
 
 #include "common/clock.h"
@@ -14,12 +14,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// Patroni's default for `ttl`; of a standby, nobody worries for twice as long.
+// Patroni's default for `ttl`. /liveness allows a standby twice this time between checks.
 constexpr auto kTtl = 30s;
 
 HttpResponse plain_status(bool good) { return text_response(good ? 200 : 503, {}); }
 
-// The slowest that checks of this node may follow each other.
+// Returns the longest possible interval between two health checks of this node, including retries.
 std::chrono::milliseconds longest_check(const Config &config, int index) {
     const auto place = static_cast<size_t>(index);
     if (index < 0 || place >= config.backends.size()) {
@@ -40,7 +40,7 @@ Reply get_patroni_check(Api &api, ApiCall &call) {
                                                    : json_response(status_json(api, member), good ? 200 : 503);
 }
 
-// Whether somebody looks after that server, whatever state it is in.
+// Passes if the server was checked recently, whatever the result, or if maintenance mode is on.
 Reply get_patroni_liveness(Api &api, ApiCall &call) {
     const SharedState &shared = api.shared();
     const ClusterMember member = read_member(api, call.node);

@@ -1,4 +1,4 @@
-// GET metrics: Patroni's names, so that dashboards and alerts made for them go on.
+// GET metrics of the Patroni face. It uses Patroni's metric names, so that existing dashboards and alerts keep working.
 #include "restapi/patroni/patroni_handlers.h"
 
 #include "restapi/core/api.h"

@@ -1,4 +1,4 @@
-// patroni_schedules.h: what is to be done later, as Patroni's API shows and deletes it.
+// patroni_schedules.h: shows and deletes scheduled switchovers and restarts in the format of Patroni's API.
 #pragma once
 
 #include "restapi/core/api_call.h"
@@ -13,13 +13,13 @@
 namespace pgbalancer {
 
 std::optional<Schedule> scheduled_switchover(const SharedState &shared);
-// `node`: its place in the node table.
+// `node` is an index in the node table.
 std::optional<Schedule> scheduled_restart(const SharedState &shared, int node);
 
 Json switchover_json(const Schedule &schedule, const std::vector<ClusterMember> &members);
 Json restart_json(const Schedule &schedule);
 
-// Answered with `deleted`, or 404 and `none`.
+// Deletes the schedule and responds with the text `deleted`. Without a schedule, responds 404 with the text `none`.
 Reply delete_schedule(Api &api, ApiCall &call, const std::optional<Schedule> &schedule, std::string_view deleted,
                       std::string_view none);
 

@@ -1,4 +1,4 @@
-// What is done to one server, or to pgbalancer beside it: restart, reinitialize, reload.
+// Handlers of the Patroni face that restart or reinitialize one server, or reload pgbalancer.
 #include "restapi/patroni/patroni_handlers.h"
 
 #include "cluster/restart_policy.h"
@@ -15,7 +15,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Patroni restarts a server whatever is under way there.
+// Sets `force`, because Patroni restarts a server even while transactions are running.
 RequestBody restart_request(int node) { return request_for(RequestKind::restart, node, true); }
 
 std::optional<NodeRole> role_named(std::string_view name) {
@@ -25,7 +25,7 @@ std::optional<NodeRole> role_named(std::string_view name) {
     return name == "replica" ? std::optional(NodeRole::standby) : std::nullopt;
 }
 
-// What is wrong with the conditions, or with what was taken from the body before; empty: `request` has them.
+// Reads the restart conditions into `request`. Returns an error message, also for members read earlier, or "".
 std::string read_conditions(const Json &object, BodyReader &body, RequestBody &request) {
     static constexpr std::string_view kKnown[] = {"schedule", "role", "postgres_version", "timeout", "restart_pending"};
     for (const char *name : object.names()) {
@@ -101,7 +101,7 @@ struct ServerCall {
     ClusterMember member;
 };
 
-// What is asked of the server whose port this is; or what is wrong.
+// Parses the body and finds the member that the request is for, or returns an error response.
 Result<ServerCall, HttpResponse> read_server_call(const Api &api, ApiCall &call) {
     auto object = read_object(call.request, BodyNeed::optional);
     if (!object) {
@@ -148,7 +148,7 @@ Reply delete_patroni_restart(Api &api, ApiCall &call) {
                            "no restarts are scheduled");
 }
 
-// Whoever asks for it wants the server's data replaced, also those of a standby that works.
+// Sets `force`, because reinitialize replaces the server's data even if the standby is working.
 Reply post_patroni_reinitialize(Api &api, ApiCall &call) {
     const auto asked = read_server_call(api, call);
     if (!asked) {

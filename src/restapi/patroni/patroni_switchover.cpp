@@ -1,5 +1,5 @@
-// Another node takes writes: now, with the outcome as the answer, or at a certain time. Statuses and texts are
-// Patroni's.
+// Handlers of the Patroni face for switchover and failover, either at once (the response has the outcome) or scheduled.
+// Statuses and texts are Patroni's.
 #include "restapi/patroni/patroni_handlers.h"
 
 #include "common/clock.h"
@@ -15,7 +15,7 @@ namespace pgbalancer {
 namespace {
 
 struct Wish {
-    bool failover = false; // asked for as one; with a leader it is a switchover
+    bool failover = false; // requested as a failover; it becomes a switchover if a leader is named
     std::optional<std::string> leader;
     std::optional<std::string> candidate;
     std::optional<std::string> scheduled_at;
@@ -25,7 +25,7 @@ struct Wish {
     std::string past_tense() const { return failover ? "failed over" : "switched over"; }
 };
 
-// What is wrong with the request itself; all of it is a 400.
+// Returns the message for a 400 response if the request itself is invalid, or an empty string.
 std::string fault_of(const Wish &wish, bool paused) {
     if (wish.failover && !wish.candidate) {
         return "Failover could be performed only to a specific candidate";
@@ -50,14 +50,14 @@ int index_of(const std::vector<ClusterMember> &members, const std::optional<std:
     return found == members.end() ? -1 : found->index;
 }
 
-// Why the cluster as it is now cannot do it.
+// Returns why the current cluster does not allow the request, or an empty string.
 std::string obstacle_of(const Wish &wish, const std::vector<ClusterMember> &members) {
     const auto leader = std::ranges::find_if(members, &ClusterMember::leads);
     if (wish.leader && (leader == members.end() || leader->name != *wish.leader)) {
         return "leader name does not match";
     }
     if (wish.candidate && index_of(members, wish.candidate) < 0) {
-        return "candidate does not exists"; // their words
+        return "candidate does not exists"; // Patroni's exact text
     }
     if (members.size() == 1) {
         return std::string(wish.action()) + " is not possible: cluster does not have members except leader";

@@ -37,7 +37,7 @@ std::optional<std::string> BodyReader::text(const char *name) {
         return std::nullopt;
     }
     if (json_is_integer(value)) {
-        return std::to_string(json_integer_value(value)); // a timeout, a version
+        return std::to_string(json_integer_value(value)); // a timeout or a version may be sent as a number
     }
     if (!json_is_string(value)) {
         problem_ = std::string(name) + " must be a string";

@@ -1,4 +1,4 @@
-// patroni_text.h: what Patroni's handlers have in common: bodies as its tools send them, and answers in plain words.
+// patroni_text.h: helpers of the Patroni face: request bodies as Patroni's tools send them, and plain text responses.
 // Pure.
 #pragma once
 
@@ -13,25 +13,25 @@
 
 namespace pgbalancer {
 
-// Names of members may be in it: no markup, whatever is in them.
+// Responds as text/plain, so that a member name in the text is never interpreted as markup.
 HttpResponse text_response(int status, std::string_view text);
 
-// To wait for the outcome of an operation: it always ends, and whoever loses patience hangs up.
+// How long a request waits for an operation. This is long because operations always end, and a client can disconnect.
 inline constexpr std::chrono::hours kLongestOperation{24};
 
-// A JSON object, whatever its type is called: curl -d says that it is a form. Else what is wrong.
+// read_object() parses the body as a JSON object. It ignores Content-Type, because curl -d declares a form.
 enum class BodyNeed : uint8_t { required, optional };
 Result<Json, HttpResponse> read_object(const HttpRequest &request, BodyNeed need);
 
-// Members of such an object; nothing where there is none, or null.
+// Reads members of a request's JSON object. A missing or null member yields nullopt or false.
 class BodyReader {
   public:
     explicit BodyReader(const Json &object) : object_(object) {}
 
     std::optional<std::string> text(const char *name);
-    // true, "on", 1 and the like, as Patroni reads them.
+    // Returns true for true, "on", 1 and the like, as Patroni does.
     bool flag(const char *name) const;
-    // A member that was to be a text, and is none.
+    // The error message if text() met a member that is not a string; otherwise empty.
     const std::string &problem() const { return problem_; }
 
   private:
@@ -39,15 +39,15 @@ class BodyReader {
     std::string problem_;
 };
 
-// When something is to be done, and what is wrong with that.
+// A parsed schedule time, or the HTTP status and message that reject it.
 struct ScheduledTime {
     int64_t at_us = 0;
-    int status = 0; // 0: it is good
+    int status = 0; // 0 if the time is valid
     std::string problem = {};
 };
 ScheduledTime read_schedule(std::string_view text, std::string_view action, int64_t now_us);
 
-// "90", "90s", "5min", "1h": seconds, more than none.
+// Parses "90", "90s", "5min" or "1h" as a positive number of whole seconds. Returns nullopt otherwise.
 std::optional<uint32_t> read_seconds(std::string_view text);
 
 } // namespace pgbalancer

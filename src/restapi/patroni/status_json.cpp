@@ -37,7 +37,7 @@ Json replication_json(const NodeDetails &details) {
     return list;
 }
 
-// What only a server that answers can be asked for.
+// Adds the fields that are known only for a running server.
 void add_server(Json &status, const ClusterMember &member) {
     status.set("server_version", member.seen.server_version);
     if (member.details.postmaster_start_us != 0) {
@@ -67,7 +67,7 @@ void add_server(Json &status, const ClusterMember &member) {
 
 std::string iso_time(int64_t wall_us, char separator) {
     std::string text = utc_time(wall_us, wall_us % 1000000 != 0 ? 6 : 0);
-    text.pop_back(); // Z
+    text.pop_back(); // remove the final Z
     text[text.find('T')] = separator;
     return text + "+00:00";
 }

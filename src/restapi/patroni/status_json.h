@@ -1,4 +1,4 @@
-// status_json.h: what Patroni says of the member that it runs, with each health check and at /patroni.
+// status_json.h: a member's status in Patroni's format, returned by each health check and by /patroni.
 #pragma once
 
 #include "restapi/http/json.h"
@@ -9,12 +9,12 @@
 
 namespace pgbalancer {
 
-// The release of Patroni whose API this is, for tools that ask.
+// The Patroni release that this API is compatible with, as reported to tools.
 inline constexpr std::string_view kPatroniVersion = "3.0.3";
 
 Json status_json(const Api &api, const ClusterMember &member);
 
-// 2019-09-24T10:36:00.123456+00:00; the separator as of ISO 8601, or a blank.
+// Formats a time like 2019-09-24T10:36:00.123456+00:00. `separator` is ISO 8601's 'T', or a blank.
 std::string iso_time(int64_t wall_us, char separator = 'T');
 
 } // namespace pgbalancer
