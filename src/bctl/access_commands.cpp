@@ -9,7 +9,7 @@ namespace pgbalancer::bctl {
 
 namespace {
 
-// A slip would lock him out, so a person types it twice.
+// On a terminal, asks for the password twice, because a typing error would lock the user out.
 Attempt<std::string> read_new_password(const std::string &user) {
     auto password = read_line(("New password for " + user + ": ").c_str(), Echo::off);
     if (!password || isatty(STDIN_FILENO) == 0) {

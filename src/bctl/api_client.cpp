@@ -10,7 +10,7 @@ namespace {
 
 const std::string kRoot = "/api/v1/";
 
-// Longer than pgbalancer takes for any request that it answers when it is done.
+// Longer than any request that pgbalancer answers only after completing it.
 constexpr std::chrono::seconds kChangeTimeout{120};
 
 constexpr long kUnauthorized = 401;
@@ -49,7 +49,7 @@ std::optional<OwnersPlace> read_place(const HttpAnswer &refusal) {
     const auto document = refusal.status == 403 ? JsonDocument::parse(refusal.body) : Attempt<JsonDocument>(Failure{});
     const auto socket = document ? document->root().member("socket").text() : std::nullopt;
     const std::string_view instance = document ? document->root().member("instance").text().value_or("") : "";
-    // Whoever answers must not make us talk to other programs.
+    // Accept only pgbalancer's socket names, so that a response cannot direct bctl to another program's socket.
     const bool ours = socket && socket->starts_with('/') &&
                       socket->substr(socket->rfind('/')).starts_with("/.s.PGBALANCER.") &&
                       socket->find("/../") == std::string_view::npos;
@@ -73,8 +73,8 @@ Attempt<JsonDocument> ApiClient::change(const char *method, const std::string &p
         return answer.error();
     }
     if (const auto place = read_place(*answer)) {
-        // No token goes there, and nothing is done there unless it is the same pgbalancer: the port may be another
-        // machine's, brought here by ssh or a container.
+        // Retry on the socket, without the token. The instance makes a different pgbalancer refuse the request: the
+        // first response may have come from another machine, through ssh or a container's port.
         request.instance = place->instance;
         const auto by_owner = HttpClient({.url = "unix:" + place->socket}).send(request);
         if (by_owner && by_owner->status != kMisdirected) {

@@ -1,4 +1,4 @@
-// api_client.h: the REST API as bctl asks it: JSON there and back, refusals as failures with their own text. Blocks.
+// api_client.h: bctl's client for the REST API. Sends and receives JSON, and turns refusals into Failures. Blocks.
 #pragma once
 
 #include "bctl/failure.h"
@@ -10,16 +10,15 @@
 
 namespace pgbalancer::bctl {
 
-// Pure: the answer's JSON, or what it means that there is none. A status of 300 and above is a failure unless it is
-// `also_good`.
+// Returns the response's JSON, or a Failure. A status of 300 or above is a failure unless it equals `also_good`. Pure.
 Attempt<JsonDocument> read_answer(const HttpAnswer &answer, long also_good = 0);
 
-// Where pgbalancer can see whose account asks, if changes take that (rest_api_local_changes).
+// The Unix-domain socket to retry a change on, when rest_api_local_changes requires pgbalancer to see our account.
 struct OwnersPlace {
     std::string socket;
-    std::string instance; // which pgbalancer has said so
+    std::string instance; // identifies the pgbalancer that named the socket
 };
-// Pure.
+// Returns the socket that a 403 response names, or nullopt if it names no acceptable one. Pure.
 std::optional<OwnersPlace> read_place(const HttpAnswer &refusal);
 
 class ApiClient {
@@ -28,11 +27,11 @@ class ApiClient {
 
     const Settings &settings() const { return settings_; }
 
-    // `path` is below /api/v1/.
+    // `path` is relative to /api/v1/.
     Attempt<JsonDocument> get(const std::string &path, long also_good = 0);
-    // `method` POST, PATCH or DELETE.
+    // `method` is POST, PATCH or DELETE.
     Attempt<JsonDocument> change(const char *method, const std::string &path, JsonView body = {});
-    // `last_event_id`: what follows that one; empty: from now on.
+    // Streams the events after `last_event_id`, or the events from now on if it is empty.
     Attempt<Ok> stream(const std::string &path, HttpClient::Reader &reader, const std::string &last_event_id);
 
   private:

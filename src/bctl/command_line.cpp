@@ -15,7 +15,7 @@ enum LongOnly {
     kCertificateFile,
     kKeyFile,
     kInsecure,
-    kFirstOfCommands, // the rest belongs to single commands
+    kFirstOfCommands, // the options from here on apply only to some commands
     kForceOption = kFirstOfCommands,
     kWaitOption,
     kSecondsOption,
@@ -115,7 +115,7 @@ std::optional<Format> format(std::string_view text) {
     return text == "plain" ? std::optional(Format::plain) : std::nullopt;
 }
 
-// Takes up one option; the message if its value makes no sense.
+// Stores one option in `line`. Returns an error message if its value is invalid, otherwise an empty string.
 std::string take_option(CommandLine &line, int which, const char *value) {
     const auto take_seconds = [&](std::optional<std::chrono::seconds> &into) -> std::string {
         constexpr uint32_t kMax = 7 * 24 * 3600;
@@ -159,7 +159,7 @@ std::string take_option(CommandLine &line, int which, const char *value) {
     return {};
 }
 
-// The command that the first words name; they are taken away.
+// Returns the command that the first words name, or null, and removes those words.
 const Command *choose(std::vector<std::string> &words, std::span<const Command> commands) {
     const auto single = std::ranges::find_if(
         commands, [&](const Command &command) { return command.group.empty() && command.name == words[0]; });
@@ -169,7 +169,7 @@ const Command *choose(std::vector<std::string> &words, std::span<const Command> 
     }
     const auto group = std::ranges::find(commands, words[0], &Command::group);
     if (group == commands.end()) {
-        // What takes a server's number is about a server, as for "pgbalancer ctl".
+        // "nodes" may be omitted before a command that takes a node number, as in "pgbalancer ctl".
         const auto of_node = std::ranges::find_if(commands, [&](const Command &command) {
             return command.group == "nodes" && command.min_arguments > 0 && command.name == words[0];
         });
@@ -212,7 +212,7 @@ bool any_about(std::span<const Command> commands, std::span<const std::string> w
 Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, std::span<const Command> commands) {
     CommandLine line;
     uint32_t command_options = 0;
-    // getopt permutes its array and keeps its place in globals.
+    // getopt permutes its array and keeps its position in globals, so copy the array and reset the globals.
     std::vector<char *> argv;
     for (const char *argument : arguments) {
         argv.push_back(const_cast<char *>(argument));
@@ -236,7 +236,7 @@ Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, 
     if (line.help || line.version || asks_help) {
         line.help = !line.version;
         words.erase(words.begin(), words.begin() + (asks_help ? 1 : 0));
-        // Behind a command there may be what it is about: "nodes weight 2 --help".
+        // Drop the command's arguments from the help topic, as in "nodes weight 2 --help".
         while (!words.empty() && !asks_help && !any_about(commands, words)) {
             words.pop_back();
         }

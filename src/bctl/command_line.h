@@ -1,6 +1,6 @@
-// command_line.h: what bctl was asked to do. No effects, no output.
+// command_line.h: parses bctl's command line. No side effects, no output.
 //
-// The words choose an entry of the command table; the entry says how many arguments follow and which options it takes.
+// The first words choose an entry of the command table. The entry says which arguments and options the command takes.
 #pragma once
 
 #include "bctl/failure.h"
@@ -37,18 +37,18 @@ struct CommandLine;
 class Session;
 
 struct Command {
-    std::string_view group; // "nodes"; empty: the command is one word
+    std::string_view group; // such as "nodes"; empty for a one-word command
     std::string_view name;
     const char *arguments; // for the help text
     size_t min_arguments;
     size_t max_arguments;
-    uint32_t options; // CommandOptions it takes
+    uint32_t options; // bit mask of the CommandOptions that the command accepts
     const char *about;
     ExitCode (*run)(Session &, const CommandLine &);
 };
 
 struct CommandLine {
-    const Command *command = nullptr; // nullptr: `help` (about `arguments`) or `version`
+    const Command *command = nullptr; // null if `help` (with `arguments` as its topic) or `version` is set
     bool help = false;
     bool version = false;
     std::vector<std::string> arguments;
@@ -68,7 +68,7 @@ struct CommandLine {
 // `arguments` begins with the program's name, as argv does. A group alone means its first command.
 Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, std::span<const Command> commands);
 
-// All commands and options; or those that `topic` names, words such as "nodes" or "nodes promote".
+// Returns the help for all commands and options, or only for `topic`, such as "nodes" or "nodes promote".
 std::string help_text(std::span<const Command> commands, std::span<const std::string> topic = {});
 
 } // namespace pgbalancer::bctl

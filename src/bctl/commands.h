@@ -1,4 +1,4 @@
-// commands.h: every command. Each asks the API and prints; what it returns is bctl's exit code.
+// commands.h: bctl's commands. Each calls the API, prints the result, and returns bctl's exit code.
 #pragma once
 
 #include "bctl/command_line.h"
@@ -8,7 +8,7 @@
 
 namespace pgbalancer::bctl {
 
-// All of them, in the order of the help text.
+// Returns all commands, in the order of the help text.
 std::span<const Command> all_commands();
 
 // status_commands.cpp

@@ -8,7 +8,7 @@ namespace pgbalancer::bctl {
 
 namespace {
 
-// The parameter of that name in an answer to GET config; absent if there is none.
+// Finds a parameter by name in the response to GET config. Returns an absent view if there is none.
 JsonView find_parameter(JsonView answer, const std::string &name) {
     const JsonView parameters = answer.member("parameters");
     for (size_t i = 0; i < parameters.size(); i++) {
@@ -46,7 +46,7 @@ ExitCode get_parameter(Session &session, const CommandLine &line) {
     if (session.prints_json()) {
         return session.print(parameter.dump(2) + "\n");
     }
-    // The value alone, an empty one too, as a script wants it.
+    // Print only the value, even if it is empty, so that scripts can use it.
     const JsonView value = parameter.member("value");
     return session.print((value.text() ? printable(*value.text()) : value.dump(0)) + "\n");
 }

@@ -27,7 +27,7 @@ class Printer final : public HttpClient::Reader {
         return true;
     }
     ExitCode exit_code() const { return exit_code_; }
-    // Anything at all: the stream had begun.
+    // Whether any data has arrived, which shows that the stream was established.
     bool heard() const { return heard_; }
     const std::string &last_id() const { return stream_.last_id(); }
 
@@ -47,12 +47,12 @@ class Printer final : public HttpClient::Reader {
     bool heard_ = false;
 };
 
-// Asking again would change nothing.
+// Whether the failure is permanent, so that a retry would not help.
 bool is_final(ExitCode code) {
     return code == ExitCode::usage || code == ExitCode::not_allowed || code == ExitCode::not_found;
 }
 
-// Until interrupted: where the stream ends, it is taken up again behind the last event.
+// Prints events until interrupted. If the stream ends, reconnects and resumes after the last event received.
 ExitCode follow_events(Session &session) {
     constexpr std::chrono::hours kForever{10 * 365 * 24};
     std::string last_id;

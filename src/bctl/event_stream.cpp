@@ -35,7 +35,7 @@ void EventStream::end_line(std::vector<std::string> &events) {
     const std::string line = std::exchange(line_, {});
     if (line.empty()) {
         if (!data_.empty() && data_.size() <= kMaxEventBytes) {
-            data_.pop_back(); // the last line's end
+            data_.pop_back(); // remove the last line's newline
             events.push_back(std::move(data_));
         }
         data_.clear();

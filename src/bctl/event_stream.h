@@ -1,4 +1,4 @@
-// event_stream.h: cuts server-sent events (HTML standard, 9.2.6) out of a stream, however it arrives. Pure.
+// event_stream.h: an incremental parser for server-sent events (HTML standard, 9.2.6). Pure.
 #pragma once
 
 #include <string>
@@ -9,9 +9,9 @@ namespace pgbalancer::bctl {
 
 class EventStream {
   public:
-    // The data of each event that these bytes complete. An event longer than 1 MiB is dropped.
+    // Returns the data of each event that these bytes complete. An event longer than 1 MiB is dropped.
     std::vector<std::string> push(std::string_view bytes);
-    // Of the last event that was complete; where the stream began, if there was none. Empty: not known.
+    // The ID of the last complete event, or else the ID at which the stream began. Empty if unknown.
     const std::string &last_id() const { return last_id_; }
 
   private:

@@ -1,5 +1,5 @@
-// failure.h: why a command did not do what it was asked for, and the exit code that says so to scripts. The codes are
-// promised: doc/bctl.1 lists them.
+// failure.h: the reason why a command failed, and the exit code that reports it to scripts. The codes are a stable
+// interface, listed in doc/bctl.1.
 #pragma once
 
 #include "common/result.h"
@@ -12,19 +12,19 @@ namespace pgbalancer::bctl {
 enum class ExitCode : uint8_t {
     done = 0,
     failed = 1,         // pgbalancer could not do it, or an operation has failed
-    usage = 2,          // the command line, bctl's own configuration, or a value that pgbalancer refuses
-    no_answer = 3,      // nobody there, not in time, or not to be trusted (TLS)
-    not_allowed = 4,    // no credentials, or not good enough
+    usage = 2,          // a wrong command line or bctl configuration, or a value that pgbalancer refuses
+    no_answer = 3,      // no connection, a timeout, or a failed TLS verification
+    not_allowed = 4,    // credentials are missing or insufficient
     not_found = 5,      // no such node, parameter, key
     conflict = 6,       // not possible in the present state
-    not_understood = 7, // what answers is no pgbalancer, or not one of this kind
-    degraded = 8,       // bctl health: it serves, but not all is well
-    down = 9,           // bctl health: it does not serve
+    not_understood = 7, // the response is not from pgbalancer, or not from a compatible one
+    degraded = 8,       // bctl health: pgbalancer serves clients, but has a problem
+    down = 9,           // bctl health: pgbalancer cannot serve clients
 };
 
 struct Failure {
     ExitCode code;
-    std::string message; // for a person
+    std::string message; // human-readable
     bool needs_login = false;
 };
 

@@ -1,8 +1,8 @@
-// fields.h: answers as tables for people and as lines of fields for programs. Pure.
+// fields.h: formats responses as tables for people, or as tab-separated lines for programs. Pure.
 //
-// What an answer shows is a list of Fields, which the commands declare. For programs a row is its values with tabs
-// between them, without a heading, and a record has a line "name<TAB>value" for each field; values are as sent (see
-// value_text.h), a tab inside one is written \t. The order of fields is promised: more may be added at the end.
+// Each command declares the Fields that it shows. For programs, a row is its values separated by tabs, without a
+// heading, and a record has a line "name<TAB>value" for each field. Values are printed as received (see value_text.h);
+// a tab in a value is written \t. The order of fields is stable: new fields are added only at the end.
 #pragma once
 
 #include "bctl/failure.h"
@@ -15,8 +15,8 @@
 namespace pgbalancer::bctl {
 
 struct Field {
-    const char *title; // for people
-    const char *path;  // in the JSON object; the name for programs
+    const char *title; // the heading shown to people
+    const char *path;  // path in the JSON object; also the name shown to programs
     Kind kind = Kind::text;
 };
 
@@ -25,9 +25,9 @@ struct Look {
     bool colour = false;
 };
 
-// `rows` must be an array of objects. A value of another type than its field's is not understood.
+// `rows` must be an array of objects. Fails with not_understood if a value's type does not match its field.
 Attempt<std::string> rows_text(JsonView rows, std::span<const Field> fields, Look look);
-// One row without a heading, for those that come one by one.
+// Formats one row without a heading, for rows that arrive one at a time.
 Attempt<std::string> line_text(JsonView row, std::span<const Field> fields, Look look);
 Attempt<std::string> record_text(JsonView record, std::span<const Field> fields, Look look);
 

@@ -10,7 +10,7 @@ namespace {
 
 constexpr long kConnectSeconds = 10;
 
-// A JWT is three words with dots between them; anything else is an API key.
+// Returns the header for a token. A JWT has three parts separated by dots; anything else is an API key.
 std::string credentials(const std::string &token) {
     const bool jwt = std::ranges::count(token, '.') == 2;
     return (jwt ? "Authorization: Bearer " : "X-API-Key: ") + token;
@@ -66,7 +66,7 @@ struct HttpClient::Impl {
     template <class Value> void set(CURLoption option, Value value) { curl_easy_setopt(curl, option, value); }
 
     void prepare(const HttpRequest &request) {
-        curl_easy_reset(curl); // keeps the connection
+        curl_easy_reset(curl); // resets the options, but keeps the connection open
         constexpr std::string_view kSocket = "unix:";
         const bool socket = settings.url.starts_with(kSocket);
         set(CURLOPT_URL, ((socket ? "http://localhost" : settings.url) + request.path).c_str());
@@ -76,12 +76,12 @@ struct HttpClient::Impl {
         set(CURLOPT_PATH_AS_IS, 1L);
         set(CURLOPT_PROXY, "");
         set(CURLOPT_NOSIGNAL, 1L);
-        set(CURLOPT_TCP_KEEPALIVE, 1L); // a stream from a machine that is gone would never end
+        set(CURLOPT_TCP_KEEPALIVE, 1L); // otherwise a stream from a dead machine would never end
         set(CURLOPT_CONNECTTIMEOUT, kConnectSeconds);
         set(CURLOPT_TIMEOUT_MS, static_cast<long>(request.timeout.count()));
         set(CURLOPT_CUSTOMREQUEST, request.method);
         set(CURLOPT_ERRORBUFFER, error);
-        if (std::string_view(request.method) != "GET") { // then a length is said, if only 0
+        if (std::string_view(request.method) != "GET") { // send Content-Length, even if it is 0
             set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(request.body.size()));
             set(CURLOPT_POSTFIELDS, request.body.c_str());
         }
@@ -106,7 +106,7 @@ struct HttpClient::Impl {
         prepare(request);
         HeaderList headers;
         headers.add(std::string("Accept: ") + accept);
-        headers.add(request.body.empty() ? "Content-Type:" : "Content-Type: application/json"); // or none at all
+        headers.add(request.body.empty() ? "Content-Type:" : "Content-Type: application/json"); // empty: no header
         if (!settings.token.empty()) {
             headers.add(credentials(settings.token));
         }

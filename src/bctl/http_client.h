@@ -1,6 +1,6 @@
-// http_client.h: one HTTP connection to pgbalancer, kept open between requests; libcurl behind an owning type. Blocks.
+// http_client.h: one HTTP connection to pgbalancer, kept open between requests; a wrapper around libcurl. Blocks.
 //
-// Follows no redirection and uses no proxy, so that the token reaches nobody but the address it is meant for.
+// Follows no redirects and uses no proxy, so that the token reaches only the intended address.
 #pragma once
 
 #include "bctl/failure.h"
@@ -15,11 +15,11 @@ namespace pgbalancer::bctl {
 
 struct HttpRequest {
     const char *method = "GET";
-    std::string path; // from its first slash on, percent-encoded
+    std::string path; // starts with a slash; percent-encoded
     std::string body = {};
     std::chrono::milliseconds timeout{30000};
-    std::string last_event_id = {}; // of a stream that is taken up again
-    std::string instance = {};      // which pgbalancer is meant; empty: whoever is there
+    std::string last_event_id = {}; // set when resuming an event stream
+    std::string instance = {};      // the pgbalancer that must answer; empty accepts any
 };
 
 struct HttpAnswer {
@@ -27,17 +27,17 @@ struct HttpAnswer {
     std::string body;
 };
 
-// An answer longer than this is not read to its end.
+// A longer response is aborted with an error.
 inline constexpr size_t kMaxAnswerBytes = 32 * 1024 * 1024;
 
-// Text as part of a path: what is not a letter, a digit or one of -._~ becomes %XX.
+// Percent-encodes text for a path: every byte except letters, digits and -._~ becomes %XX.
 std::string path_segment(std::string_view text);
 
 class HttpClient {
   public:
     class Reader {
       public:
-        // A piece of a body that has no end. False: enough.
+        // Receives the next piece of a streamed body. Returns false to stop the stream.
         virtual bool on_data(std::string_view data) = 0;
 
       protected:
@@ -50,7 +50,7 @@ class HttpClient {
     HttpClient &operator=(const HttpClient &) = delete;
 
     Attempt<HttpAnswer> send(const HttpRequest &request);
-    // Hands a good answer's body over as it comes; the body of any other status is in the answer.
+    // Passes the body of a 200 response to `reader` as it arrives. For any other status, the result holds the body.
     Attempt<HttpAnswer> stream(const HttpRequest &request, Reader &reader);
 
   private:

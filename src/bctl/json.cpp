@@ -6,7 +6,7 @@ namespace pgbalancer::bctl {
 
 namespace {
 
-// As many digits as every double can show without showing how it is stored: 35.16 stays 35.16.
+// With 15 digits, a double prints without binary rounding errors: 35.16 stays 35.16.
 constexpr size_t kRealDigits = 15;
 
 } // namespace

@@ -1,7 +1,7 @@
-// json.h: jansson behind owning types, and access to an answer that may hold anything.
+// json.h: owning wrappers around jansson, and safe access to a response of any shape.
 //
-// A JsonView is a place in a document: it borrows, and is empty where there is nothing. Accessors answer nullopt if the
-// value is of another type, so that nothing a server sends can do more than be refused.
+// A JsonView borrows a value of a document, and is empty if the value is missing. Accessors return nullopt if the value
+// has another type, so an unexpected response causes at most an error message.
 #pragma once
 
 #include "bctl/failure.h"
@@ -25,17 +25,17 @@ class JsonView {
     bool is_object() const { return json_is_object(value_); }
 
     JsonView member(const char *name) const { return JsonView(json_object_get(value_, name)); }
-    // Through nested objects: "connections.active".
+    // Follows a dotted path through nested objects, such as "connections.active".
     JsonView at(std::string_view path) const;
     size_t size() const { return json_array_size(value_); }
     JsonView element(size_t index) const { return JsonView(json_array_get(value_, index)); }
 
     std::optional<std::string_view> text() const;
     std::optional<int64_t> integer() const;
-    std::optional<double> number() const; // integers too
+    std::optional<double> number() const; // also accepts integers
     std::optional<bool> boolean() const;
 
-    // `indent` 0: in one line.
+    // Returns the value as JSON text; on one line if `indent` is 0.
     std::string dump(size_t indent) const;
 
     const json_t *raw() const { return value_; }
@@ -46,10 +46,10 @@ class JsonView {
 
 class JsonDocument {
   public:
-    // Takes the reference over.
+    // Takes ownership of the reference.
     explicit JsonDocument(json_t *value) : value_(value) {}
 
-    // An object or an array; anything else is not understood.
+    // Parses a JSON object or array. Anything else fails with not_understood.
     static Attempt<JsonDocument> parse(std::string_view text);
 
     JsonView root() const { return JsonView(value_.get()); }

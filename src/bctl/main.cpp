@@ -1,4 +1,4 @@
-// main.cpp: bctl, from its arguments to its exit code.
+// main.cpp: bctl's entry point: parses the arguments, runs the command, and returns its exit code.
 
 #include "bctl/command_line.h"
 #include "bctl/commands.h"
@@ -44,10 +44,10 @@ ExitCode run(std::span<const char *const> arguments) {
 } // namespace
 
 int main(int argc, char **argv) {
-    setlocale(LC_CTYPE, ""); // how wide characters are
+    setlocale(LC_CTYPE, ""); // wcwidth() needs the locale to measure characters
     try {
         return static_cast<int>(run(std::span(argv, static_cast<size_t>(argc))));
-    } catch (const std::exception &error) { // nothing here throws but the standard library: no memory
+    } catch (const std::exception &error) { // only the standard library throws, when it is out of memory
         fprintf(stderr, "bctl: %s\n", error.what());
         return static_cast<int>(ExitCode::failed);
     }

@@ -1,4 +1,4 @@
-// operation.h: what takes long, watched until it has ended. Blocks.
+// operation.h: waits for a long operation to end, and shows its progress. Blocks.
 #pragma once
 
 #include "bctl/command_line.h"
@@ -10,7 +10,7 @@
 
 namespace pgbalancer::bctl {
 
-// How far something is, on standard error: on a terminal one line that changes, elsewhere a line for each phase.
+// Shows progress on standard error: one changing line on a terminal, otherwise one line for each phase.
 class Progress {
   public:
     Progress();
@@ -26,12 +26,12 @@ class Progress {
     std::string last_;
 };
 
-// Time between two questions: short at first, since a switchover takes a fraction of a second, then longer.
+// Paces polling. The interval starts short, because a switchover takes a fraction of a second, and then grows.
 class Patience {
   public:
     explicit Patience(std::chrono::seconds most);
 
-    // Sleeps until it is time to ask again. False: the time is over.
+    // Sleeps until the next poll. Returns false if the time limit has passed.
     [[nodiscard]] bool pause();
 
   private:
@@ -39,10 +39,10 @@ class Patience {
     std::chrono::milliseconds interval_{50};
 };
 
-// The outcome of a change that has begun an operation: with --wait=0 that it has begun, else what it has come to.
+// Waits for the operation that `begun` started, and prints its outcome. With --wait=0, prints only that it has begun.
 ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<JsonDocument> &begun);
 
-// Waits until `node` is no longer draining, and says how many connections are still used there.
+// Waits until `node` is no longer draining, and meanwhile shows how many of its connections are in use.
 ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<JsonDocument> &begun,
                       const std::string &node);
 

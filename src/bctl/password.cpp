@@ -11,12 +11,12 @@ namespace {
 constexpr size_t kMaxPasswordBytes = 4096;
 constexpr char kControlC = 3;
 
-// The terminal does not show what is typed, as long as this lives.
+// Turns off the terminal's echo for the lifetime of this object.
 class Silence {
   public:
     Silence() : changed_(tcgetattr(STDIN_FILENO, &before_) == 0) {
         termios silent = before_;
-        // Control-C would end the program and leave the terminal mute: it becomes another end of the line.
+        // Make Control-C end the line. As a signal, it would end the program and leave the echo off.
         silent.c_lflag &= ~static_cast<tcflag_t>(ECHO | ISIG);
         silent.c_cc[VEOL] = kControlC;
         changed_ = changed_ && tcsetattr(STDIN_FILENO, TCSAFLUSH, &silent) == 0;
@@ -24,7 +24,7 @@ class Silence {
     ~Silence() {
         if (changed_) {
             tcsetattr(STDIN_FILENO, TCSAFLUSH, &before_);
-            fputc('\n', stderr); // the one that was not shown
+            fputc('\n', stderr); // the user's newline was not echoed
         }
     }
     Silence(const Silence &) = delete;
@@ -35,7 +35,7 @@ class Silence {
     bool changed_;
 };
 
-// Byte by byte: what follows the line is left for the next question.
+// Reads a line byte by byte, so that later input stays available for the next prompt.
 Attempt<std::string> read_bytes() {
     std::string line;
     char c = 0;
@@ -59,7 +59,7 @@ Attempt<std::string> read_line(const char *prompt, Echo echo) {
         fputs(prompt, stderr);
         return read_bytes();
     }
-    const Silence silence; // first: who sees the prompt may type
+    const Silence silence; // turn the echo off first, because the user may type as soon as the prompt appears
     fputs(prompt, stderr);
     return read_bytes();
 }

@@ -1,4 +1,4 @@
-// password.h: asking whoever sits there.
+// password.h: reads a user name or a password from standard input.
 #pragma once
 
 #include "bctl/failure.h"
@@ -9,8 +9,8 @@ namespace pgbalancer::bctl {
 
 enum class Echo : uint8_t { on, off };
 
-// A line of standard input. On a terminal the prompt is shown (on standard error), and with Echo::off not what is
-// typed.
+// Reads a line of standard input. On a terminal, writes the prompt to standard error; Echo::off hides the typed
+// characters.
 Attempt<std::string> read_line(const char *prompt, Echo echo);
 
 } // namespace pgbalancer::bctl

@@ -10,10 +10,10 @@ namespace {
 
 struct Character {
     uint32_t code = 0;
-    size_t length = 0; // in bytes; 0: not UTF-8
+    size_t length = 0; // in bytes; 0 if the sequence is not valid UTF-8
 };
 
-// The first character of a text that is not empty (RFC 3629).
+// Decodes the first UTF-8 character of `text`, which must not be empty (RFC 3629).
 Character first_character(std::string_view text) {
     const auto byte = [&](size_t i) { return static_cast<uint8_t>(text[i]); };
     const uint8_t lead = byte(0);
@@ -40,7 +40,7 @@ Character first_character(std::string_view text) {
                                                                 : Character{.code = code, .length = length};
 }
 
-// C0 and C1 controls, line separators, and what changes the direction of writing.
+// Whether the character is a C0 or C1 control, a line separator, or a mark that changes the writing direction.
 bool is_control(uint32_t code) {
     return code < 0x20 || (code >= 0x7f && code < 0xa0) || (code >= 0x200e && code <= 0x200f) ||
            (code >= 0x2028 && code <= 0x202e) || (code >= 0x2066 && code <= 0x2069);

@@ -1,4 +1,4 @@
-// printable.h: text from elsewhere, made fit for a terminal or for a line of fields. Pure.
+// printable.h: makes untrusted text safe for a terminal or for a line of tab-separated fields. Pure.
 #pragma once
 
 #include <cstddef>
@@ -7,11 +7,11 @@
 
 namespace pgbalancer::bctl {
 
-// Control characters and what is not UTF-8 become visible (\n, \t, \x1b), a backslash becomes two: no text can move the
+// Escapes control characters and invalid UTF-8 (\n, \t, \x1b), and doubles backslashes. The result cannot move the
 // cursor, change colours or begin a new field.
 std::string printable(std::string_view text);
 
-// How many columns of a terminal printable text takes.
+// Returns the width of printable text in terminal columns.
 size_t columns(std::string_view text);
 
 } // namespace pgbalancer::bctl

@@ -20,7 +20,7 @@ Failure failure(ExitCode code, const std::string &path, int error) {
     return {.code = code, .message = path + ": " + strerror(error)};
 }
 
-// Otherwise nothing there can be the user's: the home directory may be another's, as in containers.
+// A file in an inaccessible directory counts as missing: in containers, HOME may belong to another user.
 bool may_enter_directory_of(const std::string &path) {
     return access(path.substr(0, path.rfind('/') + 1).c_str(), X_OK) == 0;
 }

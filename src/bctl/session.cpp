@@ -22,7 +22,7 @@ bool wants_colour() {
            std::string_view(terminal) != "dumb";
 }
 
-// For the same place. `admin` is whom `pgbalancer init` has made.
+// Returns the command that logs in with the same connection options. `pgbalancer init` creates the user `admin`.
 std::string login_command(const Settings &settings) {
     std::string command = "bctl";
     const auto add = [&](const char *option, const std::string &value) {
@@ -52,7 +52,7 @@ ExitCode Session::show_rows(const Attempt<JsonDocument> &answer, const char *mem
     if (!answer) {
         return fail(answer.error());
     }
-    // Checked in any case: what is not understood is not handed on either.
+    // Validate the rows even for JSON output, so that an unexpected response is never printed.
     const auto text = rows_text(answer->root().member(member), fields, look());
     return text && prints_json() ? print(answer->root().dump(kIndent) + "\n") : print(text);
 }

@@ -1,7 +1,7 @@
-// session.h: one run of bctl: whom it asks, and where its answers go.
+// session.h: one run of bctl: its API client and its output.
 //
-// Standard output gets what was asked for and nothing else, so that it can be piped; messages go to standard error. An
-// answer is printed as a whole or, when it is not understood, not at all.
+// Standard output gets only the requested data, so that it can be piped; messages go to standard error. A response is
+// printed completely or, if it has an unexpected form, not at all.
 #pragma once
 
 #include "bctl/api_client.h"
@@ -21,10 +21,10 @@ class Session {
     bool prints_json() const { return format_ == Format::json; }
     Look look() const;
 
-    // The list `member` of an answer, with a line per element; with the format json, the whole answer.
+    // Prints the array `member` of a response, one line per element. With the format json, prints the whole response.
     ExitCode show_rows(const Attempt<JsonDocument> &answer, const char *member, std::span<const Field> fields);
     ExitCode show_record(const Attempt<JsonDocument> &answer, std::span<const Field> fields);
-    // What a change has come to: its `message`.
+    // Prints the `message` of the response to a change.
     ExitCode show_outcome(const Attempt<JsonDocument> &answer);
 
     ExitCode print(const std::string &text);

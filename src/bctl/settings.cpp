@@ -39,9 +39,9 @@ class YamlDocument {
     YamlDocument(const YamlDocument &) = delete;
     YamlDocument &operator=(const YamlDocument &) = delete;
 
-    const std::string &problem() const { return problem_; } // empty: there is none
+    const std::string &problem() const { return problem_; } // empty if parsing succeeded
     const yaml_node_t *root() { return yaml_document_get_root_node(&document_); }
-    // nullptr: not a scalar
+    // Returns the text of a scalar node, or null for any other node.
     const char *text(int index) {
         const yaml_node_t *node = yaml_document_get_node(&document_, index);
         return node != nullptr && node->type == YAML_SCALAR_NODE ? reinterpret_cast<char *>(node->data.scalar.value)
@@ -65,7 +65,7 @@ std::string url_of(const CommandLine &line, bool tls) {
     return (tls ? "https://" : "http://") + host_and_port(line.host.value_or("127.0.0.1"), line.port.value_or(8080));
 }
 
-// In double quotes, as YAML and JSON agree on it.
+// Puts a value in double quotes, with escapes that are valid in both YAML and JSON.
 std::string double_quoted(std::string_view value) {
     std::string text = "\"";
     for (const char c : value) {
@@ -135,7 +135,7 @@ Attempt<Settings> choose_settings(const CommandLine &line, const FileSettings &f
     if (settings.token.empty() && settings.url == file_url) {
         settings.token = from_file("token");
     }
-    // It becomes part of a header.
+    // The token goes into an HTTP header, so it must be visible ASCII.
     if (!std::ranges::all_of(settings.token, [](char c) { return c > ' ' && c < 0x7f; })) {
         return usage_failure("the token contains invalid characters");
     }
@@ -200,7 +200,7 @@ Attempt<Ok> save_login(const Settings &settings, const std::string &token) {
     FileSettings changes{{"url", settings.url}, {"token", token}};
     for (const auto &[name, file] :
          {std::pair{"cacert", &settings.ca_file}, {"cert", &settings.certificate_file}, {"key", &settings.key_file}}) {
-        if (!file->empty()) { // from wherever bctl is called next
+        if (!file->empty()) { // store an absolute path, because bctl may run in another directory next time
             changes[name] = std::filesystem::absolute(*file).lexically_normal();
         }
     }
@@ -211,7 +211,7 @@ Attempt<Ok> save_login(const Settings &settings, const std::string &token) {
     if (old_file->open_to_others) {
         return usage_failure("could not save the token: other users can read " + path + "; run chmod 600 on it");
     }
-    std::error_code error; // replacing says it as well
+    std::error_code error; // ignored: replace_private_file() then fails, too
     std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
     return replace_private_file(path, text);
 }

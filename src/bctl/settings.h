@@ -1,9 +1,8 @@
-// settings.h: where pgbalancer is and how to talk to it: from the command line, the environment and the user's own
-// file.
+// settings.h: bctl's connection settings, from the command line, the environment and the user's settings file.
 //
-// $XDG_CONFIG_HOME/bctl/config.yaml (~/.config without that) is one mapping of `url`, `token`, `cacert`, `cert` and
-// `key` to texts; `bctl login` writes them all. Its token goes to its url only, never to another place named on
-// the command line, and is not used if others may read the file.
+// The file is $XDG_CONFIG_HOME/bctl/config.yaml, by default under ~/.config. It maps `url`, `token`, `cacert`, `cert`
+// and `key` to strings; `bctl login` writes them. The file's token is sent only to the file's url, never to another
+// address from the command line. The token is ignored if other users can read the file.
 #pragma once
 
 #include "bctl/command_line.h"
@@ -16,7 +15,7 @@
 namespace pgbalancer::bctl {
 
 struct Settings {
-    std::string url; // without a slash at its end; or "unix:" and the path of a socket
+    std::string url; // without a trailing slash; or "unix:" and the path of a socket
     std::string token = {};
     std::string ca_file = {}, certificate_file = {}, key_file = {};
     bool insecure = false;
@@ -24,16 +23,16 @@ struct Settings {
 
 using FileSettings = std::map<std::string, std::string, std::less<>>;
 
-// Pure: what the user's file says.
+// Parses the text of the settings file. Pure.
 Attempt<FileSettings> read_settings_text(std::string_view text);
-// Pure: the command line wins over the file; `token` is BCTL_TOKEN's.
+// Merges the settings; the command line overrides the file. `token` is the value of BCTL_TOKEN. Pure.
 Attempt<Settings> choose_settings(const CommandLine &line, const FileSettings &file, const std::string &token);
-// Pure: the file's text with these names given these values. Everything else in it, comments too, stays as it was.
+// Returns the file's text with `changes` applied. All other lines, including comments, are kept. Pure.
 std::string with_settings(std::string_view text, const FileSettings &changes);
 
 // Reads the file and the environment.
 Attempt<Settings> load_settings(const CommandLine &line);
-// Remembers a token, and where and how it was got. The file is replaced as a whole and readable by its owner only.
+// Saves the token, URL and TLS file names in the settings file. The file is replaced whole; only its owner can read it.
 Attempt<Ok> save_login(const Settings &settings, const std::string &token);
 std::string settings_path();
 

@@ -9,7 +9,7 @@ namespace pgbalancer::bctl {
 
 namespace {
 
-// Of everything that has happened, what was about the primary, brought a server back or restarted it, now or later.
+// Keeps only the events about a change of the primary, a recovery, a restart or a schedule.
 Attempt<JsonDocument> operations_of(const Attempt<JsonDocument> &history) {
     constexpr std::string_view types[] = {"failover", "switchover", "recovery",
                                           "restart",  "schedule",   "primary_changed"};

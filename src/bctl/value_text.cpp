@@ -15,7 +15,7 @@ std::string formatted(const char *format, int digits, double value) {
     return text;
 }
 
-// As many digits as are there, without an exponent where a person would write none.
+// Formats a number with up to 15 significant digits. Only very large or very small numbers get an exponent.
 std::string number_text(JsonView value) {
     if (const auto integer = value.integer()) {
         return std::to_string(*integer);
@@ -47,7 +47,7 @@ std::string bytes_text(double bytes) {
 }
 
 std::string seconds_text(double seconds) {
-    if (!(seconds >= 60 && seconds < 1e15)) { // nor what is no number
+    if (!(seconds >= 60 && seconds < 1e15)) { // this form of the test also catches NaN
         return formatted("%.*f s", seconds < 10 && seconds != std::floor(seconds) ? 1 : 0, seconds);
     }
     constexpr struct {

@@ -1,4 +1,4 @@
-// value_text.h: one value of an answer as text, for people or for programs. Pure.
+// value_text.h: formats one value of a response as text, for people or for programs. Pure.
 #pragma once
 
 #include "bctl/json.h"
@@ -11,23 +11,23 @@ namespace pgbalancer::bctl {
 
 enum class Kind : uint8_t {
     text,
-    state, // a text that is good or bad news: coloured on a terminal
+    state, // a status word, coloured on a terminal to show good or bad
     number,
     bytes,
     seconds,
     milliseconds,
     percent,
     yes_no,
-    any, // whatever it is, as JSON unless it is text
+    any, // any type: a string is printed as it is, everything else as JSON
 };
 
-// Who reads it: people get units ("16 kB"), programs the value as it was sent (16384).
+// The audience of the output. People get units ("16 kB"); programs get the value as received (16384).
 enum class Reader : uint8_t { person, program };
 
-// What is absent, null or empty is "-". nullopt: the value is of another type.
+// Returns "-" for an absent, null or empty value, and nullopt if the value's type does not match `kind`.
 std::optional<std::string> value_text(JsonView value, Kind kind, Reader reader);
 
 std::string bytes_text(double bytes);
-std::string seconds_text(double seconds); // its two largest units: "3 d 4 h"
+std::string seconds_text(double seconds); // uses the two largest units: "3 d 4 h"
 
 } // namespace pgbalancer::bctl
