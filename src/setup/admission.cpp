@@ -5,8 +5,8 @@
 
 namespace pgbalancer {
 
-// A wrong password is 28P01. Other methods than passwords, as some packages have them for this machine, are refused
-// alike.
+// SQLSTATE 28000 means that no pg_hba.conf rule admits the login, or that a method without passwords has failed; some
+// packages use such methods for local connections. A wrong password is 28P01 instead.
 std::optional<std::string> missing_admission(const ServerAddress &server, const std::string &reason) {
     if (find_sqlstate(reason) != "28000" || server.host.starts_with('/')) {
         return std::nullopt;

@@ -19,7 +19,7 @@ std::string errors_in(const ConfigLoad &load) {
     return text;
 }
 
-// One that the others would reach themselves by, at an address that leads there from this machine only.
+// If `member` has a loopback or socket address, returns a standby on another machine, which cannot use that address.
 const ServerPortrait *member_elsewhere(const std::vector<ServerPortrait> &members, const ServerPortrait &member) {
     const auto found = std::ranges::find_if(members, [&](const ServerPortrait &other) {
         return names_own_machine(member.address.host) && !other.is_here && !other.source.host.empty();
@@ -27,7 +27,7 @@ const ServerPortrait *member_elsewhere(const std::vector<ServerPortrait> &member
     return found == members.end() ? nullptr : &*found;
 }
 
-// Numbers and switches need no quotes, and read better without.
+// Writes numbers, on and off without quotes, which is easier to read. Otherwise returns `quoted`.
 std::string plain_line(const std::string &name, const std::string &value, const std::string &quoted) {
     const bool is_plain = value == "on" || value == "off" || parse_number<uint32_t>(value);
     return is_plain ? name + " = " + value + "\n" : quoted;
@@ -51,7 +51,7 @@ void add_missing_directories(const Config &config, std::span<const ServerPortrai
 
 } // namespace
 
-// Without any node it is no mistake yet.
+// A file without nodes is accepted here, because `pgbalancer init` will add them.
 Result<PresentConfiguration> understand_configuration(const std::string &path, std::string text) {
     ConfigLoad load = load_config_text(text, path);
     if (load.config) {

@@ -24,7 +24,7 @@ std::string name_of_server(const ServerAddress &server) {
 
 Error no_cluster(std::string why) { return {.message = std::move(why), .sqlstate = {}}; }
 
-// How clients' passwords are kept, if the one who asks may see that.
+// Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
 void look_at_passwords(GivenCluster &cluster) {
     const auto kinds = cluster.primary.ask(
         "SELECT coalesce(bool_or(rolpassword LIKE 'md5%'), false) FROM pg_catalog.pg_authid WHERE rolcanlogin");
@@ -68,7 +68,7 @@ class ClusterSearch {
         return Ok{};
     }
 
-    // One that was named and does not answer may be configured: then the others are its cluster.
+    // Examines the configured nodes. If no named server has answered, does so only if all named servers are configured.
     void ask_configured() {
         const auto is_silent = [&](const ServerAddress &named) {
             return std::ranges::find(silent_, named, &SilentServer::address) != silent_.end();
@@ -137,7 +137,7 @@ class ClusterSearch {
         });
     }
 
-    // Whoever gets in will do: the given login, or one of pgbalancer's.
+    // Tries the given login first, and then pgbalancer's configured logins.
     Result<ServerLink> open(const BackendConfig &backend) {
         const ServerAddress address{.host = backend.hostname, .port = backend.port};
         auto link = login_.open_unasked(address);
@@ -156,7 +156,7 @@ class ClusterSearch {
         return link;
     }
 
-    // The one that has taken the others' place; the first of several that have the same right.
+    // Returns the primary with the highest timeline; the first one if several have that timeline.
     std::vector<Seen>::iterator primary() {
         auto found = seen_.end();
         for (auto one = seen_.begin(); one != seen_.end(); ++one) {
@@ -190,8 +190,8 @@ class ClusterSearch {
 
     GivenLogin &login_;
     const Config &present_;
-    std::vector<Seen> seen_; // each server once
-    size_t named_ = 0;       // so many of them were named
+    std::vector<Seen> seen_; // one entry per server
+    size_t named_ = 0;       // the first named_ entries of seen_ come from ask_named()
     std::vector<SilentServer> silent_;
     std::string problems_;
 };

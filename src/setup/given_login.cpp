@@ -21,7 +21,7 @@ using namespace std::chrono_literals;
 constexpr auto kLoginPatience = 5s;
 constexpr uint16_t kUsualPort = 5432;
 constexpr const char *kUsualDatabase = "postgres";
-constexpr const char *kNoPassword = "28P01"; // libpq says it without the server
+constexpr const char *kNoPassword = "28P01"; // also used when libpq itself reports a missing password
 
 struct ReleaseOptions {
     void operator()(PQconninfoOption *options) const { PQconninfoFree(options); }
@@ -37,7 +37,7 @@ std::string value_of(const Options &options, std::string_view keyword) {
     return {};
 }
 
-// The environment and a service file count as well, so libpq itself has to say what it would do.
+// Asks libpq for the options it would use, because the environment and a service file also affect them.
 Options effective_options(const std::string &conninfo) {
     const char *keywords[] = {"dbname", nullptr};
     const char *values[] = {conninfo.c_str(), nullptr};
@@ -53,7 +53,7 @@ std::vector<ServerAddress> servers_in(const Options &options) {
     std::string_view ports = port_list;
     std::vector<ServerAddress> servers;
     uint16_t port = kUsualPort;
-    do { // one port is for all hosts
+    do { // a single port applies to all hosts
         const std::string host(trimmed(take_until(hosts, ',')));
         port = ports.empty() ? port : parse_number<uint16_t>(take_until(ports, ',')).value_or(kUsualPort);
         servers.push_back({.host = host, .port = port});
@@ -61,13 +61,13 @@ std::vector<ServerAddress> servers_in(const Options &options) {
     return servers;
 }
 
-// It quotes the whole, and there may be a password in it.
+// Removes the connection string from libpq's error message, because the string may contain a password.
 std::string without_quote(std::string message, const std::string &conninfo) {
     const size_t at = conninfo.empty() ? std::string::npos : message.find(conninfo);
     return at == std::string::npos ? message : message.replace(at, conninfo.size(), "…");
 }
 
-// On this machine, but not at a socket.
+// Whether the host is a TCP address or name of this machine.
 bool is_here(const std::string &host) {
     return !host.starts_with('/') && (names_own_machine(host) || is_own_name(host) || is_own_address(host));
 }
@@ -89,7 +89,7 @@ GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
     servers_ = servers_in(options);
     own_database_ = value_of(options, "dbname");
     const Options said(PQconninfoParse(conninfo_.c_str(), nullptr));
-    // root is no role of the servers, as a rule.
+    // Servers rarely have a role named root, so root logs in as postgres unless a user is given.
     if (geteuid() == 0 && value_of(said, "user").empty() && value_of(options, "service").empty() &&
         getenv("PGUSER") == nullptr) {
         user_ = "postgres";
@@ -99,7 +99,7 @@ GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
             tls_.push_back({.keyword = keyword, .value = std::move(value)});
         }
     }
-    // With the system's authorities, verify-full is libpq's default.
+    // With sslrootcert=system, libpq's default sslmode is verify-full.
     if (value_of(said, "sslrootcert") == kSystemAuthorities && value_of(said, "sslmode").empty()) {
         tls_.push_back({.keyword = "sslmode", .value = "verify-full"});
     }
@@ -118,8 +118,8 @@ LoginAttempt GivenLogin::attempt(const ServerAddress &server, const std::string 
 
 Result<ServerLink> GivenLogin::open(const ServerAddress &server) {
     LoginAttempt tried = attempt(server, kUsualDatabase);
-    // Packages make a superuser without a password, who gets in at the socket by his account. PGPASSWORD may be
-    // another's.
+    // Try the local socket: packages create a superuser that has no password and logs in by peer authentication. Do so
+    // after a wrong password, too, because PGPASSWORD may be meant for another user.
     const bool is_refused = tried.needs_password || find_sqlstate(tried.problem) == kNoPassword;
     if (is_refused && password_.empty() && is_here(server.host)) {
         if (auto link = open_unasked({.host = DEFAULT_PGSOCKET_DIR, .port = server.port})) {
@@ -147,7 +147,7 @@ Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt 
     }
     const bool by_socket = server.host.empty() || server.host.starts_with('/');
     if (by_socket && find_sqlstate(tried.problem).starts_with("28")) {
-        const passwd *account = getpwnam(PQuser(tried.connection.get())); // `peer`: it goes by the account
+        const passwd *account = getpwnam(PQuser(tried.connection.get())); // peer authentication needs this account
         if (account != nullptr) {
             if (const BorrowedAccount borrowed(account->pw_uid, account->pw_gid); borrowed) {
                 tried = attempt(server, kUsualDatabase);

@@ -102,7 +102,7 @@ Status provide_parent(const std::string &file) {
 }
 
 Status provide_directory(const std::string &path, const ServiceOwner &owner) {
-    std::error_code error; // mkdir() says it as well
+    std::error_code error; // ignored: mkdir() then fails, too
     std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
     if (mkdir(path.c_str(), 0750) != 0) {
         return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
@@ -112,10 +112,10 @@ Status provide_directory(const std::string &path, const ServiceOwner &owner) {
                : system_error("could not change the owner of", path);
 }
 
-// A file that everybody may read was made before there were passwords in it.
+// Restricts an existing file that all users may access, because the file may now contain passwords.
 Status write_for_service(const std::string &name, std::string_view text, const ServiceOwner &owner, FileRight right) {
     std::error_code error;
-    const std::string path = std::filesystem::weakly_canonical(name, error); // a link stays one
+    const std::string path = std::filesystem::weakly_canonical(name, error); // resolve a symbolic link, so it is kept
     struct stat before {};
     const bool keeps = stat(path.c_str(), &before) == 0 && (before.st_mode & S_IRWXO) == 0;
     if (const Status written = replace_edited_file(path, text); !written) {

@@ -14,7 +14,7 @@ namespace {
 
 constexpr uint16_t kPostgresPort = 5432;
 
-// Of all servers on this machine that have their sockets where that one has.
+// Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
 std::set<uint16_t> ports_beside(const ServerPortrait &server) {
     constexpr std::string_view kSocket = ".s.PGSQL.";
     std::set<uint16_t> ports;
@@ -36,14 +36,14 @@ bool has_instance(const std::vector<ServerPortrait> &members, const ServerPortra
     return std::ranges::find(members, server.instance, &ServerPortrait::instance) != members.end();
 }
 
-// One that is reached by another address than the primary sees.
+// Whether a known standby has this application_name. Its address may differ from the one that the primary reports.
 bool is_known_by_name(const std::vector<ServerPortrait> &members, const ReplicaSign &replica) {
     return std::ranges::any_of(members, [&](const ServerPortrait &member) {
         return member.in_recovery && member.application_name == replica.name;
     });
 }
 
-// A member, or why there is none.
+// Returns the server at `place`, or an error if it is unreachable or belongs to another cluster.
 Result<ServerPortrait> look_there(const ServerAddress &place, const std::string &cluster, const OpenServer &open) {
     const auto link = open(place);
     auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
@@ -60,7 +60,7 @@ std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, con
     const bool beside =
         replica.host.empty() || names_own_machine(replica.host) || replica.host == reporter.address.host;
     std::vector<ServerAddress> places;
-    if (beside) { // what leads there from its machine may lead elsewhere from here
+    if (beside) { // the standby runs on the reporter's machine, so use the reporter's address, not a loopback one
         for (const uint16_t port : reporter.is_here ? ports_beside(reporter) : std::set<uint16_t>()) {
             places.push_back({.host = reporter.address.host, .port = port});
         }
@@ -75,7 +75,7 @@ std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, con
 
 Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open) {
     Membership found{.members = std::move(known), .hidden = {}};
-    // Standbys may have standbys of their own: the list grows while it is gone through.
+    // Standbys may have standbys of their own, so the list grows during the loop.
     for (size_t i = 0; i < found.members.size(); i++) {
         const ServerPortrait reporter = found.members[i];
         for (const ReplicaSign &replica : reporter.replicas) {
@@ -91,7 +91,7 @@ Membership find_members(std::vector<ServerPortrait> known, const OpenServer &ope
             for (const ServerAddress &place : places_of_replica(reporter, replica)) {
                 auto member = look_there(place, reporter.cluster, open);
                 if (!member) {
-                    // Who refuses is more likely to be the one than who does not answer.
+                    // Keep an earlier refusal: a server that refuses is more likely the standby than a silent port is.
                     const bool refuses = !find_sqlstate(hidden.reason).empty();
                     hidden.place = refuses ? hidden.place : place;
                     hidden.reason = refuses ? hidden.reason : member.error().message;

@@ -19,7 +19,7 @@ struct ReleaseCurl {
 
 size_t ignore_body(const char *, size_t size, size_t count, void *) noexcept { return size * count; }
 
-// The path is of no other program, and answered whatever the state of its server.
+// Whether Patroni answers at `url`. Only Patroni has the path /patroni, and it returns 200 in any server state.
 bool answers(const std::string &url) {
     const std::unique_ptr<CURL, ReleaseCurl> curl(curl_easy_init());
     curl_easy_setopt(curl.get(), CURLOPT_URL, (url + "/patroni").c_str());

@@ -15,7 +15,7 @@ DraftPart draft_logins(const PresentConfiguration &present, const OwnRoles &own,
         part.settings.emplace_back("cluster_admin_user", own.admin());
         part.settings.emplace_back("cluster_admin_password", own.admin_password);
     }
-    if (own.database != "postgres") { // somebody has dropped that
+    if (own.database != "postgres") { // the database postgres has been dropped
         for (const char *name :
              {"health_check_database", "sr_check_database", "cluster_admin_database", "auth_database"}) {
             part.settings.emplace_back(name, own.database);
@@ -42,7 +42,7 @@ DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
     return part;
 }
 
-// Who has said something of this has decided who gets in.
+// Drafts client authentication. Adds nothing if the configuration already sets pool_passwd, auth_user or pool_hba_file.
 DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own, ClientPasswords passwords) {
     DraftPart part{.comment = {}, .settings = {}};
     if (present.says("pool_passwd") || present.says("auth_user") || present.says("pool_hba_file")) {
@@ -61,7 +61,7 @@ DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own
     part.settings.emplace_back("auth_password", knows ? present.config.health_check_password : own.user_password);
     part.settings.emplace_back("auth_query", kPasswordFunctionQuery);
     if (passwords == ClientPasswords::from_servers_with_md5) {
-        part.settings.emplace_back("client_auth_method", "md5"); // scram-sha-256 for whoever has such a password
+        part.settings.emplace_back("client_auth_method", "md5"); // users with a SCRAM verifier still use SCRAM
     }
     return part;
 }

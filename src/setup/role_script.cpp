@@ -12,7 +12,7 @@ std::string login_role(const std::string &name, const std::string &attributes, c
            "ALTER ROLE " + role + " " + attributes + " PASSWORD " + sql_literal(verifier) + ";\n";
 }
 
-// Looks up one password, and lists none. As doc/SECURITY.md has it.
+// The function that auth_query calls, as in doc/SECURITY.md. It returns one user's password and cannot list users.
 const char *const kPasswordFunction = R"(CREATE SCHEMA IF NOT EXISTS pgbalancer;
 CREATE OR REPLACE FUNCTION pgbalancer.login(name) RETURNS TABLE (login name, password text, may_log_in boolean)
     LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -24,11 +24,11 @@ REVOKE ALL ON FUNCTION pgbalancer.login(name) FROM PUBLIC;
 } // namespace
 
 std::string role_script(const RoleNeeds &needs) {
-    // It must not wait for a synchronous standby that is gone.
+    // The commit must not wait for a synchronous standby that is down.
     std::string script = "BEGIN;\nSET LOCAL synchronous_commit = local;\n";
     if (!needs.user.empty()) {
         script += login_role(needs.user, "LOGIN", needs.user_verifier);
-        // Without, it knows less of replication: whoever is no superuser may not be allowed to give it.
+        // pg_monitor shows more about replication. Ignore a failure: a non-superuser may not be allowed to grant it.
         script += "DO $do$ BEGIN GRANT pg_monitor TO " + sql_name(needs.user) +
                   "; EXCEPTION WHEN insufficient_privilege THEN NULL; END $do$;\n";
     }

@@ -34,7 +34,7 @@ bool is_loopback(const std::string &host) {
     return host == "localhost" || host == "127.0.0.1" || host == "::1" || host.starts_with('/');
 }
 
-// Two of its other names or addresses may have a server each.
+// Requires `one` to be loopback or a socket, because two other addresses of this machine may each have a server.
 bool both_mean_own_machine(const std::string &one, const std::string &other) {
     return is_loopback(one) && (is_loopback(other) || is_own_name(other) || is_own_address(other));
 }

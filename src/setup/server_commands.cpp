@@ -16,11 +16,11 @@ struct CommandWord {
     std::string text; // without its quotes
 };
 
-// None if the text is more than one simple command.
+// Splits a shell command into words. Returns no words if the text is more than one simple command.
 std::vector<CommandWord> words_of_command(std::string_view command) {
     std::vector<CommandWord> words;
     bool in_word = false;
-    char quote = ' '; // the one that is open
+    char quote = ' '; // the open quote character, or ' ' outside quotes
     for (size_t i = 0; i < command.size(); i++) {
         const char c = command[i];
         const std::string_view forbidden = quote == ' ' ? ";&|<>()`\\#\n" : quote == '"' ? "(`\\" : "";
@@ -58,7 +58,7 @@ std::string server_command(std::string_view program, std::string_view action) {
 }
 
 std::string checking_command(std::string_view command) {
-    command = command.substr(0, command.find_last_not_of(" \t\n") + 1); // a block of YAML ends with a line end
+    command = command.substr(0, command.find_last_not_of(" \t\n") + 1); // a YAML block value ends with a newline
     const std::vector<CommandWord> words = words_of_command(command);
     if (words.size() < 2 || !std::all_of(words.begin(), words.end() - 2, is_assignment)) {
         return {};

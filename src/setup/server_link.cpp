@@ -35,7 +35,7 @@ Result<AnswerRows> ServerLink::ask(const std::string &statement, const std::vect
     return rows;
 }
 
-// What is sent at once is one transaction, unless it has BEGIN and COMMIT of its own.
+// The server runs statements sent together as one transaction, unless they contain their own BEGIN and COMMIT.
 Status ServerLink::run(const std::string &script) const {
     const LibpqAnswer answer(PQexec(connection_.get(), script.c_str()));
     const ExecStatusType status = PQresultStatus(answer.get());

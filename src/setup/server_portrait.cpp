@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// pg_settings leaves out what the asker may not see; functions would fail.
+// Reads restricted settings from pg_settings, which omits what the user may not see. current_setting() would fail.
 const char *const kPortraitQuestion =
     "SELECT pg_catalog.pg_is_in_recovery(), (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
     "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
@@ -39,14 +39,14 @@ enum PortraitColumn : size_t {
     kTimeline
 };
 
-// Backups and logical subscribers are no standbys. Who may not see what they are gets nothing but the fact.
+// Lists the standbys, without backup tools and logical subscribers. An unprivileged user gets rows without details.
 const char *const kReplicasQuestion =
     "SELECT pg_catalog.host(r.client_addr), r.application_name FROM pg_catalog.pg_stat_replication r "
     "LEFT JOIN pg_catalog.pg_replication_slots s ON s.active_pid = r.pid "
     "WHERE s.slot_type IS DISTINCT FROM 'logical' AND coalesce(r.state, 'streaming') IN ('streaming', 'catchup') "
     "AND coalesce(r.application_name, '') !~ '^(pg_basebackup|pg_receivewal|barman|pgbackrest)' ORDER BY 1, 2";
 
-// Debian's rules for sockets ask for an account of the same name instead.
+// Tests whether all users can log in and replicate over the socket by password. Debian's default uses peer instead.
 const char *const kSocketRulesQuestion =
     "SELECT bool_and(auth_method IN ('scram-sha-256', 'md5', 'password', 'trust')) "
     "AND bool_or('all' = ANY (database) AND 'all' = ANY (user_name)) "
@@ -65,7 +65,7 @@ const char *const kManagerQuestion =
     "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname IN "
     "('rds_superuser', 'azure_pg_admin', 'cloudsqlsuperuser', 'alloydbsuperuser')) THEN 'the provider' END";
 
-// libpq sends the name that stands last where nobody has said another.
+// Returns the name that libpq sends: application_name, or else the last fallback_application_name.
 std::string name_in(const std::string &conninfo) {
     std::string fallback;
     const auto options = options_in(conninfo);
@@ -105,7 +105,7 @@ Result<ServerPortrait> portray(const ServerLink &link) {
     for (std::string_view rest = row[kSocketDirectories]; !rest.empty();) {
         portrait.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
     }
-    if (portrait.is_here && portrait.asked_by_superuser) { // nobody else may ask
+    if (portrait.is_here && portrait.asked_by_superuser) { // only a superuser may read pg_hba_file_rules
         const auto rules = link.ask(kSocketRulesQuestion);
         portrait.sockets_for_all = rules && rules->front().front() == "t";
     }

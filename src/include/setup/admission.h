@@ -1,4 +1,4 @@
-// admission.h: what a server's pg_hba.conf lacks, for who has to add it.
+// admission.h: advice for an operator whose server refuses a login because of its pg_hba.conf.
 #pragma once
 
 #include "server/conninfo.h"
@@ -8,8 +8,8 @@
 
 namespace pgbalancer {
 
-// `reason`: a server's refusal. The line that lets everybody in from this machine, and where it goes; nothing: it is
-// refused for another reason.
+// `reason` is the server's error message. Returns the pg_hba.conf line that admits all users from this machine and
+// where to add it, or advice on a client certificate. Returns nullopt if the refusal has another cause.
 std::optional<std::string> missing_admission(const ServerAddress &server, const std::string &reason);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// borrowed_account.h: root as another account for a moment: what it may read, and how servers know it at their sockets.
+// borrowed_account.h: lets root act as another account for a moment, for file access and for peer authentication.
 #pragma once
 
 #include <sys/types.h>
@@ -12,7 +12,7 @@ class BorrowedAccount {
     BorrowedAccount(const BorrowedAccount &) = delete;
     BorrowedAccount &operator=(const BorrowedAccount &) = delete;
 
-    // Whether it is that one now: only root can be.
+    // Whether the process now acts as that account. Only root can switch accounts.
     explicit operator bool() const { return borrowed_; }
 
   private:

@@ -1,6 +1,6 @@
 // configuration_draft.h: what `pgbalancer init` writes into pgbalancer.conf. Pure.
 //
-// Whatever somebody has said there stays, in its place: only what is missing is added, at the end.
+// Existing settings stay unchanged and in place. Only missing settings are added, at the end of the file.
 #pragma once
 
 #include "common/result.h"
@@ -14,38 +14,38 @@
 
 namespace pgbalancer {
 
-// A configuration file as it was found.
+// The configuration file before `pgbalancer init` changes it.
 struct PresentConfiguration {
     std::string path;
-    std::string text; // empty: there is none
-    Config config;    // with the defaults for what it does not say; no nodes where it has none
-    std::map<std::string, std::string, std::less<>> sources; // of what it says
+    std::string text; // empty if there is no file
+    Config config;    // has defaults for unset parameters; no nodes if the file lists none
+    std::map<std::string, std::string, std::less<>> sources; // has an entry for each parameter that the file sets
 
     bool says(const std::string &name) const { return sources.contains(name); }
 };
-// Error: its mistakes, one a line.
+// Parses the file's text. An error lists all its mistakes, one per line.
 Result<PresentConfiguration> understand_configuration(const std::string &path, std::string text);
 
 struct DraftPart {
-    std::string comment; // lines, each without its #
+    std::string comment; // comment lines, without the leading #
     std::vector<std::pair<std::string, std::string>> settings;
 };
 
-// The servers that are not in it yet, and the data directories that it lacks.
+// Input of draft_nodes(), which adds the servers and data directories that the configuration lacks.
 struct NodeDraft {
     const std::vector<ServerPortrait> &members;
-    std::string manager;                         // who else decides which server is the primary; empty: pgbalancer
-    std::span<const ServerPortrait> former = {}; // configured nodes that are old primaries
+    std::string manager;                         // the other tool that chooses the primary; empty if pgbalancer does
+    std::span<const ServerPortrait> former = {}; // configured nodes that are former primaries
 };
 DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft);
 
-// The commands for recovery, switchover and restart. `program`: the path of pgbalancer-server.
+// Drafts the commands for recovery, switchover and restart. `program` is the path of pgbalancer-server.
 DraftPart draft_commands(const PresentConfiguration &present, const std::string &program);
 
-// Whether pgbalancer is to change servers: no other program is seen or configured to decide about them.
+// Whether pgbalancer should manage the servers. False if another manager was detected or is configured.
 bool manages_servers(const PresentConfiguration &present, const std::string &manager);
 
-// Names that several standbys have cannot tell them apart.
+// Whether exactly one member has this application_name. A shared name cannot identify a standby.
 bool is_name_of_one(const std::vector<ServerPortrait> &members, const std::string &name);
 
 Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts);

@@ -1,4 +1,4 @@
-// given_cluster.h: what `pgbalancer init` learns with the login it was given, before it has any of its own. Blocks.
+// given_cluster.h: what `pgbalancer init` learns about a cluster with the user's login, before it has its own. Blocks.
 #pragma once
 
 #include "config/config.h"
@@ -11,7 +11,7 @@
 
 namespace pgbalancer {
 
-// One that took no logins.
+// A server that did not answer, or was not accepting connections.
 struct SilentServer {
     ServerAddress address;
     std::string reason;
@@ -19,21 +19,21 @@ struct SilentServer {
 
 struct GivenCluster {
     ServerLink primary;
-    std::vector<ServerPortrait> members; // that were named, and the primary, which comes first
-    std::vector<ServerPortrait> former;  // primaries whose place it has taken
+    std::vector<ServerPortrait> members; // the primary first, then the named and configured standbys
+    std::vector<ServerPortrait> former;  // former primaries that the current primary has replaced
     std::vector<SilentServer> silent;
-    std::string manager; // who else decides which of them is the primary; empty: nobody is seen
+    std::string manager; // the other tool that chooses the primary; empty if none was detected
     ClientPasswords passwords = ClientPasswords::in_pool_passwd;
-    std::vector<std::string> without_password; // some of the roles that may log in
+    std::vector<std::string> without_password; // up to ten roles that may log in but have no password
 };
 
-// A standby leads to its primary. So does a former primary, down or not, if the servers that are configured know of a
-// failover since.
+// Finds the primary and the known members. A named standby leads to its primary. So does a former primary, running or
+// not, if the configured servers show a later failover.
 Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present);
 
-// Where others than this login reach it as well: by TCP, if it was reached by a socket, whose rules are others.
+// Returns an address for other roles. A socket is replaced by TCP, because pg_hba.conf has other rules for sockets.
 ServerAddress address_for_roles(const ServerPortrait &server);
-// The way that costs least, if everybody may take it: its socket.
+// Returns the server's Unix-domain socket, which is fastest, if all users may log in there; otherwise its address.
 ServerAddress quickest_way(const ServerPortrait &server);
 
 } // namespace pgbalancer

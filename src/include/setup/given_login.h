@@ -1,5 +1,5 @@
-// given_login.h: the login that somebody gives `pgbalancer init`, with a connection string and what psql would add to
-// it: PG… variables, ~/.pgpass, a service file.
+// given_login.h: the login that the user gives `pgbalancer init`: a connection string, completed as psql would complete
+// it from PG… variables, ~/.pgpass and a service file.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -14,22 +14,22 @@ namespace pgbalancer {
 
 class GivenLogin {
   public:
-    // Asks a person for the password of that user; an error where there is nobody to ask.
+    // Prompts for the password of that user. Returns an error if prompting is not possible.
     using AskPassword = std::function<Result<SecretText>(const std::string &user)>;
 
     GivenLogin(std::string conninfo, AskPassword ask_password);
 
-    // Whether the connection string is one.
+    // Checks the syntax of the connection string.
     Status check() const;
 
-    // The servers that it names. An empty host is libpq's default, a socket of this machine.
+    // The servers that the login names. An empty host is libpq's default, a socket on this machine.
     const std::vector<ServerAddress> &servers() const { return servers_; }
-    // What it says of TLS, and nobody else: sslmode, sslrootcert and others.
+    // The TLS options in the connection string itself, not from the environment: sslmode, sslrootcert and others.
     const std::vector<ConninfoOption> &tls() const { return tls_; }
 
-    // Error: why not, with the SQLSTATE if the server has said one.
+    // Logs in, and prompts for a password if needed. An error has the SQLSTATE if the server sent one.
     Result<ServerLink> open(const ServerAddress &server);
-    // The same for a server that nobody has named: no person is asked for its password.
+    // Like open(), but never prompts for a password. Used for servers that the user has not named.
     Result<ServerLink> open_unasked(const ServerAddress &server);
 
   private:
@@ -40,7 +40,7 @@ class GivenLogin {
     AskPassword ask_password_;
     std::vector<ServerAddress> servers_;
     std::vector<ConninfoOption> tls_;
-    std::string user_; // empty: as libpq has it
+    std::string user_; // empty means libpq's default
     std::string own_database_;
     SecretText password_;
 };

@@ -1,4 +1,4 @@
-// installation.h: where a pgbalancer that is set up keeps its files, whose they are, and writing them.
+// installation.h: the locations and owners of the files that `pgbalancer init` creates, and functions to write them.
 #pragma once
 
 #include "common/result.h"
@@ -16,29 +16,29 @@ struct ServiceOwner {
     uid_t user = 0;
     gid_t group = 0;
 };
-// As root: to whom work_dir belongs, else pgbalancer, else postgres. Otherwise whoever asks.
+// For root, returns the owner of work_dir, else the account pgbalancer, else postgres. Otherwise the current account.
 Result<ServiceOwner> find_service_owner(const std::string &work_dir);
 
-// Whether it may make files there.
+// Whether the service account may create files in the directory.
 bool may_write(const ServiceOwner &owner, const std::string &directory);
 
-// One whose files are all beside its configuration file, unless that says otherwise.
+// Drafts the settings that put pgbalancer's state and PID file next to its configuration file.
 DraftPart draft_own_places();
-// Sockets also where libpq looks if it is told no host, if the service may make them there and nobody has chosen.
+// Adds libpq's default directory to unix_socket_directories, if the parameter is unset and the service may write there.
 DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner);
-// Ports that are taken are avoided, if nobody has chosen them. Opens them for a moment.
+// Drafts a free port for each unset port parameter whose default is in use. Opens the ports briefly to test them.
 DraftPart draft_free_ports(const PresentConfiguration &present);
 
-// The directory that a file is to be in.
+// Creates the directory that will hold `file`, and checks that it is writable.
 Status provide_parent(const std::string &file);
-// For the service, which may write there.
+// Creates a directory that the service account owns. An existing directory is left unchanged.
 Status provide_directory(const std::string &path, const ServiceOwner &owner);
-// A new file is the service's, or root's if it may only read it; one that is there keeps its owner and its mode, unless
-// everybody may read it.
+// write_for_service() gives a new file to the service account, or to root if the service needs only FileRight::read. An
+// existing file keeps its owner and mode, unless all users have access to it.
 enum class FileRight : uint8_t { read, write };
 Status write_for_service(const std::string &path, std::string_view text, const ServiceOwner &owner, FileRight right);
 
-// 16 random bytes, in letters and digits.
+// Returns 16 random bytes as hexadecimal digits.
 std::string new_password();
 
 } // namespace pgbalancer

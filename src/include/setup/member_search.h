@@ -1,7 +1,7 @@
-// member_search.h: who belongs to a cluster, found from its primary.
+// member_search.h: finds the servers of a cluster, starting from its primary.
 //
-// A primary knows from which address a standby receives, but not at which port it listens. So likely ports are tried,
-// and whoever answers is a member only if it has the cluster's data.
+// A primary knows a standby's address, but not the port it listens on. So the search tries likely ports. A server that
+// answers is a member only if it has the cluster's system identifier.
 #pragma once
 
 #include "setup/server_portrait.h"
@@ -12,9 +12,9 @@
 
 namespace pgbalancer {
 
-// A standby that receives, and was not reached.
+// A standby that receives WAL, but that the search could not reach.
 struct HiddenMember {
-    ServerAddress place; // where it was looked for last
+    ServerAddress place; // the address that `reason` refers to
     std::string name;
     std::string reason;
 };
@@ -26,10 +26,10 @@ struct Membership {
 
 using OpenServer = std::function<Result<ServerLink>(const ServerAddress &)>;
 
-// `known`: members that somebody has named, the primary first.
+// `known` lists the members that are known already, with the primary first.
 Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open);
 
-// Where a server may listen of which another one says this. Reads the directories of sockets on this machine.
+// Returns the addresses at which a standby of `reporter` may listen. Reads socket directories on this machine.
 std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, const ReplicaSign &replica);
 
 } // namespace pgbalancer

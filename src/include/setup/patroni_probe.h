@@ -1,4 +1,4 @@
-// patroni_probe.h: whether Patroni answers on the machines of a cluster that it is seen to look after. Blocks.
+// patroni_probe.h: looks for Patroni's REST API on the machines of a cluster that Patroni manages. Blocks.
 #pragma once
 
 #include <string>
@@ -6,7 +6,7 @@
 
 namespace pgbalancer {
 
-// What backend_discovery takes; empty: it answers nowhere at its usual port.
+// Returns a value for backend_discovery, or an empty string if no host answers on Patroni's default port.
 std::string find_patroni(const std::vector<std::string> &hosts);
 
 } // namespace pgbalancer

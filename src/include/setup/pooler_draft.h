@@ -8,18 +8,18 @@
 
 namespace pgbalancer {
 
-// Roles that are pgbalancer's own, and may be changed by it.
+// The roles that belong to pgbalancer, and that `pgbalancer init` may create or alter.
 struct OwnRoles {
     std::string user = "pgbalancer";
-    std::string user_password = {}; // if it is a new one
+    std::string user_password = {}; // newly generated; used only if the configuration has none
     std::string admin_password = {};
-    std::string database = "postgres"; // that they log in to
+    std::string database = "postgres"; // the database that these roles log in to
 
     std::string admin() const { return user + "_admin"; }
 };
 
 DraftPart draft_logins(const PresentConfiguration &present, const OwnRoles &own, bool operates);
-// As a connection string has it.
+// Converts the TLS options of a connection string to pgbalancer's backend_ssl* parameters.
 DraftPart draft_server_tls(const std::vector<ConninfoOption> &options);
 
 enum class ClientPasswords : uint8_t { from_servers, from_servers_with_md5, in_pool_passwd };

@@ -1,4 +1,4 @@
-// role_script.h: the SQL that makes the roles which pgbalancer logs in to servers as. Pure.
+// role_script.h: the SQL that creates the roles with which pgbalancer logs in to servers. Pure.
 #pragma once
 
 #include <string>
@@ -6,16 +6,16 @@
 namespace pgbalancer {
 
 struct RoleNeeds {
-    std::string user; // asks how the servers are; empty: it is none of pgbalancer's own
+    std::string user; // the role for health checks; empty if it is not pgbalancer's own
     std::string user_verifier;
-    std::string admin; // promotes standbys; empty: nobody does
+    std::string admin; // the role that promotes standbys; empty if none is needed
     std::string admin_verifier;
-    bool asks_passwords = false; // of clients, for which a superuser has to make a function
+    bool asks_passwords = false; // create the function that fetches clients' passwords; needs a superuser
 };
 
 inline constexpr const char *kPasswordFunctionQuery = "SELECT * FROM pgbalancer.login($1)";
 
-// One transaction, which can be repeated. It has no passwords, only what proves them.
+// Returns one transaction that is safe to repeat. It contains SCRAM verifiers, never passwords.
 std::string role_script(const RoleNeeds &needs);
 
 } // namespace pgbalancer

@@ -1,11 +1,11 @@
-// same_server.h: whether two names lead to one server, as far as that can be said without asking it.
+// same_server.h: decides whether two addresses lead to the same server, without connecting to it.
 #pragma once
 
 #include "server/conninfo.h"
 
 namespace pgbalancer {
 
-// Looks names up: blocks.
+// Blocks, because it resolves host names.
 bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other);
 
 } // namespace pgbalancer

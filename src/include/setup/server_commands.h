@@ -12,7 +12,7 @@ inline constexpr std::string_view kServerProgram = "pgbalancer-server";
 // `program`: the path of pgbalancer-server. `action` may be a placeholder.
 std::string server_command(std::string_view program, std::string_view action);
 
-// The same command with the action `check`. Empty unless the command is nothing but pgbalancer-server with an action,
+// Returns the command with the action `check`, or "" unless the command is only pgbalancer-server with an action,
 // perhaps after assignments of variables: any other command might change something.
 std::string checking_command(std::string_view command);
 

@@ -1,4 +1,4 @@
-// server_link.h: a login of `pgbalancer init` at a server, and the questions asked over it. Blocks.
+// server_link.h: a connection of `pgbalancer init` to a server, for running queries. Blocks.
 #pragma once
 
 #include "common/result.h"
@@ -10,7 +10,7 @@
 
 namespace pgbalancer {
 
-using AnswerRows = std::vector<std::vector<std::string>>; // NULL is empty
+using AnswerRows = std::vector<std::vector<std::string>>; // SQL NULL becomes an empty string
 
 class ServerLink {
   public:
@@ -18,13 +18,13 @@ class ServerLink {
     ServerLink(LibpqConnection connection, ServerAddress address)
         : connection_(std::move(connection)), address_(std::move(address)) {}
 
-    // One statement.
+    // Runs one statement and returns its rows.
     Result<AnswerRows> ask(const std::string &statement, const std::vector<std::string> &values = {}) const;
-    // Several, all or none of which are done.
+    // Runs several statements as one transaction.
     Status run(const std::string &script) const;
 
     explicit operator bool() const { return connection_ != nullptr; }
-    const ServerAddress &address() const { return address_; } // as it is reached from here
+    const ServerAddress &address() const { return address_; } // as reached from this machine
     std::string database() const { return PQdb(connection_.get()); }
     std::string user() const { return PQuser(connection_.get()); }
 
