@@ -1,4 +1,4 @@
-// draft.h: the configuration while it is made: its lines in any order, and what there is to say about them. Pure.
+// draft.h: the configuration while it is being built: its lines in any order, and remarks about them. Pure.
 #pragma once
 
 #include "migration/foreign_settings.h"
@@ -14,25 +14,25 @@ namespace pgbalancer {
 struct DraftLine {
     std::string name;
     std::string value;
-    std::string why;    // it is not as it was; empty: it is
-    std::string origin; // the name it had
+    std::string why;    // why the setting differs from the source; empty if it is unchanged
+    std::string origin; // the parameter's name in the source
     std::string subject;
-    bool is_renamed = false; // and nothing else
+    bool is_renamed = false; // only the name has changed
 };
 
 class Draft {
   public:
     explicit Draft(std::span<const std::string> accepted) : accepted_(accepted) {}
 
-    // The same name and value as there.
+    // Adds a setting with its original name and value.
     void copy(const ForeignSetting &setting);
-    // The same value by another name.
+    // Adds a setting that keeps its meaning under another name.
     void rename(std::string name, std::string value, const ForeignSetting &setting);
-    // `setting`: what it comes from; null: from what was not set. Who runs pgbalancer reads `why` above the line.
+    // Adds a changed setting. `setting` is its source, or null if that was unset. `why` becomes a comment on the line.
     void set(std::string name, std::string value, std::string why, const ForeignSetting *setting);
 
     void remark(RemarkKind kind, std::string subject, std::string text);
-    // True if the loss was accepted, which is a remark then.
+    // Refuses the import, unless the user has accepted the loss of `name`: then only adds a remark and returns true.
     bool refuse(std::string_view name, std::string subject, std::string text);
     void refuse(const ForeignSetting &setting, std::string text) {
         refuse(setting.name, setting.shown(), std::move(text));

@@ -1,5 +1,5 @@
-// foreign_settings.h: what a pgpool.conf, or a section of pgbouncer.ini, says. Of a name that is set twice, the last
-// line counts. Pure.
+// foreign_settings.h: the settings of a pgpool.conf, or of a section of pgbouncer.ini. If a name is set twice, the last
+// line wins. Pure.
 #pragma once
 
 #include <string>
@@ -14,7 +14,7 @@ struct ForeignSetting {
     std::string place; // "file:line"
 
     bool is_on() const;
-    // As it may be shown: without a secret.
+    // Returns "file:line: name = value" for messages, with a secret value hidden.
     std::string shown() const;
 };
 
@@ -24,18 +24,18 @@ class ForeignSettings {
     template <class Condition> void remove_if(Condition condition) { std::erase_if(list_, condition); }
 
     const std::vector<ForeignSetting> &list() const { return list_; }
-    // By its name, in upper or lower case; null: it is not set.
+    // Finds a setting by name, ignoring case. Returns null if it is not set.
     const ForeignSetting *find(std::string_view name) const;
     std::string value(std::string_view name, std::string_view fallback = {}) const;
     bool is_on(std::string_view name, bool fallback = false) const;
-    // The numbers N for which nameN is set, and not empty, in their order.
+    // Returns, in ascending order, the numbers N for which nameN is set and not empty.
     std::vector<int> numbers(std::string_view name) const;
 
   private:
     std::vector<ForeignSetting> list_;
 };
 
-// Whether two values of a parameter say the same: "off" and "0", say.
+// Whether two values of a parameter mean the same, such as "off" and "0".
 bool same_value(std::string_view a, std::string_view b);
 
 } // namespace pgbalancer

@@ -12,22 +12,22 @@ namespace pgbalancer {
 
 class PasswordList {
   public:
-    // Of either form.
+    // Parses the text of either a pool_passwd or a userlist.txt.
     static PasswordList parse(std::string_view text);
 
     void add(std::string user, SecretText secret);
-    // Null: there is no such user. Empty: without a secret.
+    // Returns the user's secret, which is empty if the user has none. Returns null if there is no such user.
     const SecretText *find(std::string_view user) const;
-    // The password itself. Nothing: it is not known.
+    // Returns the user's plain password, or nullopt if the list does not have it in plain form.
     std::optional<SecretText> password_of(std::string_view user) const;
-    // The first whose password is known; empty: there is none.
+    // Returns the first user whose plain password is known, or an empty string.
     std::string first_with_password() const;
     bool has_md5() const;
     std::vector<std::string> users_without_secret() const;
-    // Those whose secrets pgpool-II has encrypted with a key of its own.
+    // Returns the users whose secrets pgpool-II has encrypted with its AES key.
     std::vector<std::string> users_with_aes() const;
 
-    // Lines of pool_passwd: all but those two kinds.
+    // Returns the text of a pool_passwd. Omits users without a secret and users with an AES-encrypted one.
     SecretText text() const;
 
   private:

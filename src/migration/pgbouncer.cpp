@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What pgbouncer takes where nothing is said, and pgbalancer does not.
+// Converts the parameter `there` to `here`. If it is unset, writes pgbouncer's default `usual`, since ours differs.
 void set_usual(Translation &translation, std::string_view there, const char *here, std::string_view usual) {
     const ForeignSetting *setting = translation.in.find(there);
     if (setting != nullptr && there == here) {

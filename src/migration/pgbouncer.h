@@ -1,4 +1,4 @@
-// pgbouncer.h: pgbouncer.ini: its sections, and the parameters that take more than another name.
+// pgbouncer.h: the sections of pgbouncer.ini, and the conversion of parameters that need more than renaming.
 #pragma once
 
 #include "migration/translation.h"
@@ -10,9 +10,9 @@
 
 namespace pgbalancer {
 
-// A line of [databases] or [users]: a name, and what is said of it.
+// A line of [databases] or [users]: a name and its settings.
 struct PgbouncerEntry {
-    std::string name; // "*": all others
+    std::string name; // "*" stands for all other names
     std::string place;
     ForeignSettings settings;
 };
@@ -23,12 +23,12 @@ struct PgbouncerFile {
     ForeignSettings general;
 };
 
-// With what it includes. What is wrong with it is refused.
+// Parses pgbouncer.ini and its includes. Errors become refusals in `out`.
 PgbouncerFile read_pgbouncer(Draft &out, std::string_view text, const std::string &path);
 
 void translate_pgbouncer(Translation &translation, std::string_view text);
 
-// pgbouncer_databases.cpp: servers, and what databases and users have of their own. Before all other parameters.
+// Converts servers and per-database and per-user settings (pgbouncer_databases.cpp). Must run before translate().
 void translate_pgbouncer_entries(Translation &translation, const PgbouncerFile &file);
 
 namespace pgbouncer_parameters { // pgbouncer_access.cpp

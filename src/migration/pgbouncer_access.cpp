@@ -1,4 +1,4 @@
-// Who gets in, how, and over what.
+// Converts pgbouncer's settings for authentication and TLS.
 #include "migration/pgbouncer.h"
 
 #include "common/own_machine.h"
@@ -10,10 +10,10 @@ namespace pgbalancer::pgbouncer_parameters {
 
 namespace {
 
-// Methods that only a rule can ask for.
+// Authentication methods that pgbalancer offers only through a rule in pool_hba.conf.
 struct RuleFor {
     std::string_view method;
-    std::string_view rules; // up to its options
+    std::string_view rules; // the rules, without the method's options
 };
 constexpr RuleFor kRules[] = {
     {"cert", "hostssl all all all cert"},
@@ -48,7 +48,7 @@ void rules_of(Translation &translation, const ForeignSetting &type) {
     }
 }
 
-// "SELECT * FROM user_search($1)": with no schema it is looked for in pg_catalog alone.
+// Detects a name without a schema, as in "SELECT * FROM user_search($1)". auth_query searches only pg_catalog.
 bool lacks_schema(std::string_view query) {
     constexpr std::string_view kFrom = " from ";
     const std::string lower = lower_case(query);
@@ -68,7 +68,7 @@ void copy_path(Translation &translation, std::string_view there, const char *her
     }
 }
 
-// pgbouncer's words for what its version of OpenSSL thinks best are what is the default here.
+// Converts a TLS setting, unless its value is a pgbouncer keyword such as "secure"; pgbalancer's default applies then.
 void copy_unless_word(Translation &translation, std::string_view name) {
     constexpr std::string_view kWords[] = {"", "default", "secure", "fast", "normal", "all", "auto", "legacy", "none"};
     const ForeignSetting *setting = translation.in.find(name);
@@ -92,8 +92,8 @@ void learn_passwords(Translation &translation) {
     }
 }
 
-// pgbouncer has none. Any user whose password is known will do: the one that is known to get in at the server, if there
-// is one.
+// Chooses a user for health checks, which pgbouncer does not have. Any user with a known plain password works, but a
+// user that pgbouncer itself logs in as is preferred.
 void health_checks(Translation &translation, const PgbouncerFile &file) {
     std::vector<std::string> users;
     std::string database;

@@ -1,4 +1,4 @@
-// [databases] and [users]: one cluster of servers, and what databases and users have of their own.
+// Converts [databases] and [users]: the servers of one cluster, and per-database and per-user settings.
 #include "migration/pgbouncer.h"
 
 #include "common/number_text.h"
@@ -49,7 +49,7 @@ class EntryTranslator {
     }
 
   private:
-    // Those that databases lead to, in their order. A host may be a list.
+    // Returns the distinct servers that [databases] names, in order. A host setting may be a list.
     std::vector<Server> servers_named() const {
         std::vector<Server> servers;
         const std::string socket = translation_.in.value("unix_socket_dir", "/tmp");
@@ -97,7 +97,7 @@ class EntryTranslator {
         out_.copy({.name = name, .value = value, .place = "[databases]"});
     }
 
-    // The mode of "*" becomes the general one. Returns what the databases without one have then to say themselves.
+    // Makes the mode of "*" the general pool_mode. Returns the previous general mode if it differs, otherwise "".
     std::string mode_of_the_rest() {
         const auto rest = std::ranges::find(file_.databases, kAll, &PgbouncerEntry::name);
         const ForeignSetting *mode = rest == file_.databases.end() ? nullptr : rest->settings.find("pool_mode");
@@ -109,7 +109,7 @@ class EntryTranslator {
         return before == mode->value ? "" : before;
     }
 
-    // There is one for all databases.
+    // Turns a per-database setting into a general one, because pgbalancer has one value for all databases.
     void take_for_all(const char *name) {
         for (const PgbouncerEntry &database : file_.databases) {
             const ForeignSetting *own = database.settings.find(name);
@@ -123,7 +123,7 @@ class EntryTranslator {
         }
     }
 
-    // `usual`: the mode of entries without one, if it is not the general one.
+    // `usual` is the mode for entries that set none. If it is empty, those entries use the general pool_mode.
     void modes(const std::vector<PgbouncerEntry> &entries, const char *name, const std::string &usual) {
         NamedWords modes;
         for (const PgbouncerEntry &entry : entries) {
@@ -137,7 +137,7 @@ class EntryTranslator {
         }
     }
 
-    // Who logs in to the server in place of the clients.
+    // Converts the user= settings to server_user_map, which names the user that logs in to the server for the clients.
     void server_users() {
         std::string map;
         std::string for_others;
@@ -169,7 +169,7 @@ class EntryTranslator {
         }
     }
 
-    // It has to be in pool_passwd.
+    // Adds the entry's password to pool_passwd, where pgbalancer needs it. Returns false if the import is refused.
     bool learn_password(const PgbouncerEntry &database, const std::string &user) {
         const std::string password = database.settings.value("password");
         const auto known = translation_.passwords.password_of(user);
@@ -209,7 +209,7 @@ class EntryTranslator {
         }
     }
 
-    // pgbouncer counts them per database and user, pgbalancer per worker.
+    // Derives max_pool. pgbouncer limits server connections per database and user, but pgbalancer per worker.
     void pools() {
         const int usual = parse_number<int>(translation_.in.value("default_pool_size")).value_or(20);
         int sum = 0;

@@ -1,4 +1,4 @@
-// The text of pgbouncer.ini: sections, lines of `name = value` to the line's end, comments that begin with ; or #.
+// Parses pgbouncer.ini: sections, lines of `name = value` to the line's end, and comments that begin with ; or #.
 #include "migration/pgbouncer.h"
 
 #include "common/typed_text.h"
@@ -10,7 +10,8 @@ namespace pgbalancer {
 
 namespace {
 
-// Takes a text that may be in quotes, which are doubled to be themselves. Nothing: a quote is not closed.
+// Takes an optionally quoted text from `rest`; a doubled quote is literal. Returns nullopt if `rest` ends directly
+// after the opening quote or a doubled quote.
 std::optional<std::string> take_text(std::string_view &rest, char quote, std::string_view ends) {
     if (!rest.starts_with(quote)) {
         const std::string_view plain = rest.substr(0, rest.find_first_of(ends));
@@ -59,7 +60,7 @@ class PgbouncerReader {
             read_entry(line, place, file_.users);
         } else if (section_ == "pgbouncer") {
             read_setting(line, place);
-        } else if (section_ != "peers") { // workers share their listeners, and cancel each other's statements
+        } else if (section_ != "peers") { // [peers] is not needed: workers forward cancel requests themselves
             out_.remark(RemarkKind::refused, place,
                         section_.empty() ? "this line is outside any section"
                                          : "pgbouncer has no section [" + printable(section_) + "]");
@@ -81,7 +82,7 @@ class PgbouncerReader {
         file_.general.add({.name = std::string(name), .value = std::string(trimmed(line)), .place = place});
     }
 
-    // name = key=value key='a value' ...
+    // Parses a line of the form: name = key=value key='a value' ...
     void read_entry(std::string_view line, const std::string &place, std::vector<PgbouncerEntry> &entries) {
         const auto name = take_text(line, '"', " \t=");
         line = trimmed(line);

@@ -13,7 +13,7 @@ namespace {
 
 namespace is = pgpool_parameters;
 
-// In the order in which they build on each other.
+// The treatments run in this order, because later ones use the results of earlier ones.
 constexpr Treatment kPgpoolTreatments[] = {
     {"pool_passwd", is::passwords},
     {"allow_clear_text_frontend_auth", nullptr},
@@ -78,7 +78,7 @@ void read_text(Translation &translation, std::string_view text, const std::strin
     ProblemList problems(path);
     for (Setting &setting : read_conf(text, problems).list) {
         const std::string place = path + ":" + std::to_string(setting.line);
-        // pgpool-II takes backslashes as they are.
+        // pgpool-II does not treat backslashes as escapes, so use the verbatim value.
         std::string value = setting.verbatim ? std::move(*setting.verbatim) : std::move(setting.value);
         if (setting.shape == ValueShape::unreadable) {
             continue;

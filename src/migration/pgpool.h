@@ -1,12 +1,12 @@
-// pgpool.h: the parameters of pgpool-II that take more than another name. Each function looks at those that belong
-// together; pgpool.cpp has the table.
+// pgpool.h: converts the parameters of pgpool-II that need more than renaming. Each function handles a group of related
+// parameters; pgpool.cpp has the table.
 #pragma once
 
 #include "migration/translation.h"
 
 namespace pgbalancer {
 
-// Reads pgpool.conf, with what it includes. What is wrong with it is refused.
+// Parses pgpool.conf and its includes. Errors become refusals in the draft.
 void read_pgpool(Translation &translation, std::string_view text);
 void translate_pgpool(Translation &translation);
 

@@ -1,4 +1,4 @@
-// Who gets in, how, and over what.
+// Converts pgpool-II's settings for authentication, TLS and listeners.
 #include "migration/pgpool.h"
 
 #include "common/own_machine.h"
@@ -78,7 +78,7 @@ void client_rules(Translation &translation) {
                "pgpool-II let the servers authenticate clients; pgbalancer uses client_auth_method and pool_passwd");
 }
 
-// One parameter for clients and servers there.
+// In pgpool-II, the one parameter `ssl` turns on TLS both for clients and for servers.
 void encryption(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *ssl = in.find("ssl");
@@ -113,7 +113,7 @@ void encryption(Translation &translation) {
             out.copy(*setting);
         }
     }
-    // pgpool-II's own defaults are older than the ones here.
+    // Skip values that equal pgpool-II's defaults, because pgbalancer's defaults are more modern.
     constexpr std::pair<const char *, std::string_view> kDefaults[] = {
         {"ssl_ciphers", "HIGH:MEDIUM:+3DES:!aNULL"}, {"ssl_ecdh_curve", "prime256v1"}, {"ssl_ca_cert_dir", ""}};
     for (const auto &[name, usual] : kDefaults) {
@@ -123,7 +123,7 @@ void encryption(Translation &translation) {
     }
 }
 
-// PCP's port, which is nobody else's.
+// Converts pcp_listen_addresses to the REST API's address, if PCP was reachable from other machines.
 void remote_control(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("pcp_listen_addresses");
     if (setting == nullptr || setting->value.empty() || names_own_machine(setting->value)) {
@@ -144,7 +144,7 @@ void inet_sockets(Translation &translation) {
     }
 }
 
-// The name of newer versions, and that of older ones.
+// Newer versions of pgpool-II call the parameter unix_socket_directories, and older ones socket_dir.
 void sockets(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("unix_socket_directories");
     setting = setting != nullptr ? setting : translation.in.find("socket_dir");

@@ -1,4 +1,4 @@
-// Health checks, and what happens when a server is lost.
+// Converts pgpool-II's settings for health checks and failover.
 #include "migration/pgpool.h"
 
 #include "common/words.h"
@@ -9,7 +9,7 @@ namespace pgbalancer::pgpool_parameters {
 
 namespace {
 
-// "0", "0s"
+// Whether a duration is zero, such as "0" or "0s".
 bool is_zero(std::string_view duration) { return duration.find_first_of("123456789") == std::string_view::npos; }
 
 void copy_if_set(Translation &translation, const std::string &name) {
@@ -19,7 +19,7 @@ void copy_if_set(Translation &translation, const std::string &name) {
     }
 }
 
-// `name`: of the parameter; `here`: which one it becomes.
+// Converts pgpool-II's password parameter `name` to pgbalancer's `here`. If unset, looks up `user` in pool_passwd.
 void password(Translation &translation, const std::string &name, const std::string &here, const std::string &user) {
     const ForeignSetting *setting = translation.in.find(name);
     const std::string value = setting == nullptr ? "" : setting->value;
@@ -45,7 +45,7 @@ void password(Translation &translation, const std::string &name, const std::stri
     }
 }
 
-// Those of all nodes, with an empty suffix, or of one.
+// Converts the health check settings of one node (`suffix` is its number), or of all nodes if `suffix` is empty.
 void health_checks_of(Translation &translation, const std::string &suffix) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *period = in.find("health_check_period" + suffix);
@@ -83,7 +83,7 @@ std::string flags_here(const std::string &flags, bool may_fail_over) {
 
 } // namespace
 
-// Where pgpool-II checked nothing but replication, that user's login is known to work.
+// If pgpool-II checked only replication, uses sr_check_user for health checks, because that login is known to work.
 void health_checks(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const bool checked = !is_zero(in.value("health_check_period", "0"));
@@ -126,7 +126,8 @@ void replication_checks(Translation &translation) {
     }
 }
 
-// Without a command pgpool-II promotes nobody. Where something else does, a second one who does makes two primaries.
+// Without failover_command, pgpool-II promotes no standby. Disallow failover then: another tool may promote standbys,
+// and two tools could create two primaries.
 void failover(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *command = in.find("failover_command");

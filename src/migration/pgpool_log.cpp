@@ -1,4 +1,4 @@
-// The log, and what is told of sessions that end.
+// Converts pgpool-II's settings for logging, and reset_query_list.
 #include "migration/pgpool.h"
 
 #include "common/words.h"
@@ -34,7 +34,7 @@ void debug_level(Translation &translation) {
     }
 }
 
-// "all" and the like are PostgreSQL's values.
+// Also accepts PostgreSQL's values for log_statement, such as "all" and "none".
 void statements(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("log_statement");
     if (setting != nullptr && !same_value(setting->value, "off") && !same_word(setting->value, "none")) {

@@ -1,4 +1,4 @@
-// Servers, clients, and which reads go where.
+// Converts pgpool-II's settings for servers, client limits and load balancing.
 #include "migration/pgpool.h"
 
 #include "common/number_text.h"
@@ -10,7 +10,7 @@ namespace pgbalancer::pgpool_parameters {
 
 namespace {
 
-// Files from before pgpool-II 4.3, where some defaults were others.
+// Whether the file is from before pgpool-II 4.3, when some defaults were different.
 bool is_older(const ForeignSettings &in) {
     constexpr std::string_view kGone[] = {"socket_dir", "master_slave_mode", "replication_mode",
                                           "master_slave_sub_mode"};
@@ -41,12 +41,12 @@ int number_in(const ForeignSettings &in, std::string_view name, int fallback) {
     return parse_number<int>(in.value(name)).value_or(fallback);
 }
 
-// No threshold counts where pgpool-II does not look how far standbys are behind. Here none would get reads.
+// Whether pgpool-II measured the lag. If not, it ignored lag thresholds, but pgbalancer would send standbys no reads.
 bool knows_delay(const ForeignSettings &in) { return !same_value(in.value("sr_check_period", "10"), "0"); }
 
 } // namespace
 
-// A node without a host name is none, whatever else is said of it.
+// Copies the nodes' host names. Drops all backend_* settings of a node number that has no host name.
 void servers(Translation &translation) {
     const std::vector<int> nodes = translation.in.numbers("backend_hostname");
     translation.in.remove_if([&nodes](const ForeignSetting &setting) {
@@ -117,7 +117,7 @@ void delay_in_bytes(Translation &translation) {
     }
 }
 
-// Of PostgreSQL's own functions it is known here what they do.
+// Converts black_function_list. Omits PostgreSQL's sequence functions, which pgbalancer already knows.
 void writing_functions(Translation &translation) {
     constexpr std::string_view kKnown[] = {"nextval", "setval", "currval", "lastval"};
     const ForeignSetting *setting = translation.in.find("black_function_list");
@@ -153,7 +153,7 @@ void database_redirects(Translation &translation) { redirects(translation, "data
 void application_redirects(Translation &translation) { redirects(translation, "app_name_redirect_preference_list"); }
 void user_redirects(Translation &translation) { redirects(translation, "user_redirect_preference_list"); }
 
-// The greatest of the nodes' own.
+// Uses the longest of the general and the per-node timeouts, because pgbalancer has only one.
 void connect_timeout(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *longest = in.find("connect_timeout");

@@ -1,4 +1,4 @@
-// Several pgpool-IIs with a virtual address.
+// Converts pgpool-II's watchdog settings: the members and their virtual IP address.
 #include "migration/pgpool.h"
 
 #include "common/number_text.h"
@@ -18,7 +18,7 @@ struct Member {
     std::string port;
 };
 
-// Since pgpool-II 4.2 they are listed alike on all machines.
+// Reads the hostnameN list of pgpool-II 4.2 and later, which is the same on all machines.
 std::vector<Member> listed_members(const ForeignSettings &in) {
     std::vector<Member> members;
     for (const int number : in.numbers("hostname")) {
@@ -31,8 +31,8 @@ std::vector<Member> listed_members(const ForeignSettings &in) {
     return members;
 }
 
-// Before, each machine numbered the others by itself: in the order of their names, they have the same numbers
-// everywhere.
+// Reads the members as written before pgpool-II 4.2, when each machine numbered the others itself. Sorting by host name
+// gives each member the same number on all machines.
 std::vector<Member> own_and_others(const ForeignSettings &in) {
     std::vector<Member> members{
         {.host = in.value("wd_hostname"), .wd_port = in.value("wd_port", "9000"), .port = in.value("port", "9999")}};
@@ -51,7 +51,7 @@ std::optional<int> number_of(const std::vector<Member> &members, auto is_own) {
     return found == members.end() ? std::nullopt : std::optional(static_cast<int>(found - members.begin()));
 }
 
-// Which of them this machine is. pgbalancer finds it by the addresses; where it does not, the file has to say it.
+// Finds this machine's member number. Sets pgbalancer_node_id unless an address reveals it. Returns false if unknown.
 bool tell_own_number(Translation &translation, const std::vector<Member> &members) {
     const auto recognised = number_of(members, [](const Member &member) {
         return !member.host.empty() && (is_own_address(member.host) || is_own_name(member.host));
@@ -74,7 +74,7 @@ bool tell_own_number(Translation &translation, const std::vector<Member> &member
     return number.has_value();
 }
 
-// "... ip addr add $_IP_$/24 dev eth0 ..."
+// Returns the device in a command such as "... ip addr add $_IP_$/24 dev eth0 ...", or an empty string.
 std::string device_in(std::string_view command) {
     constexpr std::string_view kBefore = " dev ";
     const size_t at = command.find(kBefore);

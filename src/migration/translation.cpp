@@ -16,7 +16,7 @@ bool fits(std::string_view pattern, std::string_view name) {
                                   : same_word(pattern, name);
 }
 
-// With the number that the name had.
+// Returns pgbalancer's name for a parameter, keeping the number at the end of the original name.
 std::string name_here(const ForeignParameter &row, std::string_view name) {
     const std::string_view digits = name.substr(std::min(row.name.size(), name.size()));
     return std::string(row.here) + std::string(digits);
@@ -47,7 +47,7 @@ std::string reason_against(const Translation &translation, const std::string &di
     return translation.request.account + " (the account that runs pgbalancer) cannot write to \"" + directory + "\"";
 }
 
-// Comments do, in every sample.
+// Whether the rules refer to other files by @ or include. Skips comments, since every sample file mentions both.
 bool names_files(std::string_view rules) {
     while (!rules.empty()) {
         const std::string_view line = take_until(rules, '\n');
@@ -93,7 +93,7 @@ void translate_plainly(Translation &translation, const ForeignSetting &setting) 
         if (!is_harmless) {
             translate_foreign(translation, *row, setting);
         }
-    } else if (configuration_line(setting.name, std::nullopt)) { // the same here
+    } else if (configuration_line(setting.name, std::nullopt)) { // pgbalancer has a parameter of this name
         translation.out.copy(setting);
     } else {
         translation.out.remark(RemarkKind::dropped, setting.name,

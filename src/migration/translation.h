@@ -1,5 +1,5 @@
-// translation.h: what the small functions that translate a parameter, or some that belong together, work with; and how
-// all other parameters are treated. Pure, but for the files that the source names.
+// translation.h: the shared state and helpers of the functions that convert parameters, and the default conversion of
+// all other parameters. Pure, except for reading the files that the source configuration names.
 #pragma once
 
 #include "migration/draft.h"
@@ -16,46 +16,46 @@ namespace pgbalancer {
 struct Translation {
     const ImportRequest &request;
     ForeignProgram program;
-    std::string directory; // of the source
-    int workers;           // that a configuration without num_init_children has on this machine
+    std::string directory; // the directory of the source file
+    int workers;           // the default number of workers (num_init_children) on this machine
     ForeignSettings in;
     Draft out;
     PasswordList passwords = {};
-    int own_number = -1; // of this pgbalancer, if it is known otherwise than by the configuration
+    int own_number = -1; // this pgbalancer's watchdog number if found by its address, else -1
     std::optional<SecretText> pool_passwd = std::nullopt; // see ImportedConfiguration
     std::optional<std::string> pool_hba = std::nullopt;
 
-    // A path in the source, from the root.
+    // Makes a path absolute. A relative path starts from the source file's directory.
     std::string absolute(std::string_view path) const;
-    // So many for each worker that all of them together have `connections`.
+    // Returns the connections per worker that give at least `connections` in total.
     std::string share_of(int connections) const;
 };
 
-// `treat` is called once, whether the parameter is set or not; null: the function of another one looks at it. A name
-// that ends in '*' stands for all that begin so.
+// The conversion of one parameter. `treat` is called once, even if the parameter is unset; if it is null, another
+// entry's function handles the parameter. A name that ends in '*' matches all names with that prefix.
 struct Treatment {
     std::string_view name;
     void (*treat)(Translation &);
 };
 
-// Every parameter by its own treatment, or else as foreign_parameters.h says.
+// Converts every parameter: by its treatment if it has one, or else as foreign_parameters.h says.
 void translate(Translation &translation, std::span<const Treatment> treatments);
 
-// One by one, as foreign_parameters.h says.
+// Converts one setting as foreign_parameters.h says.
 void translate_plainly(Translation &translation, const ForeignSetting &setting);
 
 inline constexpr int kDeepestInclude = 10;
 
-// Reads a file that the source names. Nothing: there is none, or it cannot be read.
+// Reads a file that the source names. Returns nullopt if the file is missing or unreadable.
 std::optional<SecretText> read_beside(const std::string &path);
 
-// Makes a log beside the one that `setting` names, or leaves it at its usual place where pgbalancer may not write.
+// Sets log_file to `path`. Keeps the default log destination if pgbalancer may not write to that directory.
 void use_log_file(Translation &translation, const std::string &path, const ForeignSetting *setting);
-// Those of the directories that pgbalancer may write to.
+// Sets unix_socket_directories to those directories of `setting` that pgbalancer may write to.
 void use_socket_directories(Translation &translation, const ForeignSetting &setting);
 
-// Makes the rules in that file those of pool_hba_file: a copy where the result has a directory of its own, unless they
-// name files beside them. False: it cannot be read.
+// Sets pool_hba_file to the rules in `path`. Uses a copy if there is an output directory and the rules refer to no
+// other files. Returns false if the file cannot be read.
 bool use_client_rules(Translation &translation, const std::string &path, const ForeignSetting *setting);
 
 } // namespace pgbalancer

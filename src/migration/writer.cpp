@@ -14,7 +14,7 @@ namespace {
 constexpr size_t kWidth = 100;
 constexpr std::string_view kBehind = "    # ";
 
-// A line with a newline, as people write it: numbers and words without quotes.
+// Formats a setting as a line with a newline. Numbers, on and off get no quotes, as people would write them.
 std::string line_of(const std::string &name, const std::string &value) {
     const auto line = configuration_line(name, value);
     if (!line) {
@@ -27,7 +27,7 @@ std::string line_of(const std::string &name, const std::string &value) {
     return is_word ? name + " = " + value + "\n" : *line;
 }
 
-// "# ..." in lines of a width that can be read.
+// Wraps text into "# ..." comment lines of about kWidth characters.
 std::string comment(std::string_view text) {
     std::string lines;
     while (!text.empty()) {
@@ -39,8 +39,8 @@ std::string comment(std::string_view text) {
     return lines;
 }
 
-// All lines, each of one setting, so that problems name them by their numbers. Those that cannot stand in a file at all
-// are refused.
+// Returns the draft with one setting per line, so a problem's line number identifies its setting. Refuses and removes
+// settings that cannot be written to a file at all.
 std::string plain_text(Draft &draft) {
     std::string text;
     std::erase_if(draft.lines(), [&](const DraftLine &line) {
@@ -55,7 +55,7 @@ std::string plain_text(Draft &draft) {
     return text;
 }
 
-// True: some lines were taken out, and the rest is to be tried again.
+// Refuses the lines that have errors. Returns true if it removed lines, so that the caller should load the rest again.
 bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
     bool taken = false;
     std::vector<DraftLine> &lines = draft.lines();

@@ -1,4 +1,4 @@
-// writer.h: a draft as the text of a configuration. Pure.
+// writer.h: turns a draft into the text of a configuration file. Pure.
 #pragma once
 
 #include "migration/draft.h"
@@ -7,9 +7,9 @@
 
 namespace pgbalancer {
 
-// In the order of the manual, without what has its default anyway. Lines that pgbalancer does not take are refused, and
-// left out if that is accepted. `path`: where the text will lie, so that relative paths start from there. Empty:
-// refused.
+// Writes the settings in the manual's order, and omits those that merely repeat a default. An invalid line is refused,
+// or left out if the user accepts its loss. `path` is the future location of the file, from which relative paths start.
+// Returns an empty string if the configuration does not load.
 std::string write_configuration(Draft &draft, const std::string &path, const std::string &source, int own_number);
 
 } // namespace pgbalancer

@@ -1,7 +1,7 @@
-// import.h: makes a configuration of pgbalancer from a pgpool.conf or a pgbouncer.ini.
+// import.h: converts a pgpool.conf or a pgbouncer.ini to a pgbalancer configuration.
 //
-// Reads the file, what it includes and the lists of passwords that it names; writes nothing. What becomes of each
-// parameter stands in config/foreign_parameters.h; what takes more than another name is in pgpool_*.cpp and
+// Reads the file, its includes and the password files that it names; writes nothing. config/foreign_parameters.h lists
+// how each parameter is converted. Parameters that need more than renaming are handled in pgpool_*.cpp and
 // pgbouncer_*.cpp of src/migration.
 #pragma once
 
@@ -18,33 +18,33 @@ namespace pgbalancer {
 
 struct ImportRequest {
     std::string path;
-    std::vector<std::string> accepted; // names whose loss is accepted
-    // Where the result will lie with files of its own. Empty: nothing but the configuration is made, and the other
-    // files are used where they are.
+    std::vector<std::string> accepted; // parameters whose loss the user accepts (--accept)
+    // The output directory, which also gets its own pool_passwd and pool_hba.conf. If empty, only the configuration is
+    // made, and it refers to the original files.
     std::string directory;
-    std::string fresh_secret;                                    // for pgbalancers that know none to know each other by
-    std::string account;                                         // that pgbalancer will run as
-    std::function<bool(const std::string &directory)> may_write; // whether it may make files there
+    std::string fresh_secret;                                    // used as wd_authkey if the source has no usable key
+    std::string account;                                         // the account that will run pgbalancer
+    std::function<bool(const std::string &directory)> may_write; // whether that account may create files there
 };
 
 enum class RemarkKind : uint8_t { changed, dropped, lost, to_do, refused };
 
 struct ImportRemark {
     RemarkKind kind;
-    std::string subject; // a setting with its place, never with a secret
+    std::string subject; // the setting with its file and line; never contains a secret
     std::string text;
 };
 
 struct ImportedConfiguration {
-    std::string text; // of the configuration
+    std::string text; // the text of the new configuration
     std::optional<SecretText> pool_passwd;
     std::optional<std::string> pool_hba;
     std::vector<ImportRemark> remarks;
-    bool has_secrets = false; // in its text
-    bool refused = false;     // there is a remark of that kind: the rest is not to be used
+    bool has_secrets = false; // `text` contains a password or key
+    bool refused = false;     // a remark has the kind `refused`, so the result must not be used
 };
 
-// Error: the file cannot be read, or is of neither.
+// Returns an error if the file cannot be read, or is not a configuration of pgpool-II or pgbouncer.
 Result<ImportedConfiguration> import_configuration(const ImportRequest &request);
 
 } // namespace pgbalancer
