@@ -17,7 +17,7 @@ constexpr size_t kMaxShownBytes = 63; // NAMEDATALEN - 1
 
 bool is_plain(char c) { return c >= ' ' && c <= '~'; }
 
-// 0: no health check has logged in yet.
+// Returns the highest server version of all nodes, or 0 if no health check has logged in yet.
 int server_version(const SharedState &shared) {
     int version = 0;
     for (int node = 0; node < shared.node_count(); node++) {
@@ -56,7 +56,7 @@ void clean_application_name(ParameterSet::Entries &settings, const SharedState &
         const std::string name = setting_in_statement(entry.value).value;
         const int version = server_version(shared);
         const std::string clean = in_ascii(name, version);
-        // The server does it better where it can read the name: it cuts a long one before it replaces bytes.
+        // Leave a long UTF-8 name to the server, which shortens the name before it replaces bytes.
         if (!is_utf8(name) || (version != 0 && (clean.size() <= kMaxShownBytes || clean.size() == name.size()))) {
             entry.value = setting_statement(kSetting, clean);
         }

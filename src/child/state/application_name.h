@@ -1,9 +1,9 @@
-// application_name.h: the name that a client gives at login: in plain ASCII, and with the place where the client is
-// (application_name_add_host).
+// application_name.h: converts the application_name that a client gives at login to plain ASCII, and adds the client's
+// address to it (application_name_add_host).
 //
 // The client's address is appended as pgbouncer does it: "psql - 192.0.2.7:50123"; a missing name becomes "app". No two
-// clients have equal settings then. The last two functions let clients that differ only in the name share what is
-// known. No I/O.
+// clients have equal settings then. The last two functions let clients that differ only in the name share one cached
+// set of ParameterStatus values. No I/O.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -21,17 +21,17 @@ class SharedState;
 // replaced here, as the servers' version would do it.
 void clean_application_name(ParameterSet::Entries &settings, const SharedState &shared);
 
-// No longer than PostgreSQL's names, for which the application's is cut: it is the host that is wanted. In plain ASCII,
-// so that PostgreSQL leaves it as it is.
+// Returns the name with the client's address appended. The name is shortened so that the address always fits into
+// PostgreSQL's limit of 63 bytes. The result is plain ASCII, so that PostgreSQL leaves it unchanged.
 std::string name_with_host(std::string_view name, const PeerSocket &client);
 
-// To the name in a client's startup settings, or in the place of none.
+// Appends the client's address to the application_name in its startup settings, or to "app" if there is no name.
 void add_host(ParameterSet::Entries &settings, const PeerSocket &client);
 
-// The same for all clients that begin with equal settings but for that name, and no settings of anybody's.
+// Returns `settings` with a placeholder as application_name: a key for all clients that differ only in that name.
 ParameterSetRef without_application_name(const ParameterSetRef &settings);
-// What a client with these settings is told, where another was `told` that; null: that is null, or they have no name
-// that would be told as it is.
+// Returns `told`, the ParameterStatus values of another client, with the application_name of `settings`. Returns null
+// if `told` is null, if `settings` has no name, or if the server would not report the name unchanged.
 ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef &settings);
 
 } // namespace pgbalancer

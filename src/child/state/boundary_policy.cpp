@@ -6,7 +6,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What no probe can find gone.
+// Returns the pins that no probe can remove.
 uint16_t pins_for_good(const BoundaryView &view) {
     uint16_t pins = view.loaded ? kPinnedByLoad : kNotPinned;
     if ((view.effects & kMovesSequences) != 0 && view.sequences_tie) {
@@ -20,13 +20,13 @@ uint16_t pins_for_good(const BoundaryView &view) {
 
 bool wants_probe(uint16_t pins, uint32_t effects) {
     if ((pins & ~(kProbedReasons | kPinnedBySequence)) != 0) {
-        return false; // tied for good
+        return false; // the session is pinned permanently
     }
     if ((pins & kProbedReasons) != 0) {
         return (effects & (kMayUnpin | kResets | kDeallocatesAll)) != 0;
     }
     if (pins != kNotPinned) {
-        return false; // it is asked when the session gives way to others
+        return false; // the probe runs when the session gives its connection up to other sessions
     }
     return (effects & kProbedEffects) != 0;
 }
@@ -51,14 +51,14 @@ Boundary decide_boundary(const BoundaryView &view) {
         boundary.next = view.failed ? Next::unchanged : resets ? Next::take_reset : Next::take_setting;
         return boundary;
     }
-    // Where the role was reset, that there is none means the client's own.
+    // If a RESET has removed the role, the client expects its startup role, and has not chosen to have none.
     boundary.may_have_chosen_role = view.restores || !resets_role(view);
     if (view.hidden_reset || wants_probe(boundary.pins, view.effects)) {
         const bool may_be_unchanged = setting == nullptr && boundary.pins == kNotPinned &&
                                       !(boundary.may_have_chosen_role && view.began_with_role);
         boundary.next = may_be_unchanged ? Next::compare : Next::probe;
     } else if (resets && !view.restores) {
-        // What was reset among others may have been set since, or the other way round.
+        // With several statements, the order of SET and RESET is not known, so only a probe finds the values.
         boundary.next = !setting->alone ? Next::probe : view.failed ? Next::nothing : Next::restore;
     }
     return boundary;

@@ -1,7 +1,7 @@
-// boundary_policy.h: what a session must do where a transaction has ended, before its client hears of that. Pure.
+// boundary_policy.h: what a session must do after a transaction has ended, before it sends ReadyForQuery. Pure.
 //
-// Statements may have left something behind on the server connection: then the session keeps it, asks what there is, or
-// sets right what it can.
+// Statements may have left state on the server connection. The session then stays pinned to the connection, probes the
+// server for that state, or restores settings.
 #pragma once
 
 #include "child/state/lease.h"
@@ -12,30 +12,30 @@
 namespace pgbalancer {
 
 struct BoundaryView {
-    uint16_t pins = kNotPinned; // as before
+    uint16_t pins = kNotPinned; // the session's pins before this boundary
     uint32_t effects = 0;       // of the statements since the last boundary
-    bool failed = false;        // the last of them, or its batch
+    bool failed = false;        // the last statement or batch has failed
     bool loaded = false;        // LOAD succeeded
-    bool sequences_tie = false; // somebody may ask what was drawn, and only this connection could answer
-    bool hidden_reset = false;  // a setting may have been reset out of sight
-    bool restores = false;      // RESET gives settings the values there that the client started with
+    bool sequences_tie = false; // currval() or lastval() may be called, and only this connection could answer
+    bool hidden_reset = false;  // a setting may have been reset although no statement text shows it
+    bool restores = false;      // on this connection, RESET restores the client's startup values
     bool began_with_role = false;
-    const PendingSetting *setting = nullptr; // null: none was set or reset in sight
+    const PendingSetting *setting = nullptr; // null if no statement text showed a SET or RESET
 };
 
 struct Boundary {
     enum class Next : uint8_t {
         nothing,
-        unchanged,    // the SET or RESET, which was alone, has failed: all is as it was
-        take_setting, // the client's settings, and the connection's, are known by the statement
-        take_reset,   // likewise, and the client's own must be brought back
-        restore,      // what was reset is set again to what the client started with
-        probe,        // the server is asked
-        compare,      // perhaps only whether its settings are still those that are known
+        unchanged,    // a SET or RESET that was sent alone has failed, so nothing has changed
+        take_setting, // record the SET for the client and the connection; no probe is needed
+        take_reset,   // record the RESET in the same way, and restore the client's startup value
+        restore,      // set the settings that were reset to the client's startup values again
+        probe,        // ask the server for the session state
+        compare,      // probe, but comparing a digest of the settings may be enough
     };
     Next next = Next::nothing;
-    uint16_t pins = kNotPinned;        // until a probe tells more
-    bool may_have_chosen_role = false; // that there is none now is the client's own wish, if it started with one
+    uint16_t pins = kNotPinned;        // the session's pins until a probe updates them
+    bool may_have_chosen_role = false; // if the startup role is gone now, the client itself has left that role
 };
 
 [[nodiscard]] Boundary decide_boundary(const BoundaryView &view);

@@ -41,8 +41,8 @@ struct ChangedTables {
     }
 };
 
-// Tells a session's temporary tables from permanent ones by their names. Temporary tables pin the session, so this
-// lasts as long as its lease.
+// Distinguishes a session's temporary tables from permanent ones by their names. Temporary tables pin the session, so
+// this object lasts as long as the lease.
 class TemporaryTables {
   public:
     void add(const std::string &name) {
@@ -50,8 +50,8 @@ class TemporaryTables {
             created_.insert(name);
         }
     }
-    // The name of a permanent relation never counts: that one may be meant. A name that the session's statements have
-    // not created counts only while the facts list all permanent relations; a function may have created it.
+    // Whether `name` is a temporary table. Never true for the name of a permanent relation, which may be meant. A name
+    // that no statement created (a function may have) counts only while `facts` lists all permanent relations.
     bool has(const std::string &name, const CatalogFacts &facts, bool session_has_temporary_objects) const {
         if (name.starts_with("pg_temp.")) {
             return true;

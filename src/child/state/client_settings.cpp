@@ -46,7 +46,7 @@ bool ClientSettings::searches_temp_schema() const {
     return path != nullptr && strcasestr(path->c_str(), "pg_temp") != nullptr;
 }
 
-// -- What statements have done.
+// -- Recording what statements have done.
 
 // A custom setting that has been reset still exists for the session that had set it, with its default or empty.
 ParameterSetRef ClientSettings::keeping_custom(ParameterSet::Entries entries) const {
@@ -92,7 +92,7 @@ ParameterSetRef ClientSettings::take_over(ParameterSet::Entries found, const std
                                           bool restores) {
     ParameterSet::Entries entries = at_start_->copy();
     if (restores) {
-        // A custom setting that was asked for and is not among those found is empty.
+        // If the probe asked for a custom setting and did not find it, the setting's value is empty.
         for (const std::string &name : asked) {
             if (at_start_->find(name) != nullptr) {
                 entries.push_back({name, setting_statement(name, "")});
@@ -110,7 +110,7 @@ std::string ClientSettings::to_restore(const std::vector<std::string> &names) co
     std::string sql;
     for (const auto &entry : at_start_->entries()) {
         if (std::ranges::any_of(names, [&](const std::string &name) { return name == "all" || name == entry.name; })) {
-            // RESET takes no snapshot: SET TRANSACTION may follow.
+            // Use SET, not a query: like RESET it takes no snapshot, so SET TRANSACTION may still follow.
             sql += (sql.empty() ? "" : ";\n") + without_query(entry.value);
         }
     }
@@ -119,7 +119,7 @@ std::string ClientSettings::to_restore(const std::vector<std::string> &names) co
 
 bool ClientSettings::need_birth() { return !at_start_->empty() && !std::exchange(needs_birth_, true); }
 
-// -- What the client hears.
+// -- What was reported to the client.
 
 bool ClientSettings::was_told(std::string_view name, std::string_view value) const {
     const std::string *before = told_->find(name);
@@ -145,7 +145,7 @@ std::string ClientSettings::tell(const ParameterSetRef &reported) {
             changed.push_back(&entry);
         }
     }
-    // As PostgreSQL orders its settings, which is not how sets are ordered.
+    // Report in PostgreSQL's order, which ignores case. The order of a ParameterSet does not.
     std::ranges::sort(changed,
                       [](const auto *a, const auto *b) { return strcasecmp(a->name.c_str(), b->name.c_str()) < 0; });
     std::string messages;

@@ -1,8 +1,8 @@
-// client_statements.h: one client's prepared statements by its own names, which exist nowhere else.
+// client_statements.h: one client's prepared statements under the client's own names, which servers normally never see.
 //
-// A Parse or Close counts as soon as it is sent, and is taken back should the server fail or skip it: until it is
-// answered the name is *undecided*, and what a later batch says of it must wait. For the unnamed statement, which many
-// more messages change, the server connection keeps what it was (UnnamedChanges). Single-threaded, no I/O.
+// A Parse or Close takes effect here when it is sent, and is undone if the server fails or skips it. Until the reply,
+// the name is *undecided*, and a later batch that uses the name must wait. Many more messages change the unnamed
+// statement, so the server connection keeps its earlier states (UnnamedChanges). Single-threaded, no I/O.
 #pragma once
 
 #include "child/state/prepared_statement.h"
@@ -17,10 +17,10 @@ namespace pgbalancer {
 
 class ClientStatements {
   public:
-    // Null: the client has none of this name. Without one it is the unnamed statement, which is always there, though it
-    // may be of nothing. Valid until the next change.
+    // Returns null if the client has no statement of this name. An empty name gives the unnamed statement's entry,
+    // which always exists but may be empty. The pointer is valid until the next change.
     ClientStatement *find(std::string_view name) { return name.empty() ? &unnamed_ : find_named(name); }
-    // SQL knows only those with a name.
+    // Like find(), but never returns the unnamed statement, to which SQL commands cannot refer.
     NamedStatement *find_named(std::string_view name);
     ClientStatement &unnamed() { return unnamed_; }
     std::vector<NamedStatement> &named() { return named_; } // sorted
@@ -29,26 +29,26 @@ class ClientStatements {
     void define(NamedStatement statement);
     void remove(std::string_view name);
     void remove_named() { named_ = {}; }
-    // For put_back(), with this name. Of nothing, or closed: the client has none.
+    // Copies the entry of this name for put_back(). An empty or closed entry means the client has no such statement.
     NamedStatement copy(std::string_view name);
     void put_back(NamedStatement &&before);
 
-    // Those of SQL and of the protocol meet: from now on they are prepared under the client's names.
+    // Whether statements are prepared under the client's own names, because SQL commands (EXECUTE) may refer to them.
     bool real_names() const { return real_names_; }
     void use_real_names() { real_names_ = true; }
 
-    // Nothing that was sent is still to be answered, and all of it can be prepared elsewhere.
+    // Whether every Parse and Close has been answered, and every statement can be prepared on another connection.
     bool settled() const;
 
-    // -- What has become of them, as the server tells.
+    // -- Recording the server's replies.
     void decided(std::string_view name, uint32_t note); // the Parse or Close was answered
-    void failed(const Note &parse);                     // it never happened
-    void kept(const Note &close);                       // likewise
+    void failed(const Note &parse);                     // undoes a Parse that failed or was skipped
+    void kept(const Note &close);                       // undoes a Close that was skipped
     void described(const Note &note, uint64_t shape);
 
   private:
     std::vector<NamedStatement> named_;
-    ClientStatement unnamed_; // materialised: its text is not known, as it was too large
+    ClientStatement unnamed_; // if `materialised` is set, the text is not known because it was too large to keep
     bool real_names_ = false;
 };
 

@@ -9,9 +9,9 @@ namespace pgbalancer {
 
 namespace {
 
-// However much DDL goes by, the catalog queries of one worker and database take at most a tenth of a server core.
+// Even with constant DDL, the catalog queries of one worker and database take at most a tenth of a server core.
 constexpr int64_t kFactsTimeShare = 10;
-// Who asks for numbers where there are none would have them read again and again.
+// Newer facts are not doubted, or a client that calls currval() without having a value would cause constant rereading.
 constexpr int64_t kFactsBelievedMs = 1000;
 // On a busy server a catalog query mostly waits. These bound the processor time that it is charged with.
 constexpr int64_t kQueryMs = 20;

@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Of two portals with the same key one counts for the other.
+// Hashes a portal name; never returns 0. Two portals with the same key are treated as one.
 uint32_t portal_key(std::string_view name) { return static_cast<uint32_t>(std::hash<std::string_view>{}(name)) | 1U; }
 
 } // namespace
@@ -61,7 +61,7 @@ bool Footprint::complete(std::string_view tag) {
 
 Footprint::Passed Footprint::pass_boundary() {
     const bool used_temporary = may(kPinTempObject);
-    // DDL may have detached something from such a table.
+    // ON COMMIT DROP tables are gone now. But after DDL, something detached from such a table may still exist.
     const uint32_t gone = std::exchange(lasting_temporary_, false) || may(kDdl) ? kNoEffect : kPinTempObject;
     const uint32_t effects = std::exchange(effects_, 0) & ~gone;
     traces_ |= effects;

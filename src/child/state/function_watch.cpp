@@ -111,7 +111,7 @@ FunctionQuestion FunctionWatch::question_before_lease(int node, bool primary, in
     if (now_ms < there.due_ms && (!primary || !lacks_details_ || there.failed)) {
         return {};
     }
-    if (there.checked) { // other connections are lent while this one asks
+    if (there.checked) { // other connections can be lent while this one runs the check
         there.due_ms = std::max(there.due_ms, there.checked_ms + kOverdueMs);
     }
     return ask(primary, now_ms, generation);

@@ -1,8 +1,8 @@
-// function_watch.h: what the functions of one database can leave in a session, and when to look at them again.
+// function_watch.h: which session state the functions of one database can leave, and when to check the functions again.
 //
 // PostgreSQL lists custom settings nowhere, so the probe (probe.h) must ask for each by name. The names come from the
 // texts of the database's functions. A *function check* asks a server for a digest of its functions, triggers, views
-// and policies, and for those details if the digest is new. It runs
+// and policies, and for the details (FunctionAnswer) if the digest is new. It runs
 //   - before the first server connection of the database is lent,
 //   - before the next lease and with the next probe, after DDL for a function has passed through any worker,
 //   - every five seconds on each node with a connection, because DDL may bypass pgbalancer. One worker's check counts
@@ -25,16 +25,16 @@ namespace pgbalancer {
 // Names of functions and relations: without schema, in lower case.
 class CodeNames {
   public:
-    // `written`: a relation that runs code only when it is written, or that a statement may write.
+    // `written` marks a relation that runs code only when it is written, or that a statement may write.
     void add(std::string_view name, bool written);
-    // The functions and relations that a statement names. Of a DO block, every word counts.
+    // Adds the functions and relations that a statement names. For a DO block, adds every word.
     void add_statement(const Classification &what, std::string_view text);
-    // Whether the statements whose names are in `used` run one of these.
+    // Whether statements that use the names in `used` run any function or relation in this set.
     bool is_run_by(const CodeNames &used) const;
     bool empty() const { return any_use_.empty() && written_.empty() && !overflow_; }
 
   private:
-    static constexpr size_t kMostNames = 10000; // beyond that, any name may be among them
+    static constexpr size_t kMostNames = 10000; // beyond this limit, the set matches every name
 
     std::set<std::string, std::less<>> any_use_;
     std::set<std::string, std::less<>> written_;
@@ -45,9 +45,9 @@ struct FunctionQuestion {
     enum class Asks : uint8_t { nothing, digest, details };
     Asks asks = Asks::nothing;
     int64_t sent_ms = 0;
-    uint64_t generation = 0;       // CatalogVersionShm::functions when it was sent
-    uint64_t number = 0;           // answers on different connections may arrive out of order
-    std::string known_digest = {}; // of the details that were known when it was sent
+    uint64_t generation = 0;       // CatalogVersionShm::functions when the question was sent
+    uint64_t number = 0;           // serial number; answers on different connections may arrive out of order
+    std::string known_digest = {}; // digest of the details that were known when the question was sent
 
     explicit operator bool() const { return asks != Asks::nothing; }
     std::string sql() const;
@@ -59,10 +59,10 @@ struct FunctionAnswer {
     bool login_trigger = false;
     bool login_trigger_keeps_state = false;
     std::vector<std::string> custom_settings;
-    CodeNames keep_state;   // leave state that no probe can find
-    CodeNames load_library; // may change a setting that did not exist when the probe listed the settings
+    CodeNames keep_state;   // functions and relations that leave state which no probe can find
+    CodeNames load_library; // code that loads a library, and so may change a setting that the probe has not listed
 };
-// False: not a row of a function check.
+// Adds one row to `answer`. Returns false if the row does not belong to a function check.
 bool read_function_row(std::string_view kind, std::string_view name, std::string_view value, FunctionAnswer &answer);
 
 class FunctionWatch {
@@ -73,29 +73,29 @@ class FunctionWatch {
 
     // When the next regular check of a node is due.
     int64_t due_ms(int node) const;
-    // What a connection that is about to be lent must be asked first. `primary`: details come from the primary only,
-    // because a standby's may be older.
+    // Returns the check, if any, that a connection must run before it is lent. Details are requested only from the
+    // primary, because a standby's may be older.
     FunctionQuestion question_before_lease(int node, bool primary, int64_t now_ms, uint64_t generation);
-    // The same for a connection to the primary, if DDL for a function has passed since the last answer.
+    // Returns a check for a connection to the primary if DDL for a function has passed since the last answer.
     FunctionQuestion question_after_ddl(int node, int64_t now_ms, uint64_t generation);
-    // A session of this database and worker has raised the generation to this value. The names in its DDL are known
-    // from the text, so a restore of many functions does not have all of them read again after each.
+    // Notes that a session of this database and worker has raised the generation to this value. The setting names in
+    // its DDL are known from the text, so restoring a dump does not reread all functions after each CREATE FUNCTION.
     void note_own_ddl(uint64_t generation) { names_known_ += names_known_ + 1 == generation ? 1 : 0; }
-    // What a probe must ask besides.
+    // Returns the check, if any, that must be sent together with a probe.
     FunctionQuestion question_with_probe(int node, int64_t now_ms, uint64_t generation);
 
-    // What a regular check has found since the one before on that node.
+    // Whether a regular check has found the functions changed since the previous check of that node.
     struct Change {
         bool any = false;
         bool bypassed = false; // no DDL for a function has passed through pgbalancer meanwhile
-        int64_t after_ms = 0;  // it was made later than this
+        int64_t after_ms = 0;  // the change was made after this time
     };
     Change take_answer(int node, bool primary, const FunctionQuestion &question, FunctionAnswer answer);
     // The digest at the last regular check of a node.
     const std::string &digest(int node) { return node_at(node).digest; }
-    // Another worker's check, sent at that time, has found the same digest.
+    // Counts another worker's check, sent at `sent_ms`, as this worker's own, because it found the same digest.
     void confirm(int node, int64_t sent_ms, uint64_t generation);
-    // The server has refused the question. It is asked again at the next regular check.
+    // Notes that the check has failed on the server. The question is asked again at the next regular check.
     void take_failure(int node, const FunctionQuestion &question);
 
     const FunctionAnswer &details() const { return details_; }
@@ -103,7 +103,7 @@ class FunctionWatch {
   private:
     struct Node {
         bool checked = false;
-        bool failed = false; // the last check
+        bool failed = false; // the last check has failed
         std::string digest;
         uint64_t generation = 0;
         int64_t checked_ms = 0;
@@ -114,10 +114,10 @@ class FunctionWatch {
 
     std::vector<Node> nodes_;
     FunctionAnswer details_;
-    bool lacks_details_ = true; // for the newest digest of the primary
-    uint64_t generation_ = 0;   // of the newest answer of the primary
-    uint64_t names_known_ = 0;  // the same, or later by this worker's own DDL
-    uint64_t asked_ = 0;        // FunctionQuestion::number
+    bool lacks_details_ = true; // details_ does not match the primary's newest digest yet
+    uint64_t generation_ = 0;   // the generation of the primary's newest answer
+    uint64_t names_known_ = 0;  // the generation up to which setting names are known; see note_own_ddl()
+    uint64_t asked_ = 0;        // the last FunctionQuestion::number that was assigned
     uint64_t answered_ = 0;
 };
 

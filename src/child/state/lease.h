@@ -1,4 +1,4 @@
-// lease.h: what a session keeps in mind of the server connection that it has. Ends with the lease, all at once.
+// lease.h: what a session remembers about its leased server connection. All of it is discarded when the lease ends.
 #pragma once
 
 #include "child/state/changed_tables.h"
@@ -18,30 +18,30 @@
 
 namespace pgbalancer {
 
-// What few statements leave to be settled at the next transaction boundary, or later.
+// Rarely needed state, which the session deals with at the next transaction boundary or later.
 struct Unsettled {
-    // Not inlined, so that Lease::reset() stays short enough to be.
+    // Not inlined, so that Lease::reset() stays short enough to be inlined.
     [[gnu::noinline]] ~Unsettled() = default;
 
     std::unique_ptr<PendingSetting> setting;
-    std::set<uint64_t> altered_defaults; // whose have changed, by SharedState::name_key()
-    // What may have moved a sequence, if the first of it did while the catalog was unknown: that alone ties the
-    // session.
+    std::set<uint64_t> altered_defaults; // SharedState::name_key() of roles and databases with changed defaults
+    // Statements that may have moved a sequence, if the first of them ran while the catalog was unknown. If the catalog
+    // later proves that none did, they no longer pin the session.
     std::vector<StatementRef> doubted;
-    std::unique_ptr<UnreadCalls> unread_calls; // which the next probe asks about
-    CodeNames opaque_names;                    // of the statements since the last probe that are opaque or run code
+    std::unique_ptr<UnreadCalls> unread_calls; // the calls that the next probe asks about
+    CodeNames opaque_names;                    // names in statements since the last probe that are opaque or run code
     std::optional<uint64_t> judged_by;         // Database::facts_generation when the first kRunsCode was sent
-    std::string probe_cause;                   // of the first statement since the last probe that asks for one
-    bool unread_code = false;                  // since the last probe, a statement was too long to be read
-    bool defines_function = false;             // the DDL of this transaction may create or replace one
+    std::string probe_cause;                   // probe_cause() of the first statement that needs the next probe
+    bool unread_code = false;                  // since the last probe, a statement was too long to classify
+    bool defines_function = false;             // this transaction's DDL may create or replace a function
     std::string dropped_by_force;              // the database of a DROP DATABASE … WITH (FORCE) under way
     TemporaryTables temporary_tables;
     std::vector<std::string> transient_tables; // Classification::transient, of this transaction
-    std::unique_ptr<std::string> large;        // of a Query passing through, what has not been searched for settings
+    std::unique_ptr<std::string> large;        // the tail of a streamed Query, not yet searched for settings
 };
 
 struct Lease {
-    // As new. An assignment would cost each transaction three times as many instructions.
+    // Resets all members. An assignment would cost each transaction three times as many instructions.
     void reset() {
         std::destroy_at(this);
         std::construct_at(this);
@@ -50,7 +50,7 @@ struct Lease {
     Footprint footprint;
     Exchange exchange;
 
-    // The SET or RESET under way; null: none is.
+    // Returns the SET or RESET in progress, or null if there is none.
     PendingSetting *setting() const { return unsettled ? unsettled->setting.get() : nullptr; }
     Unsettled &to_settle() {
         if (!unsettled) {
@@ -58,23 +58,23 @@ struct Lease {
         }
         return *unsettled;
     }
-    std::unique_ptr<Unsettled> unsettled; // null: nothing is
+    std::unique_ptr<Unsettled> unsettled; // null if there is nothing to settle
 
     StatementsHere statements;
-    bool drew = false;               // from a sequence, since the last transaction boundary
-    bool hidden_reset = false;       // a setting may have been reset out of sight: the server must be asked
+    bool drew = false;               // a sequence may have been used since the last transaction boundary
+    bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
     bool changes = false;            // something not proven a read was sent since the last transaction boundary
-    bool in_block = false;           // and an explicit transaction is open on the server
+    bool in_block = false;           // `changes` is set, and an explicit transaction is open on the server
     bool unnoted = false;            // something was sent while there was only one node, so its tables were not noted
-    bool changes_catalog = false;    // DDL was sent that concerns other sessions, and they have not been told yet
-    bool may_have_made_code = false; // a view, trigger or function, which may be a temporary one
+    bool changes_catalog = false;    // DDL was sent that concerns other sessions, and they are not notified yet
+    bool may_have_made_code = false; // a view, trigger or function may have been created, perhaps a temporary one
 
-    // -- What comes next.
-    bool barrier = false;        // nothing is sent behind the current statement or batch
-    bool settings_ahead = false; // the server reports their effect only with the next ReadyForQuery
+    // -- What the session does next.
+    bool barrier = false;        // send nothing more until the current statement or batch is answered
+    bool settings_ahead = false; // settings were sent ahead; the server reports them with the next ReadyForQuery
     bool go_on_after_ready = false;
-    bool sync_is_ours = false; // which ends a read on a standby
-    bool ends = false;         // all replies owed have been passed on, and nothing ties the session
+    bool sync_is_ours = false; // pgbalancer itself has sent the Sync that ends a read on a standby
+    bool ends = false;         // the lease can end: all replies are forwarded, and nothing pins the session
 };
 
 } // namespace pgbalancer

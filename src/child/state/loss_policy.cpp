@@ -4,7 +4,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What a transaction leaves to its session even when it is rolled back.
+// Effects that leave session state even if the transaction is rolled back.
 constexpr uint32_t kOutlivesRollback = kPinAdvisoryLock | kPinPrepare | kPinLoad;
 
 constexpr uint32_t kMayWrite =
@@ -27,8 +27,8 @@ bool writes(SentKinds sent) { return (sent & ~(kWritesNothing | kAboutTransactio
 
 bool has(SentKinds sent, StatementKind kind) { return (sent & sent_kind(kind)) != 0; }
 
-// A client that does not know whether its transaction is over must not be told that it is: what it sends next may be
-// meant for that one.
+// Whether the client cannot know if its transaction has ended. Such a client must not be told that it has, because its
+// next statement may be meant for that transaction.
 bool leaves_in_doubt(const LossView &view) {
     if (!view.owed) {
         return false;

@@ -1,5 +1,5 @@
-// own_settings.h: what a client has of pgbalancer's own settings, and what it is told because of them. Few clients have
-// any. No I/O.
+// own_settings.h: a client's values of pgbalancer's own settings, and the reports that these settings turn on. Few
+// clients use them. No I/O.
 #pragma once
 
 #include "child/protocol/pooler_settings.h"
@@ -13,17 +13,17 @@
 
 namespace pgbalancer {
 
-// The ticket of what a session has committed, as long as that is known without asking the primary. Plain data.
+// Caches the ticket (WAL position) of a session's commits, so that the primary need not be asked again. Plain data.
 class CommitTicket {
   public:
-    // Everything that was completed up to this time, in microseconds of the monotonic clock; 0: nothing was.
+    // Whether the ticket covers all commits up to `mark_us` (monotonic microseconds; 0 if there was no commit).
     bool covers(int64_t mark_us) const { return mark_us <= told_us_; }
     void ask(int64_t now_us) { asked_us_ = now_us; }
     void tell(const LogTicket &ticket) {
         told_ = ticket;
         told_us_ = asked_us_;
     }
-    // The newer one of this and what the session was `given` to see.
+    // Returns the newer of the cached ticket and `given`, the ticket that the session's reads must see.
     const LogTicket &newest(const LogTicket &given) const { return told_.covers(given) ? told_ : given; }
 
   private:
@@ -32,22 +32,22 @@ class CommitTicket {
     int64_t asked_us_ = 0;
 };
 
-// What a client hears before ReadyForQuery: where its last Query or batch has run, and the tickets of its commits.
+// News: the reports that precede ReadyForQuery: where the last Query or batch ran, and the ticket of a commit.
 class News {
   public:
-    // False: it wants to know nothing.
+    // Records which reports the client wants. Returns false if it wants none.
     bool want(const ClientWishes &wishes);
     bool of_route() const { return of_route_; }
 
     void note_statement(bool writes) { writes_ = writes_ || writes; }
-    // Of a batch that has been sent whole: the next one has another.
+    // Saves the routing reason of a completely sent batch, because the next batch may have a different one.
     void note_reason(std::string reason) { reason_ = std::move(reason); }
-    // It is done. `reason`: of the one under way.
+    // Records where a finished Query or batch ran. `reason` is used unless note_reason() has saved one.
     void note_place(std::string_view node, std::string_view role, const std::string &reason);
     void note_commit() { ticket_due_ = of_ticket_; }
     bool ticket_due() const { return ticket_due_; }
 
-    // As ParameterStatus messages. `ticket`: if it is due.
+    // Appends the reports as ParameterStatus messages. `ticket` is used only if ticket_due().
     void append(std::string &out, const LogTicket &ticket, bool session_unchanged);
 
   private:
@@ -56,14 +56,14 @@ class News {
     bool writes_ = false;
     bool ticket_due_ = false; // something was committed
     std::optional<std::string> reason_;
-    std::string place_; // as messages; empty: on no node
+    std::string place_; // ParameterStatus messages about the node; empty if the statement ran on no node
 };
 
 struct OwnSettings {
     PoolerSettings settings;
     CommitTicket ticket;
     std::optional<News> news;
-    std::string portal; // the last one that a command about such a setting was bound to
+    std::string portal; // the last portal to which a command about one of these settings was bound
     PreparedStatementRef bound;
 };
 

@@ -12,8 +12,8 @@ namespace pgbalancer {
 
 namespace {
 
-// What the parser, the input functions of literals and the functions that the planner runs go by (manual, Client
-// Connection Defaults and Version and Platform Compatibility). Sorted.
+// The settings that affect the parser, the input functions of literals, and the functions that the planner runs
+// (PostgreSQL manual: Client Connection Defaults, Version and Platform Compatibility). Sorted.
 constexpr std::string_view kParseSettings[] = {
     "array_nulls",
     "backslash_quote",
@@ -253,7 +253,7 @@ ParameterSet::Entry setting_in_statement(std::string_view statement) {
 }
 
 std::string without_query(std::string_view statement) {
-    // Lists of names (GUC_LIST_QUOTE), of which SET would take the whole value for one.
+    // These settings are lists of names (GUC_LIST_QUOTE). SET would take the whole quoted value as one name.
     static constexpr const char *kNameLists[] = {"local_preload_libraries", "search_path", "session_preload_libraries",
                                                  "temp_tablespaces"};
     const ParameterSet::Entry entry = setting_in_statement(statement);
@@ -288,8 +288,9 @@ std::vector<std::string> settings_statements(const ParameterSet &from, const Par
             add(entry.value);
         }
     };
-    // A time-out of the session before must not end this, and names in other settings are looked up in search_path.
-    // What may be set is the login role's to decide, as at login, so another role is left first and taken last.
+    // statement_timeout comes first, so that the previous session's timeout cannot cancel these statements. So does
+    // search_path, in which names in other settings are looked up. As at login, the login role's privileges must decide
+    // what may be set, so another role is reset first and set last.
     const auto is_first = [](std::string_view name) { return name == "statement_timeout" || name == "search_path"; };
     const bool with_role = part == SettingsPart::others && &from != &to;
     if (with_role && from.find("role") != nullptr) {

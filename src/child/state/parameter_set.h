@@ -1,9 +1,9 @@
-// parameter_set.h: immutable, interned sets of (name, value), shared by whoever has equal ones.
+// parameter_set.h: immutable, interned sets of (name, value). Equal sets are stored once.
 //
-// Two uses. A session's *settings*: name → the SQL statement that establishes the value on a server
-// connection. What a client has been *told* by ParameterStatus: name → value. Thousands of sessions
-// share a handful of sets, so a session keeps one pointer, and "is the server connection in line with
-// this session?" is a comparison of two pointers. Single-threaded, per worker. A set must not outlive its table.
+// Sets have two uses. A session's *settings* map a name to the SQL statement that sets the value on a server
+// connection. What a client was *told* by ParameterStatus maps a name to a value. Thousands of sessions share a few
+// sets, so a session keeps one pointer, and comparing two pointers shows whether a server connection has the session's
+// settings. Single-threaded, per worker. A set must not outlive its table.
 #pragma once
 
 #include "sql/classification.h"
@@ -26,7 +26,7 @@ class ParameterSet {
         std::string value;
     };
     using Entries = std::vector<Entry>;
-    // As kept: the texts belong to the table, which has each once. Most sets differ in a value or two.
+    // An entry as stored. The table owns the strings and stores each once, because most sets differ in a value or two.
     struct SharedEntry {
         const std::string &name;
         const std::string &value;
@@ -37,10 +37,10 @@ class ParameterSet {
     Entries copy() const;
     const std::string *find(std::string_view name) const;
     bool empty() const { return entries_.empty(); }
-    // Of settings: those that decide what a statement means when it is parsed (which names and literals in it stand for
-    // what), as one text that is the same for sets that agree in them.
+    // For a set of settings: those that affect how a statement's names and literals are parsed, joined into one string.
+    // Sets that agree in these settings have the same string.
     const std::string &meaning() const { return meaning_; }
-    // Of settings: default_transaction_isolation; unspecified: not among them.
+    // For a set of settings: its default_transaction_isolation, or `unspecified` if the set has none.
     TransactionIsolation default_isolation() const { return default_isolation_; }
 
     ParameterSetTable &table() const { return *table_; }
@@ -56,7 +56,7 @@ class ParameterSet {
     uint32_t references_ = 0;
 };
 
-// Counted reference. Never null once taken from a table; a default-constructed one is.
+// A counted reference to a set. It is null if default-constructed, and never null if it comes from a table.
 class ParameterSetRef {
   public:
     ParameterSetRef() = default;
@@ -96,7 +96,7 @@ class ParameterSetTable {
     ParameterSetTable &operator=(const ParameterSetTable &) = delete;
     ~ParameterSetTable();
 
-    // Sorts; of equal names the last wins.
+    // Returns the shared set with these entries, sorted by name. If a name occurs twice, the last entry wins.
     ParameterSetRef intern(ParameterSet::Entries entries);
     ParameterSetRef empty() { return intern({}); }
     ParameterSetRef with(const ParameterSet &set, std::string_view name, std::string_view value);
@@ -110,38 +110,38 @@ class ParameterSetTable {
     void release(const std::string &text);
 
     std::unordered_multimap<uint64_t, ParameterSet *> sets_;
-    std::unordered_map<std::string, uint32_t> texts_; // with the number of entries that refer to them
+    std::unordered_map<std::string, uint32_t> texts_; // each string, and the number of entries that refer to it
 };
 
 // -- Settings as SQL.
 
-// The level that a value of default_transaction_isolation, or a statement that sets it, names; where that is not clear,
-// the highest.
+// Returns the isolation level named in a value of default_transaction_isolation, or in a statement that sets it.
+// Returns serializable if the level is not clear.
 TransactionIsolation isolation_named(std::string_view text);
 
 std::string quote_literal(std::string_view text);
-// A string constant for bytes of a startup packet, which the server takes as they are in any client_encoding.
+// Quotes bytes of a startup packet with hex escapes, so that the server does not convert them from client_encoding.
 std::string unconverted_literal(std::string_view bytes);
 std::string quote_setting_name(std::string_view name);
-// Whether ParameterSet::meaning() has the setting, by its lower-cased name.
+// Whether the setting is part of ParameterSet::meaning(). `name` must be in lower case.
 bool decides_meaning(std::string_view name);
-// The statement that sets a parameter to a value as PostgreSQL prints or takes it at startup.
+// Returns the statement that sets a parameter. `value` has the form that PostgreSQL prints, or accepts at startup.
 std::string setting_statement(std::string_view name, std::string_view value);
-// The same with unconverted_literal() for the value.
+// Like setting_statement(), but quotes the value with unconverted_literal().
 std::string unconverted_setting_statement(std::string_view name, std::string_view value);
 // The statement that gives a parameter its default. Unlike RESET, it creates a custom setting that does not exist.
 std::string reset_statement(std::string_view name);
 // Name and value in a statement that setting_statement() or unconverted_setting_statement() has made.
 ParameterSet::Entry setting_in_statement(std::string_view statement);
-// What does the same as a statement that setting_statement() made without being a query, or that itself if nothing
-// does.
+// Converts a statement from setting_statement() into a SET, which takes no snapshot. Returns the statement unchanged if
+// no SET is equivalent.
 std::string without_query(std::string_view statement);
 // Statements, joined by semicolons, that turn a server connection with the settings `from` into one with `to`.
 // Empty when there is nothing to do. All of it is one implicit transaction when sent as one Query. In two parts,
 // because client_encoding and standard_conforming_strings decide how the text of the others is read.
 enum class SettingsPart : uint8_t { reading, others };
 std::string settings_difference(const ParameterSet &from, const ParameterSet &to, SettingsPart part);
-// The same, one by one.
+// Like settings_difference(), but returns the statements separately.
 std::vector<std::string> settings_statements(const ParameterSet &from, const ParameterSet &to, SettingsPart part);
 
 } // namespace pgbalancer

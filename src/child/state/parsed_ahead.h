@@ -1,7 +1,7 @@
-// parsed_ahead.h: the statements that a batch has parsed before the message looked at.
+// parsed_ahead.h: the statements that earlier Parse messages of a batch define, collected while the batch is scanned.
 //
-// Names are views of the batch, which is looked at before any of it is handled (batch_reader.h). Single-threaded, no
-// I/O.
+// The names point into the batch, which is scanned before any of its messages is handled (batch_reader.h).
+// Single-threaded, no I/O.
 #pragma once
 
 #include "child/state/prepared_statement.h"
@@ -15,7 +15,7 @@ namespace pgbalancer {
 
 class ParsedAhead {
   public:
-    // False: there are too many.
+    // Adds or replaces a statement. Returns false if there is no room for another name.
     bool define(std::string_view name, PreparedStatementRef statement) {
         for (size_t i = 0; i < count_; i++) {
             if (names_[i] == name) {

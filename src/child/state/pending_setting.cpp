@@ -5,8 +5,8 @@
 namespace pgbalancer {
 
 bool tells_what_it_sets(const Classification &what, uint32_t effects, std::string_view text, bool has_role) {
-    constexpr size_t kLongest = 1024; // is remembered
-    // Where a role is set or left, or something is set under one, the server is asked: see probe_query().
+    constexpr size_t kLongest = 1024; // a longer statement is not stored
+    // A probe is needed to set a role, or to change another setting while a role is set. See probe_query().
     const bool plain = what.kind == StatementKind::set     ? !has_role && (effects & kSetsRole) == 0
                        : what.kind == StatementKind::reset ? !has_role || what.name == "role"
                                                            : false;

@@ -1,11 +1,10 @@
-// prepared_statement.h: protocol-level prepared statements, made virtual.
+// prepared_statement.h: protocol-level prepared statements that do not depend on one server connection.
 //
-// A client names its statements for itself; on the servers they exist under names of ours, prepared
-// lazily on whichever connection needs them, and sessions with equal statements share them. What
-// "equal" means: same text, same parameter types, same search_path (PostgreSQL resolves names when it
-// parses). Three owners: PreparedStatementTable (per worker) interns; ClientStatements (per session)
-// maps the client's names; ServerStatements (per server connection) knows what is prepared there, least
-// recently used first. Single-threaded.
+// A client chooses its own statement names. On servers, the statements have names that pgbalancer chooses, and are
+// prepared lazily on the connection that needs them. Sessions share statements that have the same text, parameter types
+// and parsing settings, such as search_path (PostgreSQL resolves names when it parses). PreparedStatementTable (per
+// worker) interns the statements. ClientStatements (per session) maps the client's names. ServerStatements (per server
+// connection) lists what is prepared there, least recently used first. Single-threaded.
 #pragma once
 
 #include "sql/statement_cache.h"
@@ -26,14 +25,14 @@ class PreparedStatement {
     const std::string &text() const { return text_; }
     // The tail of the Parse message: count and object ids of the parameter types, as on the wire.
     const std::string &types() const { return types_; }
-    // What it was parsed under: Context::settings and rules.
+    // The Context::settings and Context::rules with which the statement was parsed.
     const std::string &settings() const { return settings_; }
     const LexRules &rules() const { return rules_; }
     const std::string &server_name() const { return server_name_; }
     const StatementRef &statement() const { return statement_; }
     uint64_t id() const { return id_; }
-    // Grows when a client parses the statement anew and the catalog may have changed since the last time: a
-    // connection where an older version is prepared would answer as the catalog was.
+    // Increases when a client parses the statement again and the catalog may have changed since the last Parse. A
+    // connection with an older version would answer according to the old catalog.
     uint32_t version() const { return version_; }
 
   private:
@@ -97,11 +96,11 @@ class PreparedStatementTable {
 
     // What a Parse depends on besides its text.
     struct Context {
-        std::string_view settings; // the session's that decide what it means (ParameterSet::meaning)
+        std::string_view settings; // the session's parsing settings (ParameterSet::meaning)
         LexRules rules;
         uint64_t catalog_generation; // grows with DDL seen by any worker
         int64_t now_ms;
-        PreparedStatementRef likely{}; // looked at first, may be null: clients repeat themselves
+        PreparedStatementRef likely{}; // compared first, because clients repeat statements; may be null
     };
     PreparedStatementRef intern(std::string_view text, std::string_view types, const Context &context,
                                 StatementCache &cache);
@@ -113,7 +112,7 @@ class PreparedStatementTable {
                         const Context &context);
     static void renew_version(PreparedStatement &statement, const Context &context);
     void forget(PreparedStatement *statement);
-    // DDL that went past pgbalancer is noticed by nobody; so versions also grow with time.
+    // DDL that bypasses pgbalancer does not raise catalog_generation, so versions also increase after this time.
     static constexpr int64_t kVersionMs = 1000;
     static constexpr size_t kRecent = 256;
 
@@ -123,29 +122,29 @@ class PreparedStatementTable {
     uint64_t last_id_ = 0;
 };
 
-// Names of ours begin with this; a client's statement is never looked up under such a name on a server.
+// The prefix of pgbalancer's statement names. A client's own name with this prefix is never looked up on a server.
 constexpr std::string_view kServerStatementPrefix = "_pgb_";
-// No statement of this name exists anywhere: binding it is an error, at the right place in the order.
+// A name under which no statement stays prepared. Binding it makes the server fail at the right place in the batch.
 constexpr std::string_view kNoStatement = "_pgb_none";
 
-// One that a client has. Its unnamed statement has no more than this, and every client has room for one.
+// A client's reference to a prepared statement. Every session holds one for its unnamed statement.
 struct ClientStatement {
     PreparedStatementRef statement;
-    uint64_t shape = 0; // what the client was shown of parameters and result (ShapeHash); 0 = nothing
+    uint64_t shape = 0; // ShapeHash of the description that the client has seen; 0 if it has seen none
     uint32_t version = 0;
     bool materialised = false; // exists on the leased server connection under the client's own name
 
     ClientStatement() = default;
-    // As just parsed.
+    // Refers to a statement that the client has just parsed.
     explicit ClientStatement(PreparedStatementRef parsed)
         : statement(std::move(parsed)), version(statement->version()) {}
 };
 
 struct NamedStatement : ClientStatement {
     std::string name;
-    // By a Close: gone, unless the server does not come to it.
+    // A Close was sent. The statement is gone unless the server skips that Close.
     bool closed = false;
-    // Until the Parse or Close is answered: its note, and the batch it is part of. What a later batch says of the name
+    // Until the Parse or Close is answered: the numbers of its Note and of its batch. A later batch that uses this name
     // depends on the answer.
     uint32_t undecided = 0;
     uint32_t batch = 0;
@@ -165,9 +164,9 @@ class ServerStatements {
     struct Prepared {
         PreparedStatementRef statement;
         uint32_t version = 0;
-        uint32_t undecided = 0; // until its Parse is answered: the note, and the batch it is part of
+        uint32_t undecided = 0; // until the Parse is answered: the number of its Note (`batch` is its batch)
         uint32_t batch = 0;
-        uint64_t shape = 0; // if it was described here, else 0
+        uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
         // See reserve().
         uint64_t reserved_for = 0;
         uint32_t reserved_version = 0;
@@ -176,7 +175,7 @@ class ServerStatements {
             return meaning != 0 && meaning == reserved_for ? reserved_version : version;
         }
     };
-    // Null if not prepared here; otherwise it becomes the most recently used. Valid until the next change.
+    // Returns the entry, valid until the next change, and marks it most recently used. Null if it is not prepared here.
     const Prepared *touch(const PreparedStatement &statement);
     void add(PreparedStatementRef statement, uint32_t version, uint32_t undecided = 0, uint32_t batch = 0);
     void decide(const PreparedStatement &statement, uint32_t note);
@@ -186,9 +185,9 @@ class ServerStatements {
     // for all sessions with other settings, and they prepare it again.
     void reserve(const PreparedStatement &statement, uint64_t meaning);
     void remove(const PreparedStatement &statement);
-    // The statement to close before another is added; null while there is room.
+    // Removes and returns the oldest statement, to be closed before another is added. Empty while there is room.
     Prepared evict();
-    // Some statement, which is prepared here no more; null when there is none.
+    // Removes and returns any statement. The result is empty if none is left.
     Prepared take_any();
     void clear();
     size_t size() const { return nodes_.size(); }
@@ -208,12 +207,12 @@ class ServerStatements {
     Node *oldest_ = nullptr;
 };
 
-// Hash of a ParameterDescription and of a RowDescription body as far as PostgreSQL compares them before
-// it says "cached plan must not change result type": types of parameters; names, types and modifiers of
-// columns. Feed both in order; NoData feeds nothing. Never 0 at the end.
+// Hashes the parts of a ParameterDescription and a RowDescription that PostgreSQL compares before it reports "cached
+// plan must not change result type": parameter types, and column names, types and modifiers. Add both message bodies in
+// that order; add nothing for NoData. The value is never 0.
 class ShapeHash {
   public:
-    bool add_parameters(std::string_view body); // false: malformed
+    bool add_parameters(std::string_view body); // returns false if the message is malformed
     bool add_columns(std::string_view body);
     uint64_t value() const { return hash_ | 1; }
 

@@ -79,12 +79,12 @@ void UnreadCalls::add(std::string_view name) {
 
 namespace {
 
-// The names come from all sessions of the database, and this one may have another client_encoding.
+// Quotes a setting's name independently of client_encoding, because the name may come from a session with another one.
 std::string setting_name_literal(const std::string &name) {
     return std::ranges::all_of(name, is_ascii) || !is_utf8(name) ? quote_literal(name) : unconverted_literal(name);
 }
 
-// Who the session is: its role counts as a setting.
+// Appends the queries for the session's authorization and role. The role counts as a setting.
 void append_role(std::string &sql, const ProbeQuestion &question) {
     sql += R"sql(
 SELECT 'authorization', '', ''
@@ -98,14 +98,14 @@ SELECT CASE WHEN pg_catalog.current_setting('role') OPERATOR(pg_catalog.<>) 'non
             THEN 'role' ELSE 'setting' END, 'role', pg_catalog.current_setting('role')
   FROM pg_catalog.pg_roles l
  WHERE l.rolname OPERATOR(pg_catalog.=) session_user AND (pg_catalog.current_setting('role') OPERATOR(pg_catalog.<>) 'none')sql";
-    // Nor does every connection begin without one: ALTER ROLE … SET role.
+    // Also report the role "none" if connections may start with a role, by ALTER ROLE … SET role.
     sql += question.role ? " OR true" : R"sql( OR EXISTS (
          SELECT 1 FROM pg_catalog.pg_db_role_setting s, pg_catalog.unnest(s.setconfig) c
           WHERE c OPERATOR(pg_catalog.~~) 'role=%' AND s.setrole OPERATOR(pg_catalog.=) ANY (ARRAY[0::pg_catalog.oid, l.oid])))sql";
     sql += ");";
 }
 
-// One scan of pg_settings takes PostgreSQL longer than all the rest.
+// Appends the queries for the settings. One scan of pg_settings takes longer than the whole rest of the probe.
 void append_settings(std::string &sql, const ProbeQuestion &question) {
     sql += R"sql(
 WITH s AS MATERIALIZED (SELECT name, setting, context, source OPERATOR(pg_catalog.=) 'session' AS own FROM pg_catalog.pg_settings)
@@ -132,8 +132,8 @@ SELECT 'watched', '', pg_catalog.string_agg(name, ',') FROM s
     for (const auto &name : question.custom_settings) {
         names += (names.empty() ? "" : ", ") + setting_name_literal(name);
     }
-    // Those of a library that is loaded have a value without having been set; pg_settings has told of them. An empty
-    // value counts only where the default is another. To learn the default, the setting is reset for a moment.
+    // Settings of a loaded library have a value without being set, so they are skipped: pg_settings covers them. An
+    // empty value counts only if the default is not empty. To learn the default, the query resets the setting briefly.
     sql += "\nSELECT 'setting', n, v FROM pg_catalog.unnest(ARRAY[" + names +
            R"sql(]) n, pg_catalog.current_setting(n, true) v
  WHERE CASE WHEN v IS NULL THEN false
@@ -178,7 +178,7 @@ constexpr std::string_view kStateQueries[] = {
 
 } // namespace
 
-// Unless it is prepared, one query takes PostgreSQL up to three times as long as its parts do one by one.
+// Unless it is prepared, one combined query takes up to three times as long as the same parts as separate statements.
 std::string probe_query(const ProbeQuestion &question) {
     std::string sql;
     if (question.patience == Patience::ours) {
@@ -238,7 +238,7 @@ bool read_probe_row(std::string_view data_row, ProbeResult &result) {
     } else if (kind == "state") {
         result.reasons |= kPinnedByUnknown;
     } else if (kind == "authorization" || kind == "role" || kind == "foreign setting") {
-        // Who may set what was set, and under which role, is not known; nor does every role see all that was.
+        // The settings cannot be replayed: the role that they need is not known, and some roles cannot see them all.
         result.reasons |= kPinnedBySetting;
     } else if (kind == "setting") {
         std::string name(column[1]);

@@ -1,8 +1,8 @@
-// probe.h: what state a session has left on a server connection, asked of the server itself.
+// probe.h: the probe, a query that asks the server which state a session has left on its server connection.
 //
-// Some of it cannot be seen from outside (a function may LISTEN, create a temporary table, take an advisory lock, call
-// set_config), so after a transaction with an opaque statement one query asks. Pure: text of the query and
-// reading of its rows (kind, name, value). Names are schema-qualified, because the search_path is the client's.
+// Statement texts do not show all state: a function may LISTEN, create a temporary table, take an advisory lock or call
+// set_config. So the probe follows a transaction with an opaque statement. Pure: builds the query and reads its rows
+// (kind, name, value). The query qualifies names with their schema, because the client controls search_path.
 #pragma once
 
 #include "child/state/function_watch.h"
@@ -18,7 +18,7 @@ namespace pgbalancer {
 
 class CatalogFacts;
 
-// Why a session keeps its server connection. Several may hold; the lowest bit is the one shown.
+// Why a session keeps its server connection. Several reasons can apply; the lowest bit is the one shown.
 enum PinReason : uint16_t {
     kNotPinned = 0,
     kPinnedByMode = 1U << 0,
@@ -33,65 +33,65 @@ enum PinReason : uint16_t {
     kPinnedBySetting = 1U << 9,
     kPinnedByUnknown = 1U << 10,
 };
-// What a probe can find and can find gone.
+// The pin reasons that a probe can both set and clear.
 constexpr uint16_t kProbedReasons = kPinnedByListen | kPinnedByTempObject | kPinnedByHoldCursor |
                                     kPinnedByAdvisoryLock | kPinnedByPrepare | kPinnedBySetting;
 
-// As shown in pinned_reason; empty for kNotPinned.
+// Returns the text that pinned_reason shows for these reasons; empty for kNotPinned.
 std::string_view pin_reason_text(uint16_t reasons);
 
-// What it can find traces of.
+// The statement effects whose results a probe can find.
 inline constexpr uint32_t kProbedEffects = kOpaque | kPinListen | kPinTempObject | kPinHoldCursor | kPinAdvisoryLock |
                                            kPinPrepare | kPinSetting | kSetsSetting | kResets;
 
-// Why a probe follows a statement with these effects, for people: "function public.f", "DO", "setting". Empty: none
-// does.
+// Returns a readable reason why a probe follows a statement with these effects: "function public.f", "DO", "setting".
+// Returns an empty string if no probe follows.
 std::string probe_cause(const Classification &what, uint32_t effects, const CatalogFacts &facts);
 
 struct ProbeResult {
     uint16_t reasons = kNotPinned;
-    bool temp_schema = false;       // there is one, perhaps empty
+    bool temp_schema = false;       // the connection has a temporary schema, perhaps an empty one
     ParameterSet::Entries settings; // name → statement (setting_statement)
     std::string watched;            // names of the settings that a session may change, with commas between
-    std::string digest;             // of their values and the custom ones'
-    FunctionAnswer functions;       // if a function check was sent
+    std::string digest;             // digest of the values of the watched and the custom settings
+    FunctionAnswer functions;       // filled in if a function check was sent with the probe
 };
 
-// Functions that were called before the catalog facts spoke of them.
+// Functions that a session called before the catalog facts described them.
 struct UnreadCalls {
     static constexpr size_t kMost = 32;
 
-    // `name` as in Classification. Beyond kMost, and where its bytes depend on the encoding, any function may be meant.
+    // `name` is as in Classification. More than kMost names, or a non-ASCII name, set `any`: any function may be meant.
     void add(std::string_view name);
 
-    std::vector<std::string> names; // with and without what may be a schema
+    std::vector<std::string> names; // each name with and without the prefix that may be its schema
     bool any = false;
 };
 
-// How long the server may take for it: as long as for the client's statements (statement_timeout), or for as long as it
-// takes, at the price that the time-out counts as set by the client.
+// The probe's time limit. With `clients`, the client's statement_timeout applies. With `ours` there is no limit, but
+// statement_timeout is then recorded as if the client had set it.
 enum class Patience : bool { clients, ours };
 
-// What is to be known of the settings. A digest of their values costs a tenth, and tells whether they are the same as
-// another time.
+// Whether the probe reads all settings or only a digest of their values. The digest costs a tenth as much, and shows
+// whether the settings have changed since an earlier probe.
 enum class ProbedSettings : bool { all, digest };
 
 struct ProbeQuestion {
     const std::vector<std::string> &custom_settings; // names with a dot, which pg_settings does not list
-    bool role = false; // the client started with one, so that it has none now must be told, too
+    bool role = false; // the client started with a role, so the probe must also report that no role is set
     const UnreadCalls *calls = nullptr;
     Patience patience = Patience::clients;
     ProbedSettings settings = ProbedSettings::all;
-    std::string_view watched = {}; // ProbeResult::watched of another time: there will be a digest
+    std::string_view watched = {}; // ProbeResult::watched of an earlier probe; if set, the probe returns a digest
 
-    // Then the query can be prepared.
+    // Whether the probe is a single statement, and so can be prepared.
     bool is_one_statement() const {
         return settings == ProbedSettings::digest && !watched.empty() && calls == nullptr &&
                patience == Patience::clients;
     }
 };
 std::string probe_query(const ProbeQuestion &question);
-// Takes one DataRow body. False: not a row of that query.
+// Adds one DataRow body to `result`. Returns false if it is not a row of the probe.
 bool read_probe_row(std::string_view data_row, ProbeResult &result);
 
 } // namespace pgbalancer

@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What a guard keeps allocated from one read to the next.
+// How much memory a guard keeps allocated from one read to the next.
 constexpr size_t kKeptBytes = 4096;
 constexpr size_t kKeptStatements = 16;
 
@@ -22,21 +22,21 @@ void empty(std::string &text) {
 } // namespace
 
 Refusal refusal_of(std::string_view sqlstate) {
-    // Read-only; not supported during recovery or with unlogged relations; not in the state for it: in recovery.
+    // 25006: read-only. 0A000: not supported in recovery or for unlogged relations. 55000: not possible in recovery.
     if (sqlstate == "25006" || sqlstate == "0A000" || sqlstate == "55000") {
         return Refusal::lasting;
     }
-    // A conflict with what is being replayed.
+    // The read conflicts with WAL replay.
     if (sqlstate == "40001" || sqlstate == "40P01") {
         return Refusal::passing;
     }
-    // The server goes down or is about to come up; user requests and time-outs are 57014.
+    // The server is shutting down or starting. Cancel requests and timeouts have 57014, and do not match.
     if (sqlstate.starts_with("57P")) {
         return Refusal::passing;
     }
     const std::string_view sqlclass = sqlstate.substr(0, 2);
-    // Names: the catalog there may be behind the primary's. Connections, resources, the system, internal errors: the
-    // server's own troubles.
+    // Errors about names (42, 3D, 3F) may mean that the standby's catalog lags. Connection, resource, system and
+    // internal errors (08, 53, 58, XX) are problems of that server alone.
     for (const std::string_view its_own : {"42", "3D", "3F", "08", "53", "58", "XX"}) {
         if (sqlclass == its_own) {
             return Refusal::passing;
@@ -54,8 +54,8 @@ bool may_be_held(char type) {
     case 'T': // RowDescription
     case 'n': // NoData
     case 'N': // NoticeResponse
-    case 'S': // ParameterStatus: passes by
-    case 'E': // ErrorResponse: ends it
+    case 'S': // ParameterStatus: does not end the holding
+    case 'E': // ErrorResponse: ends the read
         return true;
     default: return false;
     }
@@ -98,7 +98,7 @@ std::string ReadGuard::rest(LexRules rules, bool utf8) const {
     std::string message;
     MessageWriter w(message);
     if (text.empty()) {
-        w.begin('S').end(); // ReadyForQuery is still to come
+        w.begin('S').end(); // no statement is left, but the client still needs ReadyForQuery
     } else {
         w.begin('Q').string(text).end();
     }

@@ -1,9 +1,9 @@
-// read_guard.h: a read under way on a standby, as long as it can still be run again on the primary.
+// read_guard.h: keeps a read that runs on a standby repeatable on the primary, until its first result arrives.
 //
-// What the client sent is kept. ParseComplete, BindComplete, descriptions and notices are held back until the first
-// reply that says something about the outcome; from then on everything passes, and there is no way back. If instead the
-// standby refuses or is lost, nobody has seen anything of it. Of several statements each is a read of its own: when one
-// has been answered to its end, the next is held back in the same way, and it is run again with what follows it.
+// The guard keeps the client's messages. It holds back ParseComplete, BindComplete, descriptions and notices until the
+// first reply that shows the outcome. From then on all replies are forwarded, and the read cannot be repeated. If the
+// standby refuses the read or is lost before that, the client has seen nothing. Each statement of a batch is guarded
+// separately: after one has completed, the next is held back, and can be repeated with the statements that follow it.
 //
 // One per server connection to a standby, made with the first read there. Its memory is used again by the next read.
 // Single-threaded, no I/O.
@@ -19,37 +19,37 @@
 
 namespace pgbalancer {
 
-// What an error of a standby means for a read that was sent there.
+// What a standby's error means for the read that caused it.
 enum class Refusal : uint8_t {
-    none,    // the statement's own error
-    passing, // the standby's trouble of the moment: the primary may do better
-    lasting, // it will not run on a standby the next time either
+    none,    // the statement itself is wrong
+    passing, // a temporary problem of the standby; the primary may succeed
+    lasting, // the statement will never run on a standby
 };
 Refusal refusal_of(std::string_view sqlstate);
 
-// Whether a backend message of this type may wait for what comes behind it.
+// Whether a backend message of this type may be held back until later replies arrive.
 bool may_be_held(char type);
 
 class ReadGuard {
   public:
-    // `batch`: what the client sent, whole.
+    // Starts guarding a read. `batch` is everything that the client sent for it.
     void begin(std::string_view batch);
     void end();
 
     bool active() const { return state_ != State::none; }
-    // Nothing has been passed on.
+    // Whether no reply to the current statement has been forwarded yet.
     bool holding() const { return state_ == State::holding; }
     bool refused() const { return state_ == State::refused; }
     bool may_run_again() const { return holding() || refused(); }
 
-    // False: it is too much to be held.
+    // Holds a reply back. Returns false if the held replies would exceed kMaxHeldBytes.
     [[nodiscard]] bool hold(std::string_view message);
     std::string_view held() const { return held_; }
     void let_go() {
         state_ = State::passing;
         held_.clear();
     }
-    // A statement has been answered to its end, and the client has it all.
+    // Called when a statement has completed and all its replies are forwarded. The next statement is held back.
     void complete() {
         state_ = State::holding;
         completed_++;
@@ -63,14 +63,14 @@ class ReadGuard {
     Refusal why() const { return why_; }
 
     const std::string &batch() const { return batch_; }
-    // Where in an extended-protocol batch that begins which has not been answered; 0 of a Query.
+    // Returns the offset at which the unanswered part of an extended-protocol batch begins; 0 for a Query.
     size_t answered_bytes() const;
-    // What is to be run again: messages that the client might have sent in the place of the batch, had it known what it
-    // knows by now. As in statement_rest().
+    // Returns the messages to run again: the batch without its completed statements. For a Query, statement_rest()
+    // removes those, and explains `rules` and `utf8`.
     std::string rest(LexRules rules, bool utf8) const;
 
-    // One of the client's statements, as it was before the message at this place of the batch defined, described or
-    // closed it; without a statement: there was none of this name.
+    // A client's prepared statement as it was before the message at offset `at` defined, described or closed it. If
+    // `named` holds no statement, the name did not exist.
     struct Before {
         size_t at;
         NamedStatement named;
@@ -87,7 +87,7 @@ class ReadGuard {
     std::string batch_;
     std::string held_;
     std::vector<Before> before_;
-    size_t completed_ = 0; // statements
+    size_t completed_ = 0; // the number of completed statements
 };
 
 } // namespace pgbalancer

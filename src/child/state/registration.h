@@ -1,9 +1,9 @@
-// registration.h: what other workers know of one client: that it is here, by which key it can be cancelled, and what it
-// takes up of max_client_conn and of the limits per user and database.
+// registration.h: a client's entries in shared memory: its count, its cancel key, and its places in max_client_conn and
+// in the limits per user and database.
 //
-// Belongs to its session, and is told what becomes of it: nothing here happens by itself. On the way to another worker
-// the client keeps its places in the one it comes from, until the other has moved them: nobody else can have them in
-// between.
+// The session owns the Registration and must report every change to it; nothing is released automatically. A client
+// that moves to another worker keeps its places in the old worker until the new worker has moved them. So no other
+// client can take the places in between.
 #pragma once
 
 #include "shm/shared_state.h"
@@ -16,11 +16,11 @@ namespace pgbalancer {
 
 class Registration {
   public:
-    // A client on its way: plain data, to be sent along.
+    // The registration of a client that moves to another worker. Plain data, which is sent with the client.
     struct Luggage {
         uint64_t cancel_key;
         std::array<int16_t, 3> slots;
-        int16_t worker; // that it comes from, at the time when it was there
+        int16_t worker; // the worker that the client comes from; `generation` is that worker's generation at the time
         uint32_t generation;
     };
 
@@ -30,23 +30,23 @@ class Registration {
     Registration &operator=(const Registration &) = delete;
 
     bool shown() const { return shown_; }
-    // 0: it has none yet.
+    // Returns 0 if the client has no cancel key yet.
     uint64_t cancel_key() const { return cancel_key_; }
 
-    // From now on it counts as a client of this worker's, and is found by its key.
+    // Counts the client as one of this worker's, and publishes its cancel key.
     void show();
-    // Not any more, but it keeps its places.
+    // Undoes show(). The client keeps its places in the limits.
     void hide();
     void set_cancel_key(uint64_t key);
 
-    // `slot`: kAllClients. False: `limit` clients have theirs already.
+    // Takes a place in the counter `slot` (kAllClients). Returns false if `limit` clients already have one.
     [[nodiscard]] bool take_place(int slot, uint32_t limit);
-    // Among the clients of a user or a database. Returns what SharedState::take_named_place() returns.
+    // Takes a place in the limit of a user or a database. Returns the result of SharedState::take_named_place().
     [[nodiscard]] int take_named_place(LimitKind kind, std::string_view name, uint32_t limit);
     void give_places_back();
 
     Luggage luggage() const;
-    // In the worker that it has come to; not shown yet.
+    // Takes over the key and places of a client that comes from another worker. Does not call show().
     void arrive(const Luggage &luggage);
 
   private:

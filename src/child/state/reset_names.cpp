@@ -31,7 +31,7 @@ class ResetFinder {
             } else if (is_blank(c)) {
                 at_++;
             } else if (at_ >= comment_end_ && comment_size() > 0) {
-                // What it says is read as well: it may be a string that only looks like a comment.
+                // Scan the comment's text too, because it may be part of a string that only looks like a comment.
                 comment_end_ = at_ + comment_size();
                 begins_after_comment_ = begins_;
                 begins_ = false;
@@ -46,7 +46,7 @@ class ResetFinder {
     }
 
   private:
-    // Of one that starts here; 0: none does.
+    // Returns the length of the comment that starts at the current position, or 0 if none does.
     size_t comment_size() const {
         const std::string_view rest = text_.substr(at_);
         if (rest.starts_with("--")) {
@@ -92,7 +92,7 @@ class ResetFinder {
         return true;
     }
 
-    // A setting's name, perhaps quoted and with dots; empty: none is here.
+    // Reads a setting's name, which may have quotes and dots. Returns an empty string if no name follows.
     std::string name() {
         std::string name;
         skip_blanks();
@@ -109,7 +109,7 @@ class ResetFinder {
         return name;
     }
 
-    // A name that is put together when the statement runs: 'RESET ' || name, format('RESET %I', name).
+    // Whether a name follows that is computed at run time, as in 'RESET ' || name or format('RESET %I', name).
     bool computed() {
         skip_blanks();
         return at_ < text_.size() && (text_[at_] == '\'' || text_[at_] == '%' || text_[at_] == '"');
@@ -133,7 +133,7 @@ class ResetFinder {
         } else if (word == "update") {
             on_update();
         } else if (begins && word == "to" && next_word() == "default") {
-            add({}); // the end of a statement that is put together
+            add({}); // "TO DEFAULT" ends a statement that is built at run time, so the name is not known
         } else {
             begins_ = word == "begin" || word == "then" || word == "else" || word == "loop" || word == "atomic";
         }
@@ -187,7 +187,7 @@ class ResetFinder {
         }
     }
 
-    // set_config(name, NULL, …): what stands before the first comma is the name if it is a plain literal.
+    // Handles set_config(name, NULL, …). The name is known only if the first argument is a plain literal.
     void on_set_config() {
         const bool closing_quote = at_ < text_.size() && text_[at_] == '"';
         at_ += closing_quote ? 1 : 0;
@@ -203,7 +203,7 @@ class ResetFinder {
         const size_t resume = at_;
         at_ = comma + 1;
         if (next_word() != "null") {
-            at_ = resume; // a computed name may have commas of its own, and calls
+            at_ = resume; // a computed name may contain commas and further calls, so scan it too
             return;
         }
         const auto trim = [&first](auto drop) {

@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Those that were drawn last. Each takes a millisecond.
+// Only this many of the most recently used sequences are restored, because each takes a millisecond.
 constexpr size_t kMostRestored = 100;
 
 constexpr std::string_view kRestoreBegin = R"sql(DO $pgb$
@@ -23,11 +23,12 @@ DECLARE
 BEGIN
   PERFORM pg_catalog.set_config('lock_timeout', '5', true);)sql";
 
-// What is left of it, nobody waits for: neither a disk nor a standby.
+// Outside a transaction the query commits nothing of value, so its commit waits for neither the disk nor a standby.
 constexpr std::string_view kHasNothingToLose = R"sql(
   PERFORM pg_catalog.set_config('synchronous_commit', 'off', true);)sql";
 
-// A relation's name comes out as the search_path needs it. Bounds and steps may have been changed since.
+// The cast to regclass qualifies the name as search_path requires. Bounds and increment are overridden, because they
+// may have changed since the value was drawn.
 constexpr std::string_view kRestartEach = R"sql() k (s, v) LOOP
     LOOP
       BEGIN
@@ -70,7 +71,7 @@ constexpr std::string_view kLastTold = R"sql(::pg_catalog.int8) w (wanted);
     END;
   END IF;)sql";
 
-// What was drawn from last does not exist any more: lastval() is not defined.
+// Makes lastval() undefined, by drawing from a temporary sequence whose creation is rolled back.
 constexpr std::string_view kNoLastNumber = R"sql(
   IF latest IS NOT NULL THEN
     BEGIN
@@ -98,7 +99,7 @@ std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, b
     if (asked == Asked::any) {
         const size_t count = std::min(numbers.current.size(), kMostRestored);
         current.assign(numbers.current.end() - static_cast<std::ptrdiff_t>(count), numbers.current.end());
-        // The last one decides what lastval() says. Not std::ranges: clang 14 cannot read it.
+        // The sequence restored last determines lastval(). std::ranges is avoided, because clang 14 cannot compile it.
         std::stable_partition(current.begin(), current.end(),
                               [&](const SequenceNumber &one) { return one.value != numbers.last; });
     }

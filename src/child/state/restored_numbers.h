@@ -1,9 +1,9 @@
-// restored_numbers.h: making a server process answer currval() and lastval() with what a session has drawn elsewhere.
+// restored_numbers.h: makes a server process answer currval() and lastval() with values from another connection.
 //
-// Only nextval() and setval() tell a server process a number, and those change the sequence for everybody. But what a
-// process remembers outlives a rollback, and the sequence does not: where the session's role owns it, it is restarted
-// at the number, drawn from, and the change rolled back. Nobody else ever sees it. lastval() alone needs no more than a
-// temporary sequence of the process. Pure; in a worker.
+// Only nextval() and setval() give a server process a value, and both change the sequence for all sessions. But the
+// process remembers a value after a rollback, whereas ALTER SEQUENCE is undone. So if the session's role owns the
+// sequence, the query restarts it at the value, calls nextval() and rolls back. No other session sees the change. For
+// lastval() alone, a temporary sequence is enough. Pure; runs in a worker.
 #pragma once
 
 #include "sql/sequence_questions.h"
@@ -14,16 +14,16 @@
 
 namespace pgbalancer {
 
-// One Query that gives a row, for a server process that knows no numbers. It leaves an open transaction as it was. To
-// restart a sequence takes a lock that waits for everybody who has drawn from it in an open transaction, and has others
-// wait meanwhile: for some milliseconds, then again after a while, for a second in all.
+// Returns one Query that yields one row, for a server process that has no sequence values. An open transaction stays as
+// it was. Restarting a sequence needs a lock, which waits for all open transactions that have used the sequence, and
+// blocks other sessions meanwhile. So the query waits a few milliseconds at a time, and retries for one second.
 std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, bool in_transaction);
 
 struct RestoredNumbers {
-    bool last = true;       // what lastval() says is right; if not, nothing is known there
-    bool denied = false;    // a sequence belongs to somebody else
-    bool failed = false;    // one could not be restored just now
-    bool temporary = false; // lastval() is that of a temporary sequence
+    bool last = true;       // lastval() gives the right answer; if false, the process has no values at all
+    bool denied = false;    // the session's role does not own one of the sequences
+    bool failed = false;    // a sequence could not be restored this time
+    bool temporary = false; // the value of lastval() comes from a temporary sequence
 };
 
 std::optional<RestoredNumbers> read_restored_numbers(std::string_view text);

@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What stands for no sequence in the answer.
+// Markers that appear in the answer in place of a sequence's OID.
 constexpr uint32_t kLast = 0;
 constexpr uint32_t kComplete = 1;
 constexpr uint32_t kMissing = 2;
@@ -31,8 +31,8 @@ BEGIN
   EXCEPTION WHEN OTHERS THEN NULL;
   END;)sql";
 
-// Patterns of what a function does: gives defaults to a relation or draws from a sequence it names, changes rows,
-// calls.
+// The catalog search. Regular expressions find what a function does: inserting into a relation, using a named sequence,
+// changing rows, and calling other functions.
 constexpr std::string_view kSearch = R"sql(
   DECLARE
     path pg_catalog.text := pg_catalog.current_setting('search_path');
@@ -114,7 +114,7 @@ constexpr std::string_view kEverywhere = R"sql(
     FOR one IN SELECT oid FROM pg_catalog.pg_sequence s(oid)
      WHERE oid::pg_catalog.regclass::pg_catalog.text OPERATOR(pg_catalog.!~) '(^|[.])pgb_lastval$')sql";
 
-// currval() locks the sequence until the transaction ends: of an open one, only those that it has locked already.
+// currval() locks the sequence until the transaction ends, so an open transaction reads only sequences it has locked.
 constexpr std::string_view kLocked = R"sql(
        AND oid OPERATOR(pg_catalog.=) ANY (SELECT relation FROM pg_catalog.pg_locks
                                             WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()))sql";
@@ -189,7 +189,7 @@ std::string sure_numbers_query(const std::vector<uint32_t> &sequences) {
 std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences) {
     SavedNumbers saved;
     int64_t value = 0;
-    text.remove_prefix(std::min(text.size(), text.find(kNextColumn) + 1)); // the time-out
+    text.remove_prefix(std::min(text.size(), text.find(kNextColumn) + 1)); // skip the lock_timeout column
     for (const uint32_t sequence : sequences) {
         if (!take(text, value, kNextColumn)) {
             return std::nullopt;

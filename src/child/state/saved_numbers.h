@@ -1,7 +1,7 @@
-// saved_numbers.h: what a server process would answer to currval() and lastval(), asked before it is made to forget.
+// saved_numbers.h: queries that save a server process's currval() and lastval() values before they are discarded.
 //
-// PostgreSQL has no way to give these numbers to another server process, nor to ask for them without an error where
-// there are none, nor to tell from which sequences it has drawn. Pure; in a worker.
+// PostgreSQL cannot pass these values to another server process, raises an error for a value that does not exist, and
+// does not list the sequences that a process has used. Pure; runs in a worker.
 #pragma once
 
 #include "sql/sequence_questions.h"
@@ -14,33 +14,33 @@
 
 namespace pgbalancer {
 
-// The first two are one Query each that gives a row, then DISCARD SEQUENCES. It waits for no lock for long, and leaves
-// an open transaction as it was.
+// The first two functions each return one Query that yields one row and then runs DISCARD SEQUENCES. The Query waits
+// only briefly for locks, and leaves an open transaction as it was.
 
-// Searches the catalog for the sequences that may have been drawn from by way of `sources` (sequence_sources.h): by
-// defaults, triggers, rules and the texts of functions; and whether those ask for numbers. Some milliseconds. Where
-// those do not say it all, or there are none, it asks for each sequence there is; in an open transaction, for those
-// that this has moved.
+// Searches the catalog for the sequences that `sources` (sequence_sources.h) may have used through defaults, triggers,
+// rules and function texts, and finds out whether these call currval() or lastval(). Takes a few milliseconds. If the
+// search is incomplete or `sources` is empty, the query tries every sequence (up to 1000). In an open transaction it
+// tries only the sequences that the transaction has locked.
 std::string search_numbers_query(std::string_view sources, bool in_transaction);
-// Errors are caught one by one, so that neither the server's log fills with them nor a transaction fails.
+// Reads the values of `sequences`. Catches each error, so that errors neither fill the log nor abort a transaction.
 std::string careful_numbers_query(const std::vector<uint32_t> &sequences);
-// One statement to be prepared, at a fraction of the price. It fails if one of the sequences has not been drawn from.
-// Not for an open transaction.
+// Returns a much cheaper statement, to be prepared. It fails if the process has no value for one of the sequences, so
+// it must not run in an open transaction.
 std::string sure_numbers_query(const std::vector<uint32_t> &sequences);
 
 struct SavedNumbers {
     SequenceNumbers drawn;
-    std::vector<uint32_t> sequences; // that were found or asked for
-    bool complete = false;           // nothing speaks for others: no function computes what it does
+    std::vector<uint32_t> sequences; // the sequences that were found or asked for
+    bool complete = false;           // there are no other sequences: no function uses dynamic SQL or computed names
     bool missing = false;            // a relation that was named does not exist
-    Asked asked = Asked::nothing;    // by functions, views and defaults that were reached
+    Asked asked = Asked::nothing;    // what the functions, views and defaults that were found ask for
 };
 
-// Behind each column of the row.
+// The character that follows each column of the result row.
 inline constexpr char kNextColumn = '\n';
 
 std::optional<SavedNumbers> read_saved_numbers(std::string_view text);
-// The answer to sure_numbers_query().
+// Parses the answer to sure_numbers_query().
 std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences);
 
 } // namespace pgbalancer

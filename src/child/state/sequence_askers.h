@@ -1,7 +1,7 @@
-// sequence_askers.h: which applications ask for currval() and lastval(), as far as a worker knows: their sessions keep
-// the server connection on which they have drawn a number as long as nobody else needs it.
+// sequence_askers.h: the applications that a worker has seen calling currval() or lastval(). Their sessions keep the
+// server connection on which they used a sequence, until another session needs it.
 //
-// An application is who starts with the same settings. Pure; in a worker.
+// Sessions with the same startup settings count as one application. Pure; runs in a worker.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -15,7 +15,7 @@ class SequenceAskers {
   public:
     bool has_asked(const ParameterSetRef &startup) const;
     bool any() const { return !asked_.empty(); }
-    // Of so many that all might.
+    // Whether so many applications have asked that every application is assumed to ask.
     bool all_ask() const { return asked_.size() == kMost; }
     void note_question(const ParameterSetRef &startup);
 

@@ -24,7 +24,7 @@ std::string sources_of(const Classification &what, uint32_t effects, std::string
     if ((effects & kPinSequence) != 0) {
         const std::vector<std::string> named = sequences_named(text, rules);
         if (named.empty()) {
-            return {}; // a parameter, or computed
+            return {}; // the sequence's name is a parameter, or is computed
         }
         for (const std::string &sequence : named) {
             append(sources, SourceKind::filled, sequence);

@@ -1,8 +1,8 @@
-// sequence_sources.h: from which sequences numbers may have been drawn, by way of what the statements name.
+// sequence_sources.h: which sequences a statement may have used, judged by its *sources*: the objects that it names.
 //
-// PostgreSQL tells only of a sequence that it is asked about. Which there are behind a table's defaults, its triggers
-// or a function is searched for in the catalog once (saved_numbers.h), and remembered for what was named together until
-// the catalog may have changed. Pure; in a worker, one object for each database.
+// PostgreSQL reports a value only for a sequence that is named. So the worker searches the catalog once for the
+// sequences behind a table's defaults, its triggers or a function (saved_numbers.h). It caches the result for each
+// combination of sources until the catalog may have changed. Pure; one object per database and worker.
 #pragma once
 
 #include "child/state/saved_numbers.h"
@@ -19,12 +19,12 @@
 namespace pgbalancer {
 
 enum class SourceKind : char {
-    filled = 1, // a relation that may be given defaults, or a sequence
-    touched,    // another relation
+    filled = 1, // a relation whose defaults may be evaluated, or a sequence
+    touched,    // any other relation
     called,     // a function
 };
 
-// What statements name is a string: for each name, without schema, its kind, the name and a NUL.
+// Visits each source. In the string, a source is its kind (one byte), its name without schema, and a NUL.
 template <class Visit> void for_each_source(std::string_view sources, Visit visit) {
     while (!sources.empty()) {
         const size_t end = sources.find('\0');
@@ -33,17 +33,17 @@ template <class Visit> void for_each_source(std::string_view sources, Visit visi
     }
 }
 
-// Those of a statement with any of kMayMoveSequences. Empty: nothing in it says from where it draws.
+// Returns the sources of a statement with any of kMayMoveSequences, or "" if the statement does not show them.
 std::string sources_of(const Classification &what, uint32_t effects, std::string_view text, LexRules rules);
-// Adds what is not there yet. False: they are too many.
+// Adds the sources in `more` that `to` lacks. Returns false if they do not all fit.
 bool add_sources(std::string &to, std::string_view more);
 void remove_source(std::string &sources, SourceKind kind, std::string_view name);
 
-// What a session knows of the numbers it has drawn.
+// What a session knows about its sequence values. `told` holds the values that were read from servers.
 struct DrawnNumbers {
-    std::string from;     // what statements have named that drew since it was told
-    bool hidden = false;  // some of them may have drawn from where nothing they name tells
-    bool earlier = false; // some of them were drawn before the open transaction
+    std::string from;     // the sources of the statements that used sequences since `told` was updated
+    bool hidden = false;  // those statements may have used sequences that `from` does not lead to
+    bool earlier = false; // some of the unread values were drawn before the open transaction
     SequenceNumbers told;
 
     bool untold() const { return hidden || !from.empty(); }
@@ -53,22 +53,22 @@ class SequenceSources {
   public:
     struct Known {
         std::vector<uint32_t> sequences;
-        bool complete; // there are no others
-        bool missing;  // as yet, something that was named: there may be more next time
-        bool sure;     // whoever names these has drawn from all of them so far
-        Asked asked;   // what they ask for, out of sight
+        bool complete; // the sources lead to no other sequences
+        bool missing;  // a named relation does not exist yet, so a later search may find more
+        bool sure;     // so far, statements with these sources have always used all of `sequences`
+        Asked asked;   // which values the sources ask for indirectly, as in a function
 
         bool nothing() const { return complete && !missing && sequences.empty(); }
     };
 
-    // Null: the catalog has not been searched for them.
+    // Returns null if the catalog has not been searched for these sources.
     const Known *find(const std::string &sources) const;
     void learn(const std::string &sources, const SavedNumbers &saved);
-    // Somebody has named them again, and drawn from all.
+    // Sets Known::sure if `drawn` has values for all sequences of these sources, unless doubt() was called for them.
     void confirm(const std::string &sources, const SequenceNumbers &drawn);
-    // Somebody has drawn from fewer.
+    // Clears Known::sure, because a statement with these sources has not used all of their sequences.
     void doubt(const std::string &sources);
-    void forget() { known_.clear(); } // but for the doubts
+    void forget() { known_.clear(); } // doubted_ is kept
 
   private:
     static constexpr size_t kMost = 1000;

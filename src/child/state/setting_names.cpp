@@ -66,7 +66,7 @@ template <class Found> void each_set_config(std::string_view text, Found found) 
     }
 }
 
-// An identifier of the text at `at`, folded unless quoted; moves `at` behind it. Empty if there is none.
+// Reads the identifier at `at` in lower case, and moves `at` past it. Returns an empty string if there is none.
 std::string identifier(std::string_view text, size_t &at) {
     std::string name;
     if (at < text.size() && text[at] == '"') {
@@ -109,7 +109,7 @@ template <class Found> void each_set(std::string_view text, Found found) {
     }
 }
 
-// 'name' followed by a comma, without anything that would need more than a look.
+// Returns the first argument in lower case if it is a plain literal followed by a comma. Otherwise returns "".
 std::string plain_literal(std::string_view argument) {
     size_t at = 0;
     while (at < argument.size() && is_sql_space(argument[at])) {
@@ -193,7 +193,7 @@ std::vector<std::string> custom_settings_before(size_t end, std::string_view tex
             continue;
         }
         const std::string_view here = text.substr(i, kLongestSet);
-        bool first = true; // what follows gets its own turn
+        bool first = true; // keep only the first match, because the loop reaches later ones itself
         const auto keep = [&](std::string name) {
             if (std::exchange(first, false) && (name.empty() || name.find('.') != std::string::npos)) {
                 names.push_back(std::move(name));
@@ -209,7 +209,7 @@ std::vector<std::string> custom_settings_before(size_t end, std::string_view tex
 }
 
 bool means_the_same_anywhere(const Classification &what, std::string_view text) {
-    if (what.name == "datestyle") { // a part that the value leaves out keeps its former value
+    if (what.name == "datestyle") { // a part of DateStyle that the value leaves out keeps its previous value
         const std::vector<std::string> words = words_of(text);
         const auto has_any = [&words](std::initializer_list<std::string_view> choices) {
             return std::ranges::find_first_of(words, choices) != words.end();

@@ -1,5 +1,5 @@
-// setting_names.h: small readings of SQL text beside the classifier: which transaction command, which custom settings.
-// Pure.
+// setting_names.h: small scans of SQL text that complement the classifier. They recognize transaction commands and find
+// the names of custom settings. Pure.
 #pragma once
 
 #include "sql/classification.h"
@@ -14,8 +14,8 @@ constexpr size_t kMaxCustomSettings = 200;
 
 bool is_transaction_command(StatementKind kind);
 
-// Cheap and cautious, for every statement is asked: false means that the text is surely no BEGIN or START TRANSACTION,
-// none that begins with SH, or no DEALLOCATE.
+// The may_be_*() checks run for every statement, so they are cheap, and may be true for other statements. False means
+// that the text does not begin with the command: BEGIN or START TRANSACTION, DEALLOCATE, or SHOW.
 inline std::string_view from_first_letter(std::string_view text) {
     while (!text.empty() && static_cast<unsigned char>(text[0]) <= ' ') {
         text.remove_prefix(1);
@@ -41,32 +41,32 @@ inline bool may_be_setting_command(std::string_view text) { // SET, SHOW, RESET
     const char first = text.size() > 2 ? static_cast<char>(text[0] | 0x20) : '\0';
     return first == '/' || first == '-' || (first == 's' && (text[2] | 0x20) != 'l') || first == 'r';
 }
-// Of a text classified as `begin`: whether its tag is START TRANSACTION, and whether it has any option (such as NOT
-// DEFERRABLE, which the Classification does not show).
+// For a text classified as `begin`: whether its command tag is START TRANSACTION, and whether it has any option (such
+// as NOT DEFERRABLE, which the Classification does not show).
 bool starts_transaction(std::string_view text);
 bool has_options(std::string_view text);
 
 // Names of custom settings (with a dot) that a statement sets, as far as its text says: `SET app.user = …` and
 // set_config('app.user', …). pg_settings does not list them, so the probe must ask by name.
 std::vector<std::string> custom_settings_in(const Classification &what, std::string_view text);
-// The same for the function bodies in a DDL statement.
+// Like custom_settings_in(), for the function bodies in a DDL statement.
 std::vector<std::string> custom_settings_in_ddl(std::string_view text);
-// Whether a DDL statement may create or replace a function or a trigger. It may say true for others.
+// Whether a DDL statement may create or replace a function or a trigger. May also return true for other statements.
 bool may_define_function(std::string_view text);
-// The same as custom_settings_in() for a long text that is not parsed and comes in parts: of what begins before `end`.
-// From SET or set_config to the end of the name there are at most kLongestSet bytes. An empty name: one that the text
-// does not show.
+// custom_settings_before() is custom_settings_in() for a long, unparsed text that arrives in parts. It finds each SET
+// or set_config that begins before offset `end`, and looks at kLongestSet bytes from there. An empty name in the result
+// stands for a setting whose name the text does not show.
 inline constexpr size_t kLongestSet = 256;
 std::vector<std::string> custom_settings_before(size_t end, std::string_view text);
-// A SET of one setting whose text can be sent again whenever and on whichever connection: it does not build on the
-// former value (DateStyle) and reads the same under any encoding and quoting rules.
+// Whether a SET of one setting can be replayed at any time on any connection. It must not depend on the previous value
+// (as DateStyle can), and must read the same under all encodings and quoting rules.
 bool means_the_same_anywhere(const Classification &what, std::string_view text);
-// A SET with a space in place of each comment. Applications name their caller or user there, in any characters. What
-// follows a dollar sign is left as it is.
+// Returns a SET with each comment replaced by a space, because applications put arbitrary characters in comments, such
+// as a user's name. Text after a dollar sign is left unchanged.
 std::string without_comments(std::string_view text);
-// A call of set_config for another setting than one that the text shows to be custom.
+// Whether the text calls set_config for a setting that is built in, or whose name is not a plain literal.
 bool calls_set_config_for_others(std::string_view text);
-// A call of set_config whose setting the text does not name.
+// Whether the text calls set_config with a name that is not a plain literal.
 bool sets_unknown_custom_setting(std::string_view text);
 
 } // namespace pgbalancer

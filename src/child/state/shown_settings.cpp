@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Sorted. Of others, each node's postgresql.conf may say something else.
+// Settings that are the same on all nodes, sorted. For others, each node's postgresql.conf may have a different value.
 constexpr std::string_view kSameEverywhere[] = {
     "application_name",
     "block_size",
@@ -37,10 +37,10 @@ constexpr std::string_view kSameEverywhere[] = {
 };
 static_assert(std::ranges::is_sorted(kSameEverywhere));
 
-// These are a transaction's, whatever a session sets: on a standby it is read only, and no more than repeatable read.
+// Settings with this prefix describe the transaction, which on a standby is read-only and at most repeatable read.
 constexpr std::string_view kOfTransaction = "transaction_";
 
-constexpr size_t kLongestName = 127; // of a setting: two identifiers and a dot
+constexpr size_t kLongestName = 127; // the longest name of a setting: two identifiers and a dot
 
 bool is_same(std::string_view name, const ParameterSet *settings) {
     return std::ranges::binary_search(kSameEverywhere, name) ||
@@ -53,7 +53,7 @@ std::string_view without_space(std::string_view text) {
     return text.substr(std::min(text.find_first_not_of(" \t\r\n\f\v"), text.size()));
 }
 
-// Behind the name of the function: `( 'name' )` or `( 'name' , …`, and nothing that would have to be computed.
+// `text` follows the word current_setting. Returns true for `('name')` or `('name', …` if is_same() holds for the name.
 bool asks_for_same(std::string_view text, const ParameterSet *settings) {
     text = without_space(text);
     if (!text.starts_with('(')) {

@@ -1,8 +1,8 @@
-// shown_settings.h: whether every node gives the same answer to who asks for a setting, by SHOW or current_setting().
+// shown_settings.h: whether all nodes give the same answer to a SHOW or current_setting().
 //
-// The same everywhere is what follows the session, the catalog or the program, and what the session has set itself:
-// each server connection is in line with it. All else comes from a node's own postgresql.conf, or says what the node
-// is. Pure.
+// A setting is the same on all nodes if it depends only on the session, the catalog or the server's build. So is one
+// that the session has set, because each server connection gets the session's settings. Every other setting comes from
+// the node's own postgresql.conf, or describes the node. Pure.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -12,8 +12,8 @@
 
 namespace pgbalancer {
 
-// `what` shows settings and nothing else that is a node's own. Which ones current_setting() is asked for is looked for
-// in `text`: of what is no plain literal there, nothing is known. Null: the session's settings are not known.
+// For a statement whose only node-specific part is that it shows settings. Returns false if a current_setting() in
+// `text` has a name that is not a plain literal. `settings` is null if the session's settings are not known.
 [[nodiscard]] bool shows_the_same_everywhere(const Classification &what, std::string_view text,
                                              const ParameterSet *settings);
 

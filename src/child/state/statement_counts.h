@@ -1,4 +1,4 @@
-// statement_counts.h: statements per node by what they are. Pure but for the counters given.
+// statement_counts.h: counts a node's statements by their verb. Changes nothing but the given counters.
 #pragma once
 
 #include "shm/layout.h"
@@ -18,7 +18,7 @@ inline CounterShm &counter_of(NodeCountersShm &counters, StatementVerb verb) {
     return counters.others;
 }
 
-// Those of one text.
+// Counts all statements of one text.
 inline void count_statements(NodeCountersShm &counters, const Classification &what) {
     if (what.kind != StatementKind::multiple && what.kind != StatementKind::empty) {
         bump(counter_of(counters, what.verb));

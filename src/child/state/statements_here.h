@@ -1,5 +1,5 @@
-// statements_here.h: what a client's prepared statements are on the server connection that it has leased: what a text
-// means there, and what has to be done before a statement can be used. Ends with the lease.
+// statements_here.h: how a client's prepared statements relate to its leased server connection: what a text means
+// there, and what must be sent before a statement can be used. Discarded when the lease ends.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -13,16 +13,16 @@ namespace pgbalancer {
 
 class StatementsHere {
   public:
-    // Besides the settings of the session: which names and literals in a text stand for what (ParameterSet::meaning()).
+    // Returns the key under which texts are parsed now: the session's private key, or else ParameterSet::meaning().
     const std::string &meaning(const ParameterSet &settings) const {
         return own_meaning_ ? *own_meaning_ : settings.meaning();
     }
-    // From now on, and for nobody else: something was set or defined of which others know nothing.
+    // Takes a new private key, because the session has set or defined something that other sessions do not see.
     void mean_something_else();
     bool means_something_else() const { return own_meaning_ != nullptr; }
     void mean_the_same() { own_meaning_.reset(); }
-    // As what a statement is parsed here now. It may mean what it means to nobody else, nor to this client later:
-    // version 0 serves once.
+    // Returns the version to record when the statement is parsed here now. If it gets a private meaning that it was not
+    // defined with, the version is 0, so that it is used only once.
     uint32_t version_of(const ClientStatement &known) const;
 
     // Identifies the meaning that texts have now, if the statement was prepared with another one; otherwise 0. Also 0
@@ -33,29 +33,29 @@ class StatementsHere {
         return now == statement.settings() || is_private ? 0 : std::hash<std::string>()(now) | 1;
     }
 
-    // What comes before a Bind or Describe of a statement.
+    // What the session must do before a Bind or Describe of a statement.
     enum class Need : uint8_t {
         nothing,
         parse,
-        parse_and_compare, // the client was shown what it takes and returns: is it the same here?
+        parse_and_compare, // also check that the description here equals the one that the client has seen
         compare,
-        refusal, // it is not
+        refusal, // the descriptions differ, so the client gets an error
     };
     struct There {
-        bool exists = false; // it is prepared here
+        bool exists = false; // the statement is prepared on this connection
         uint32_t version = 0;
-        uint64_t shape = 0; // if it was described here, else 0
+        uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
     };
     Need need_of(const ClientStatement &known, There there);
-    // It waits for the comparison, and is then used as it is.
+    // Notes that the statement waits for its comparison. The next need_of() then accepts any version of it.
     void note_compared(const PreparedStatement &statement) { compared_ = &statement; }
 
-    // The name in the DEALLOCATE under way; null: there is none.
+    // The statement name in the DEALLOCATE in progress, or null if there is none.
     std::unique_ptr<std::string> deallocating;
     bool begin_portal = false; // the unnamed portal may still be that of a BEGIN which the client sent as a Query
 
   private:
-    std::unique_ptr<std::string> own_meaning_; // like nobody else's
+    std::unique_ptr<std::string> own_meaning_; // the private key, a random string; null if there is none
     const PreparedStatement *compared_ = nullptr;
 };
 

@@ -1,8 +1,8 @@
-// statements_under_way.h: what must be known of prepared statements as long as the server may still fail or skip the
-// messages that are about them.
+// statements_under_way.h: what is needed to undo messages about prepared statements, as long as the server may still
+// fail or skip these messages.
 //
-// What hangs on an expectation, by its number there; and two queues beside that of the expectations (expectation.h),
-// each with an entry for every expectation that has its mark: kUnnamedNote, kBoundNote.
+// An expected reply (expectation.h) refers to a Note by number. Or it has the number kUnnamedNote or kBoundNote, and
+// then an entry in UnnamedChanges or BoundNames. These two queues run parallel to the queue of expected replies.
 #pragma once
 
 #include "child/protocol/expectation.h"
@@ -16,52 +16,52 @@
 
 namespace pgbalancer {
 
-// What hangs on an expectation and is rarely needed.
+// Rarely needed details of an expected reply.
 struct Note {
     std::string name;               // the client's statement name
     PreparedStatementRef statement; // the statement parsed, described or closed
     uint64_t shape = 0;
     uint32_t version = 0;
     bool unnamed = false;     // the statement is the unnamed one
-    bool materialise = false; // it was being prepared under the client's own name
+    bool materialise = false; // the statement was being prepared under the client's own name
     std::string substitute;   // unless empty, the ErrorResponse that the client gets instead of the server's
 };
-// Instead of a Note, where there are many: the message has an entry in UnnamedChanges, or in BoundNames.
+// Used instead of a Note for frequent messages: the message has an entry in UnnamedChanges, or in BoundNames.
 constexpr uint32_t kUnnamedNote = UINT32_MAX;
 constexpr uint32_t kBoundNote = kUnnamedNote - 1;
 
 // The unnamed statement of a client or of a server connection.
 struct Unnamed {
     bool exists = false;
-    PreparedStatementRef statement; // null: not one that is known
+    PreparedStatementRef statement; // null if the statement's text is not known
     uint32_t version = 0;
     uint64_t shape = 0;
 };
 
-// What both were before each message that changes one of them: Parse, Close, Query.
+// The client's and the server's unnamed statement as they were before each unanswered Parse, Close or Query.
 class UnnamedChanges {
   public:
     bool empty() const { return changes_.empty(); }
-    // The last change was sent with an earlier batch than this one: whether the server comes to it is not known.
+    // Whether the last change is unanswered and belongs to an earlier batch, so that the server may still skip it.
     bool in_doubt(uint32_t batch) const { return !changes_.empty() && changes_.back().batch != batch; }
     void add(const ClientStatement &clients, Unnamed servers, uint32_t batch) {
         changes_.push({{clients.statement || clients.materialised, clients.statement, clients.version, clients.shape},
                        std::move(servers),
                        batch});
     }
-    // The server has done the first.
+    // Drops the oldest change, which the server has carried out.
     void confirm() {
         changes_.front() = {};
         changes_.pop();
     }
-    // It did none of the first `count`, except that the client, or the server, has lost its statement by one of them.
-    // The next change finds what they would have replaced; if there is none, that is what both have now.
+    // take_back() undoes the oldest `count` changes, which failed or were skipped. The earlier state goes to the next
+    // change, or else to `clients` and `servers`. Lost says which side has lost its statement all the same.
     struct Lost {
         bool clients;
         bool servers;
     };
     void take_back(size_t count, Lost lost, ClientStatement &clients, Unnamed &servers);
-    // The client was shown what this statement takes and returns. All that came before that is confirmed.
+    // Records the description that the client has seen for `statement`. All earlier changes are already confirmed.
     void set_shape(const PreparedStatementRef &statement, uint64_t shape);
 
   private:
@@ -73,7 +73,7 @@ class UnnamedChanges {
     Ring<Change> changes_;
 };
 
-// The client's names of the statements that are being bound under names of ours.
+// A queue of the client's names for the statements that are being bound under pgbalancer's names.
 class BoundNames {
   public:
     void push(std::string_view name) { names_.append(name).push_back('\0'); }
@@ -82,7 +82,7 @@ class BoundNames {
 
   private:
     static constexpr size_t kKeptBytes = 4096;
-    std::string names_; // each with a NUL behind it
+    std::string names_; // each name is followed by a NUL
     size_t first_ = 0;
 };
 

@@ -23,7 +23,7 @@ void VirtualTransaction::begin(PreparedStatementRef with) {
 VirtualTransaction::Answer VirtualTransaction::on_command(const Classification &what, std::string_view text) {
     if (what.kind == StatementKind::multiple && what.ends_transaction &&
         (state_ == State::failed_here || (state_ == State::lost && what.begins_with_rollback))) {
-        state_ = State::failed; // it ends as one of a server's does; with ROLLBACK nobody need be told that it was lost
+        state_ = State::failed; // a server ends the transaction; a ROLLBACK needs no error about the loss
     }
     const bool ends = what.kind == StatementKind::commit || what.kind == StatementKind::rollback;
     const bool chains = (what.effects & kChain) != 0;
@@ -56,7 +56,7 @@ VirtualTransaction::Answer VirtualTransaction::on_command(const Classification &
     if (fails_on_server()) {
         return Answer::none;
     }
-    // A savepoint went with the server. That is no reason to take the whole for anything but worth another try.
+    // Savepoints were lost with the server. Report the loss again, so that the client retries the whole transaction.
     return !begin_ && what.kind == StatementKind::savepoint ? Answer::lost : Answer::aborted;
 }
 

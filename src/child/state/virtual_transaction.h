@@ -1,8 +1,8 @@
-// virtual_transaction.h: the transaction that a client believes to be in and no server knows of.
+// virtual_transaction.h: a transaction that is open for the client, but does not exist on any server.
 //
-// BEGIN is answered by pgbalancer and sent with the first statement that needs a server; reads may run on a standby
-// meanwhile. If one fails, or a server is lost with the transaction it had, the client's is a failed one until it ends
-// it. Pure: the session writes the answers and sends what is to be sent.
+// pgbalancer answers BEGIN itself, and sends it with the first statement that needs a server. Until then, reads may run
+// on a standby. If such a read fails, or a server is lost with its transaction, the client's transaction stays failed
+// until the client ends it. Pure: the session writes the answers and sends the statements.
 #pragma once
 
 #include "child/state/loss_policy.h"
@@ -21,23 +21,23 @@ class VirtualTransaction {
     enum class State : uint8_t {
         none,
         deferred,    // BEGIN answered, not sent yet
-        failed,      // where the client goes on in it, it is made a failed one of the primary's, which has more to say
-        failed_here, // no server can be asked: pgbalancer answers until it ends
-        // Lost with its server, and the client has not been told yet:
+        failed,      // if the client continues, a failed transaction is created on the primary, which answers
+        failed_here, // failed, and no server can be asked: pgbalancer answers until the transaction ends
+        // In the following states, work was lost with its server, and the client has not been told yet:
         lost,           // a transaction block
         lost_batch,     // a batch without its Sync
-        doubtful_batch, // the same, and a part of it may have been committed
+        doubtful_batch, // a batch without its Sync, of which a part may have been committed
     };
     enum class Answer : uint8_t {
-        none, // it is for a server
+        none, // a server must answer the command
         begun_before,
         committed,
         rolled_back,
         aborted,   // an error: the transaction has failed before
-        lost,      // an error: it was lost
-        uncertain, // an error: it was lost, and may have been committed
+        lost,      // an error: the transaction was lost
+        uncertain, // an error: the transaction was lost, and may have been committed
     };
-    // A longer BEGIN is sent at once. No message that is much longer is looked at as one (session_commands.cpp).
+    // A longer BEGIN is sent at once. A much longer message is not even checked for BEGIN (session_commands.cpp).
     static constexpr size_t kMaxText = 256;
     static bool keeps(std::string_view begin) { return begin.size() <= kMaxText; }
 
@@ -46,33 +46,33 @@ class VirtualTransaction {
     bool deferred() const { return state_ == State::deferred; }
     bool failed() const { return state_ == State::failed || state_ == State::failed_here; }
     bool fails_on_server() const { return state_ == State::failed; }
-    // What comes next is refused, unless it ends the transaction.
+    // Whether the next statement is refused, unless it ends the transaction.
     bool refuses() const { return state_ >= State::failed; }
     bool lost_batch() const { return state_ >= State::lost_batch; }
-    char status() const; // as ReadyForQuery tells it
-    // Null if that is not known any more.
+    char status() const; // the transaction status for ReadyForQuery
+    // Returns the BEGIN statement, or null if it is no longer known.
     const PreparedStatementRef &begun_with() const { return begin_; }
 
     void begin(PreparedStatementRef with);
-    // Only while there is a transaction.
+    // Decides how to answer a command, and updates the state. Call only while there is a virtual transaction.
     [[nodiscard]] Answer on_command(const Classification &what, std::string_view text);
-    // The last command came as a Query, or was bound to the unnamed portal by the client.
+    // `bound` is true if the client bound the last command to the unnamed portal, and false if it came as a Query.
     void note_bound(bool bound) { bound_ = bound; }
-    // A read on a standby.
+    // Notes a read on a standby. `queries` means that the read takes a snapshot.
     void note_read(bool queries) { queried_ = queried_ || queries; }
 
-    // From now on it is a server's.
+    // What the session needs to open the transaction on a server. open() ends the virtual transaction.
     struct Opening {
-        PreparedStatementRef begin; // may be null if it had failed
-        bool queried;               // queries have run in it
-        bool bound;                 // by the client, to the unnamed portal
+        PreparedStatementRef begin; // may be null if the transaction had failed
+        bool queried;               // queries have already run in the transaction
+        bool bound;                 // the client bound its last command to the unnamed portal
     };
     Opening open();
-    // Something in it has failed, and the client knows.
+    // Called when the client has received an error in this transaction.
     void note_failure();
     void fail_here() { state_ = State::failed_here; }
     void lose(State untold) { state_ = untold; }
-    // What is answered to another statement than a command.
+    // Refuses a statement that is not a transaction command, and returns the error to report.
     [[nodiscard]] Loss refuse();
 
   private:

@@ -1,8 +1,8 @@
 // write_right_policy.h: whether this instance may use the primary, and if not, whether that is worth waiting for. Pure.
 //
-// The right to write ends by itself (WatchdogShm::writes_until_us). When a leader is lost and the others are busy, it
-// may end a moment before the next one can renew it. As long as a majority is in reach it comes back soon; a machine
-// that is cut off has known so for longer than a second by then.
+// The right to write expires at WatchdogShm::writes_until_us. If the leader is lost and the other instances are busy,
+// the right may expire just before the next leader renews it. It returns soon if a majority is reachable. An instance
+// that is cut off has known that for more than a second by then.
 #pragma once
 
 #include "shm/watchdog_layout.h"
@@ -13,20 +13,20 @@ namespace pgbalancer {
 
 enum class WriteRight : uint8_t {
     held,
-    awaited, // nothing is sent to the primary or believed of it, and who needs it waits
-    lost,    // what was under way there is given up, and who needs it is refused
+    awaited, // nothing is sent to the primary or accepted from it, and sessions that need it wait
+    lost,    // work in progress on the primary is given up, and sessions that need it are refused
 };
 
 // Times are microseconds of CLOCK_MONOTONIC.
 struct WriteRightFacts {
-    int64_t until_us = kForEver; // the right ends, or ended; 0 = there has been none yet
-    int64_t began_us = 0;        // this process
-    bool majority = false;       // of the pgbalancers is in reach
+    int64_t until_us = kForEver; // when the right ends or ended; 0 if the instance has never had it
+    int64_t began_us = 0;        // when this process started
+    bool majority = false;       // a majority of the pgbalancers is reachable
 };
 
 inline constexpr int64_t kWriteRightPatienceUs = 2'000'000;
 
-// Until then it is awaited.
+// Returns the time until which an expired right counts as `awaited` instead of `lost`.
 constexpr int64_t awaits_write_right_until(const WriteRightFacts &facts) {
     const bool just_started = facts.until_us == 0;
     const int64_t from_us = just_started ? facts.began_us : facts.until_us;
