@@ -18,7 +18,7 @@ namespace pgbalancer {
 
 // How long an accepted login admits new clients. SECURITY.md promises ten seconds.
 inline constexpr int64_t kLoginHoldsMs = 8000;
-// A client that comes later than this starts the next check, without waiting for it.
+// If the last result is older than this, a new client starts the next check, but does not wait for it.
 inline constexpr int64_t kLoginRecheckMs = 5000;
 
 struct LoginCheck {
@@ -26,12 +26,12 @@ struct LoginCheck {
         none,
         accepted,
         refused,
-        full, // the server has no room, and the lane has no connection
+        full, // the server has no free connection, and the lane has no open one
     };
     enum class Stage : uint8_t {
         none,
         logs_in,
-        // The server has no room for the login, or does not answer it. Its catalog is read over a pooled connection.
+        // The server is full or does not answer the login, so the check reads the catalog over a pooled connection.
         awaits_connection,
         reads_catalog,
     };
@@ -46,15 +46,15 @@ struct LoginCheck {
     }
 
     Result result = Result::none;
-    int64_t as_of_ms = 0; // when the login began that gave the result
+    int64_t as_of_ms = 0; // when the login that gave `result` began
     std::string refusal;  // with Result::refused: body of the ErrorResponse
 
-    // -- The check under way, or the last one.
+    // -- The check in progress, or the last one.
     Stage stage = Stage::none;
-    bool bars_reads = false; // at a standby: a client is in, and the last result is too old for it
+    bool bars_reads = false; // reads avoid this standby: a client was admitted without a recent result from it
     int64_t began_ms = 0;
-    std::unique_ptr<ServerConnection> connection; // with Stage::logs_in
-    std::string failure;                          // why its login failed: body of an ErrorResponse
+    std::unique_ptr<ServerConnection> connection; // exists during Stage::logs_in
+    std::string failure;                          // why the check's login failed: body of an ErrorResponse
 };
 
 } // namespace pgbalancer

@@ -62,7 +62,7 @@ ServerConnection *Pools::lease(Waiter &waiter, int node) {
     Lane &lane = waiter.pool()->lane(node);
     lane.pool->known().used = true;
     bool saving = false;
-    // Who waits although there are idle ones can use none of them, or leaves them to others.
+    // If sessions wait although connections are idle, those connections do not fit them or are kept for other sessions.
     if ((lane.waiters.empty() || !lane.pool->plain()) && !lane.idle.empty() && !bars(node)) {
         const size_t chosen = choose_idle(lane, waiter);
         if (chosen < lane.idle.size()) {
@@ -74,14 +74,14 @@ ServerConnection *Pools::lease(Waiter &waiter, int node) {
             saving = true;
         }
     }
-    // Who has waited elsewhere keeps its place in the order.
+    // Sort by the start of the wait, so that a session that has waited in another lane keeps its place.
     lane.waiters.insert(
         std::ranges::upper_bound(lane.waiters, waiter.waiting_since_ms(), {}, &Waiter::waiting_since_ms), &waiter);
     waiting_++;
     if (away_since_ms(node) != 0) {
         newcomers_.push_back(&waiter);
     }
-    if (!saving) { // else it has one in a moment
+    if (!saving) { // otherwise the chosen connection is free in a moment
         open_for(lane);
         parting_due_ = parting_due_ || lane.pool->known().sequence_askers.any();
     }
@@ -95,7 +95,7 @@ void Pools::withdraw(Waiter &waiter) {
     }
     for (const auto &server : slots_) {
         if (server != nullptr && server->lessee() == &waiter && server->state() < ServerConnection::State::idle) {
-            lane_of(*server).opening--; // for replication: being opened for this session alone
+            lane_of(*server).opening--; // a replication connection that was being opened for this session alone
             server->close_unopened();
             return;
         }
@@ -137,16 +137,16 @@ void Pools::take_back(ServerConnection &server) {
 
 void Pools::give_back(ServerConnection &server) {
     if (server.state() != ServerConnection::State::idle || server.cancel_in_flight()) {
-        return; // comes again when it is
+        return; // give_back() is called again when the connection is ready
     }
     Lane &lane = lane_of(server);
     if (server.stale()) {
         if (save_numbers(server, nullptr)) {
-            return; // comes again when its owner has them
+            return; // give_back() is called again when the sequence values are saved
         }
         server.close();
         if (waiting_ > lane.waiters.size()) {
-            open_for_all(); // perhaps it was to make room: see retire()
+            open_for_all(); // the connection may have been closed for another lane; see retire()
         } else {
             open_for(lane);
         }
@@ -190,14 +190,14 @@ void Pools::give_to(ServerConnection &server, Lane &lane) {
         if (first_unserved(lane) == nullptr || could_open(lane)) {
             lane.idle.push_back(&server);
         } else {
-            server.close(); // makes room, here or at the server, for one that does fit
+            server.close(); // makes room, in the worker or at the server, for a connection that fits
         }
         open_for(lane);
         return;
     }
     Waiter *waiter = lane.waiters[chosen];
     if (save_numbers(server, waiter)) {
-        return; // comes again
+        return; // give_back() is called again when the sequence values are saved
     }
     lane.waiters.erase(lane.waiters.begin() + static_cast<std::ptrdiff_t>(chosen));
     waiting_--;
@@ -210,7 +210,7 @@ SlotClaim Pools::claim_of(const Lane &lane) const {
             .waited_ms = lane.waiters.empty() ? -1 : worker_.now_ms() - lane.waiters.front()->waiting_since_ms()};
 }
 
-// The lane that is next to get a slot, of those that could open a connection now. Null: none needs one.
+// Returns the lane that gets the next slot, among those that could open a connection now. Null if none needs a slot.
 Lane *Pools::neediest_lane() {
     Lane *neediest = nullptr;
     for_each_lane([&](Lane &lane) {
@@ -222,7 +222,7 @@ Lane *Pools::neediest_lane() {
     return neediest;
 }
 
-// The lane to which the next connection that `owner` releases has to give its slot. Null: none.
+// Returns the lane that takes over the slot of the next connection that `owner` releases, or null if none does.
 Lane *Pools::lane_taking_over(const Lane &owner) {
     if (waiting_ == owner.waiters.size() || free_slot() >= 0 || is_retiring()) {
         return nullptr;
@@ -231,7 +231,7 @@ Lane *Pools::lane_taking_over(const Lane &owner) {
     return needy != nullptr && is_taken_over(claim_of(owner), claim_of(*needy)) ? needy : nullptr;
 }
 
-// A slot has become free.
+// Called when a slot has become free. Opens connections for waiting sessions, for the neediest lane first.
 void Pools::open_for_all() {
     if (Lane *needy = neediest_lane()) {
         open_for(*needy);
@@ -239,7 +239,7 @@ void Pools::open_for_all() {
     for_each_lane([this](Lane &lane) { open_for(lane); });
 }
 
-// Such a lane also opens none for a moment, or it would take the room at the server before the lane that has asked.
+// A yielding lane also opens no connection for a moment, or it would take the room before the lane that asked for it.
 void Pools::yield_busy_connections() {
     for_each_lane([this](Lane &lane) {
         if (!lane.waiters.empty() && lane.open - lane.opening > 1) {
@@ -343,7 +343,7 @@ void Pools::tick(int64_t now_ms) {
         } else if (state < ServerConnection::State::idle && now_ms - server->opened_ms() >= kSlowLoginMs &&
                    now_ms - slow_login_ms_ >= kSlowLoginMs) {
             slow_login_ms_ = now_ms;
-            worker_.report_suspect(server->node()); // who waits for it may be better off elsewhere
+            worker_.report_suspect(server->node()); // the waiting sessions may be served sooner by another node
         }
     }
     for_each_lane([&](Lane &lane) {
@@ -368,7 +368,7 @@ void Pools::tick(int64_t now_ms) {
     survival().tick(now_ms);
 }
 
-// By node. Changes more often than anybody looks.
+// Publishes the number of waiting sessions per node. This runs once per tick, because the number is rarely read.
 void Pools::count_waiting() {
     if (waiting_ == 0 && !std::exchange(waited_, false)) {
         return;
@@ -387,7 +387,7 @@ void Pools::count_waiting() {
     waited_ = waiting_ > 0;
 }
 
-// In between it is that of a session that has been served since, or nobody's.
+// Publishes when the longest current wait began. Between ticks, that wait may already have ended.
 void Pools::find_longest_wait() {
     const Waiter *first = nullptr;
     for_each_lane([&first](const Lane &lane) {
@@ -400,7 +400,7 @@ void Pools::find_longest_wait() {
     worker_.counters().oldest_wait_us.store(static_cast<uint64_t>(since_ms) * 1000, std::memory_order_relaxed);
 }
 
-// Nobody who has waited for connect_timeout while no connection could be made waits longer.
+// Sends an error to the sessions that have waited for connect_timeout while no connection could be opened.
 void Pools::fail_late_waiters(Lane &lane, int64_t now_ms) {
     const auto limit = worker_.config().connect_timeout.count();
     if (lane.failing_since_ms == 0 || lane.open != lane.opening || limit <= 0 || away_since_ms(lane.node) != 0) {
@@ -420,7 +420,7 @@ void Pools::fail_late_waiters(Lane &lane, int64_t now_ms) {
     }
 }
 
-// Names come from clients: what nobody uses any more must not be remembered for ever.
+// Removes unused pools and databases. Clients choose the names, so keeping all of them would take unlimited memory.
 void Pools::forget_unused() {
     std::erase_if(pools_, [](const auto &item) { return item.second->unused(); });
     std::erase_if(databases_, [this](const auto &item) {

@@ -1,12 +1,12 @@
-// pool.h: the server connections of one worker, and who waits for one.
+// pool.h: the server connections of one worker, and the sessions that wait for one.
 //
-// A Pool is what all sessions of one (database, server user) share, whoever their clients are; a Lane of it, its
-// connections to one node. Pools holds them all and the worker's slots: at most max_pool server connections over all
-// pools and nodes. Waiters are served first come first served within a lane; between lanes, an idle connection of one
-// gives way to another's need (slot_policy.h), and one that keeps its connections busy cannot starve one that has none.
-// Not every connection suits every session (ServerConnection::fits): a waiter for whom one is being opened may be
-// overtaken by whom another suits. Where nothing new may begin just now, everybody waits (pool_hold.cpp).
-// Single-threaded; nothing blocks.
+// A Pool is shared by all sessions of one (database, server user). A Lane is a pool's connections to one node. Pools
+// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a lane,
+// waiting sessions are served in arrival order. Between lanes, an idle connection is closed when another lane needs its
+// slot (slot_policy.h), and a busy lane cannot starve a lane without connections. Not every connection fits every
+// session (ServerConnection::fits), so a session whose connection is still being opened can be overtaken by a session
+// that fits an existing one. During a hold, all sessions that need the node wait (pool_hold.cpp). Single-threaded;
+// nothing blocks.
 #pragma once
 
 #include "child/pool/login_check.h"
@@ -34,27 +34,27 @@ namespace pgbalancer {
 
 class Worker;
 
-// After a connection could not be made, or was lost: the next attempt.
+// The delay before the next attempt after a connection could not be opened, or was lost.
 inline constexpr int64_t kRetryConnectMs = 100;
-inline constexpr int64_t kRetryRefusedMs = 2000; // a server that has said no writes each time to its log
-// A login that takes longer makes the node suspicious, long before connect_timeout.
+inline constexpr int64_t kRetryRefusedMs = 2000; // longer after a refused login, because the server logs each one
+// If a login takes longer than this, the worker reports the node as suspect, long before connect_timeout.
 inline constexpr int64_t kSlowLoginMs = 1000;
 
 class Pool;
 
-// The connections of one pool to one node, and who waits for one of them.
+// The connections of one pool to one node, and the sessions that wait for one of them.
 struct Lane {
     Pool *pool = nullptr;
-    int node = -1;                        // index in the node table; -1: whichever will be the first primary
+    int node = -1;                        // index in the node table; -1 stands for the primary until one is known
     std::vector<ServerConnection *> idle; // most recently used last
     std::deque<Waiter *> waiters;
-    int open = 0; // opening ones included
+    int open = 0; // number of connections, including those being opened
     int opening = 0;
-    int inspecting = 0;           // free again in a moment: see pool_inspection.cpp
-    int64_t retry_ms = 0;         // no attempt to connect before
-    int64_t failing_since_ms = 0; // 0: the last attempt to connect succeeded
-    int64_t room_wanted_ms = 0;   // others were asked for room last: see want_room()
-    bool yields = false;          // until retry_ms: see yield_busy_connections()
+    int inspecting = 0;           // connections that are free again soon; see pool_inspection.cpp
+    int64_t retry_ms = 0;         // no connection is opened before this time
+    int64_t failing_since_ms = 0; // since when connecting fails; 0 if the last attempt succeeded
+    int64_t room_wanted_ms = 0;   // when want_room() last asked the workers to make room
+    bool yields = false;          // until retry_ms, close the next released connection to make room
     std::string last_error;
     LoginCheck check;
 
@@ -66,14 +66,14 @@ class Pool final : public Account {
   public:
     Pool(std::string database, std::string user, Database &known, int nodes);
 
-    // Sessions that belong to it: it lives as long as there is one.
+    // Count the pool's sessions. The pool is kept as long as it has one.
     void session_added() { sessions_++; }
     void session_removed() { sessions_--; }
 
-    // Notes the digest of the secret with which a client has logged in. True: it differs from the last one.
+    // Notes the digest of the secret with which a client has logged in. Returns true if it differs from the last one.
     bool note_secret(size_t digest) { return std::exchange(secret_digest_, digest) != digest; }
 
-    // Whether server connections can be told what their sessions have drawn elsewhere (restored_numbers.h).
+    // Whether this pool's user can restore sequence values on another server connection (restored_numbers.h).
     enum class Restores : uint8_t { unknown, yes, no };
     Restores restores_numbers() const { return restores_numbers_; }
 
@@ -97,70 +97,71 @@ class Pools final : public Lender {
     Pool &find_or_make(const std::string &database, const std::string &user);
     bool has_pool_of(const std::string &user) const;
 
-    // A connection to that node (-1: no primary has been known yet) at once, or null: the session is queued and
-    // will hear on_lease, on_lease_failed or, when nodes have changed or a standby cannot be reached, look_again.
+    // Returns a connection to `node` (-1 if no primary is known yet), or queues the session and returns null. The
+    // session then gets on_lease(), on_lease_failed(), or look_again() if nodes change or a standby is unreachable.
     ServerConnection *lease(Waiter &waiter, int node);
-    // A connection of its own for replication: never null, the session hears of the outcome. Null: no slot.
+    // Starts opening a replication connection for this session, which is told the outcome later. Returns null if no
+    // slot is free or no primary is known.
     ServerConnection *open_replication(Waiter &waiter, std::string startup_packet);
     void withdraw(Waiter &waiter);
 
     // -- Whether the servers still accept the logins of a pool (pool_login_checks.cpp).
     enum class Entry : uint8_t {
         admitted,
-        by_lease, // admitted once it has leased a server connection
-        waits,    // it will hear look_again()
+        by_lease, // the client is admitted once it has leased a server connection
+        waits,    // the client waits for a check, and gets look_again() afterwards
         refused,  // see refusal_of()
     };
-    // For a client that has been logging in since its waiting_since_ms(). `leases`: it needs a connection anyway.
+    // Decides on a client whose login began at waiting_since_ms(). `leases` means that it needs a connection anyway.
     Entry admit(Waiter &waiter, bool leases);
     const std::string &refusal_of(Pool &pool) const; // body of the primary's ErrorResponse
-    // For a session that another worker has admitted. Reads avoid a standby while it is checked.
+    // Starts the standbys' due login checks, as for a session from another worker. Reads avoid a standby meanwhile.
     void check_standbys(Pool &pool);
     void on_login_rights(ServerConnection &server, bool may_log_in) override;
 
     // -- Sequences (pool_sequences.cpp).
-    // No server connection but `own` is kept for the numbers that the session has drawn.
+    // Marks the session's sequence values as no longer needed on all server connections except `own`.
     void disown(const Waiter &waiter, const ServerConnection *own = nullptr);
     void ask_for_numbers(ServerConnection &server, const Waiter &owner, std::string sources);
     bool fetch_numbers(const Waiter &waiter);
     void restore_numbers(ServerConnection &server, const Waiter &owner, Asked asked);
 
-    // The last attempt to connect there failed a moment ago, and nothing that is open is free. Or see check_standbys().
+    // Whether connecting to the node has just failed and no connection is idle, or check_standbys() bars reads there.
     bool out_of_reach(Pool &pool, int node) const;
-    // Whoever needs a connection to the primary must wait for others to end their transactions, and one that this pool
-    // has there has the statement.
+    // Whether a session would have to wait for a connection to the primary because all are in use, and one of this
+    // pool's connections to the primary has the statement prepared.
     bool is_prepared_where_all_are_taken(Pool &pool, const PreparedStatement &statement) const;
 
-    // -- While nothing new may begin on a node (pool_hold.cpp).
+    // -- Holds, during which no new work may begin on a node (pool_hold.cpp).
     bool bars(int node) const { return barred_ != Bar::nowhere && (barred_ == Bar::everywhere || node == primary_); }
-    // Since when a session that needs this node has been waiting for it to be there and free to use, and not for a
-    // connection; 0 = it is.
+    // Returns since when the node has been unavailable, because of a hold or because there is no primary. Returns 0 if
+    // the node is available, even if all its connections are in use.
     int64_t away_since_ms(int node) const {
         return node == primary_ || barred_ == Bar::everywhere ? away_since_ms_ : 0;
     }
-    // In a shutdown: nobody brings it back. An operation that was under way still does.
+    // For a shutdown: whether the node will stay unavailable. False if an operation in progress will bring it back.
     bool stays_away(int node) const;
-    // When everything was there again the last time.
+    // When the last hold, or the last period without a primary, ended.
     int64_t back_since_ms() const { return back_since_ms_; }
-    // Where the primary cannot tell what to report to who logs in, a standby can. -1: nobody need ask one.
+    // Returns a standby that supplies a login's ParameterStatus values while this instance is isolated, or else -1.
     int node_for_logins() const;
-    // The error for a session that cannot wait any longer. `limit` is a sentence for the detail: the limit it has met.
+    // The error for a session that cannot wait any longer. `limit` is a sentence for the detail that names the limit.
     ClientError why_away(std::string_view limit = {}) const;
-    // This instance may not use the primary; see write_lease.h.
+    // Whether this instance may not use the primary now; see write_lease.h.
     bool isolated() const { return (hold_ & kHoldIsolated) != 0; }
-    // And that will not change soon.
+    // Whether this instance may not use the primary, and does not expect that to change soon.
     bool cut_off() const { return right_ == WriteRight::lost; }
-    // It may again: what stood still there goes on.
+    // Resumes the frozen connections when this instance may use the primary again.
     void thaw();
-    // Whether a server at that node may be asked for what is the same on all.
+    // Whether facts common to all nodes may be read from this node: from the primary, or from any node while isolated.
     bool may_ask(int node) const { return node == primary_ || isolated(); }
-    // What is held or who is the primary has changed.
+    // Called when the hold or the primary has changed.
     void take_up_hold();
-    // Between two turns of the loop: those who began to wait for a primary may be too many, and the supervisor hears
-    // when nothing that is held is under way any more.
+    // Called between two turns of the loop. Refuses newly waiting sessions that exceed the hold's limits, and reports
+    // to the supervisor when no work is running on the held nodes any more.
     void settle_hold();
 
-    // The session it was lent to is done with it.
+    // Ends the lease of a connection that its session no longer needs, and returns the connection to the pool.
     void take_back(ServerConnection &server);
 
     // -- From server connections (lender.h).
@@ -179,21 +180,21 @@ class Pools final : public Lender {
     // Takes the answer to the function check that was sent on this connection (pool_inspection.cpp).
     void take_function_answer(ServerConnection &server, FunctionAnswer answer);
 
-    // The catalog facts of all databases are read again (pool_facts.cpp).
+    // Marks the catalog facts of all databases as outdated, so that they are read again (pool_facts.cpp).
     void outdate_facts();
 
-    // Between two turns of the loop.
+    // Called between two turns of the loop. Frees the connections that were closed.
     void reap();
     void tick(int64_t now_ms);
     void on_nodes_changed();
-    // -- Making connections anew (pool_renewal.cpp).
+    // -- Replacing outdated connections (pool_renewal.cpp).
     void renew(const std::vector<SharedState::Renewed> &wanted);
-    // What is known of how much standbys show has changed, or time has passed.
+    // Closes unwanted() connections that can now be replaced. Called on each tick, and after each topology refresh.
     void expire_unwanted();
-    // It may not have heard of the server's present configuration: what it reported is as of before.
+    // Whether the connection predates a server's last configuration reload, so that its reported settings may be old.
     bool may_be_behind(const ServerConnection &server) const;
 
-    // The server has none left for somebody else.
+    // Closes the connection that has been idle longest, to make room at a full server.
     void close_oldest_idle();
     // Makes room at a full server: a lane that has no idle connection closes the next connection that is released.
     void yield_busy_connections();
@@ -207,9 +208,9 @@ class Pools final : public Lender {
         return !lane_of(server).waiters.empty() || lane_taking_over(lane_of(server)) != nullptr;
     }
     int open_connections() const { return open_; }
-    // The primary could not be reached a moment ago, or had no connection left.
+    // Whether the primary was unreachable or full within the last second.
     bool is_refused() const;
-    // For sessions that may come: one connection to the primary, unless there is one.
+    // Opens one connection to the primary for sessions that may arrive, unless the pool already has one.
     void open_ahead(const std::string &database, const std::string &user);
     size_t waiting() const { return waiting_; }
     ServerConnection *at(int slot) override { return slots_[static_cast<size_t>(slot)].get(); }
@@ -219,7 +220,7 @@ class Pools final : public Lender {
     static Lane &lane_of(const ServerConnection &server) {
         return static_cast<Pool &>(server.account()).lane(server.node());
     }
-    // Null: nobody has it.
+    // Returns the session that has leased the connection, or null if there is none.
     static Waiter *waiter_of(const ServerConnection &server) { return static_cast<Waiter *>(server.lessee()); }
     void open_for(Lane &lane);
     bool open_one(Lane &lane);
@@ -295,7 +296,7 @@ class Pools final : public Lender {
             }
         }
     }
-    // Whoever waits in such a lane asks anew.
+    // Empties the queues of the lanes for which `concerned` is true. Their sessions choose a node again.
     template <class Concerned> void send_waiters_of(Concerned concerned) {
         std::vector<Waiter *> waiters;
         for_each_lane([&](Lane &lane) {
@@ -335,24 +336,24 @@ class Pools final : public Lender {
     uint32_t last_database_ = 0;
     int open_ = 0;
     size_t waiting_ = 0;
-    bool waited_ = false;      // somebody, at the last tick
-    int saving_ = 0;           // connections that are being asked for their owners' numbers
-    bool parting_due_ = false; // somebody waits, and others may keep a connection for nothing but their numbers
-    uint64_t hold_ = 0;        // SharedState::hold() as taken up, and kHoldIsolated
-    uint64_t complied_ = 0;    // and as reported
+    bool waited_ = false;      // a session was waiting at the last tick
+    int saving_ = 0;           // connections that are saving or restoring sequence values, or being inspected
+    bool parting_due_ = false; // a session waits, and others may keep connections only for their sequence values
+    uint64_t hold_ = 0;        // SharedState::hold() as take_up_hold() last read it, plus kHoldIsolated
+    uint64_t complied_ = 0;    // the hold that was last confirmed in WorkerShm::held
     WriteRight right_ = WriteRight::held;
-    std::vector<int64_t> silent_since_ms_; // by node, as the topology has it
-    int64_t away_since_ms_ = 0;            // no primary, or it is barred
+    std::vector<int64_t> silent_since_ms_; // by node index: when the node was marked as silent
+    int64_t away_since_ms_ = 0;            // since when the primary is missing or barred; 0 if it is available
     int64_t back_since_ms_ = 0;
-    int64_t slow_login_ms_ = 0;       // the last time that a node was reported for one
-    int64_t refused_ms_ = 0;          // the last time that it passes; 0 = never
-    int64_t configured_ms_ = 0;       // a server has read its configuration anew; 0 = not that we know
-    bool any_unwanted_ = false;       // ServerConnection::unwanted()
-    std::vector<Waiter *> newcomers_; // who began to wait for that in this turn
+    int64_t slow_login_ms_ = 0;       // when a node was last reported for a slow login
+    int64_t refused_ms_ = 0;          // when the primary last refused a connection temporarily; 0 if never
+    int64_t configured_ms_ = 0;       // when a server last reloaded its configuration; 0 if no reload is known
+    bool any_unwanted_ = false;       // some connection may be ServerConnection::unwanted()
+    std::vector<Waiter *> newcomers_; // sessions that began to wait for an unavailable node in this turn
     TimerEvent doubt_;
 
-    std::vector<Lane *> checking_;                         // their login checks are under way
-    std::vector<std::pair<uint32_t, uint64_t>> unchecked_; // sessions that wait for one: index and identity
+    std::vector<Lane *> checking_;                         // the lanes whose login check is in progress
+    std::vector<std::pair<uint32_t, uint64_t>> unchecked_; // index and identity of sessions that await a login check
     TimerEvent checked_;
 };
 

@@ -1,5 +1,5 @@
-// pool_choice.cpp: Pools choosing which connection is whose. They are alike, but for settings and sequences: currval()
-// and lastval() answer for the server connection, so who moved a sequence is to find his again.
+// pool_choice.cpp: which session gets which connection. Connections differ only in settings and sequence values.
+// currval() and lastval() are per connection, so a session that used a sequence should get the same connection again.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/waiter.h"
@@ -11,14 +11,14 @@ namespace pgbalancer {
 
 namespace {
 
-// So long a session that does not ask for a number is kept waiting for the sake of sequences, his own or another's.
+// The longest time that sequence values (its own or another session's) may delay a session that does not ask for them.
 constexpr int64_t kOwnAwaitedMs = 200;
-// After an attempt to connect that failed, no other is counted on.
+// For this long after a failed attempt to connect, the pool does not expect the next attempt to succeed.
 constexpr int64_t kFailureLastsMs = 1000;
 
 } // namespace
 
-// The connection on which the session moved a sequence is being asked for its numbers: that is done in a moment.
+// Whether the session should wait for the connection with its sequence values, which is finishing an internal query.
 bool Pools::own_is_busy(const Lane &lane, const Waiter &waiter) const {
     return waiter.owns_sequences() &&
            (waiter.asks_numbers() || worker_.now_ms() - waiter.waiting_since_ms() < kOwnAwaitedMs) &&
@@ -28,14 +28,14 @@ bool Pools::own_is_busy(const Lane &lane, const Waiter &waiter) const {
            });
 }
 
-// Nothing speaks against a new connection, for which nobody would have to give way.
+// Whether a new connection can probably be opened without closing another one.
 bool Pools::could_open(const Lane &lane) const {
     return free_slot() >= 0 && (lane.failing_since_ms == 0 || worker_.now_ms() - lane.retry_ms >= kFailureLastsMs);
 }
 
-// The most recently used of those that have the session's settings, else of all: it is the likeliest to be warm. But a
-// session that moved a sequence goes back to where it did, and the others leave such connections alone as long as there
-// is another choice. idle.size(): none.
+// Returns the index of the idle connection for this session, or idle.size() if there is none. Prefers a connection with
+// the session's settings, then the most recently used one, whose caches are warmest. But a session that used a sequence
+// returns to the connection with its values, and other sessions avoid that connection while they have another choice.
 size_t Pools::choose_idle(const Lane &lane, const Waiter &waiter) const {
     const auto &idle = lane.idle;
     const auto has_settings = [&](size_t i) { return idle[i]->settings() == waiter.settings(); };
@@ -70,14 +70,15 @@ size_t Pools::choose_idle(const Lane &lane, const Waiter &waiter) const {
     if (free < idle.size() || worker_.now_ms() - waiter.waiting_since_ms() >= kOwnAwaitedMs) {
         return free < idle.size() ? free : owned;
     }
-    // A connection that reads catalog facts just now will be free in a moment.
+    // A connection that is reading catalog facts will be free in a moment.
     const bool another_will_do =
         could_open(lane) || lane.pool->known().facts_loading || (free_slot() < 0 && idle_elsewhere(lane) != nullptr);
     return another_will_do ? free : owned;
 }
 
-// Who moved a sequence there, as long as the others can have new connections; else the first whom it suits, but behind
-// nobody who would be left without a prospect. waiters.size(): none.
+// Returns the index of the waiter that gets this connection, or waiters.size() if none does. The owner of its sequence
+// values comes first, if the others can get new connections. Otherwise the first waiter that fits gets it, but never
+// ahead of a waiter for which no connection is being opened.
 size_t Pools::choose_waiter(const Lane &lane, const ServerConnection &server) const {
     const auto &waiters = lane.waiters;
     if (server.drawn_here().owner() != 0 && could_open(lane)) {
@@ -98,7 +99,7 @@ size_t Pools::choose_waiter(const Lane &lane, const ServerConnection &server) co
     return waiters.size();
 }
 
-// What was kept for somebody, or did not suit, may have to do by now.
+// Offers the idle connections to the waiters again. A connection that was reserved or did not fit may be usable by now.
 void Pools::serve_from_idle(Lane &lane) {
     for (size_t i = 0; i < lane.waiters.size() && !lane.idle.empty() && !bars(lane.node);) {
         Waiter *waiter = lane.waiters[i];

@@ -1,5 +1,5 @@
-// pool_facts.cpp: Pools asking the primary for themselves, over a connection that nobody needs just now: what the
-// catalog says about statements (CatalogFacts), and how isolated a pool's transactions are by default.
+// pool_facts.cpp: the queries that Pools sends to the primary over an idle connection. They read the catalog facts
+// (CatalogFacts) and a pool's default transaction isolation.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
@@ -10,13 +10,13 @@ namespace pgbalancer {
 
 namespace {
 
-// However much DDL goes by, catalog facts are not read again sooner; see also Database::finish_facts().
+// The minimum time between two catalog queries, even with constant DDL. See also Database::finish_facts().
 constexpr int64_t kFactsIntervalMs = 500;
 constexpr int64_t kBudgetRetryMs = 100;
 
 } // namespace
 
-// Once per pool, and only where it matters: whether reads may go to standbys depends on it.
+// Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::ask_for_defaults(ServerConnection &server) {
     if (!server.account().wants_default_isolation() || !may_ask(server.node()) ||
         server.settings()->find("default_transaction_isolation") != nullptr) {
@@ -33,7 +33,7 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
     if (!known.facts.loaded() && inspect_after_ddl(server)) {
         return;
     }
-    // A standby's catalog may be behind.
+    // Only the primary is normally asked, because a standby's catalog may lag.
     if (known.facts_loading || !known.facts_wanted || !may_ask(server.node())) {
         return;
     }
@@ -45,12 +45,12 @@ void Pools::use_idle_for_facts(ServerConnection &server) {
         return;
     }
     if (inspect_after_ddl(server)) {
-        return; // so facts that are loaded mean that the functions have been checked
+        return; // the function check comes first, so loaded facts imply checked functions
     }
     if (save_numbers(server, nullptr)) {
-        return; // it takes long, and its owner may draw elsewhere meanwhile
+        return; // save sequence values first: the query is slow, and their owner may use sequences elsewhere meanwhile
     }
-    // Facts that have only expired are still in use, and those of many databases expire together. They pay double.
+    // Facts that have only expired stay in use, and many databases expire together, so their query is charged double.
     const int64_t cost_ms = known.cost_ms * (known.facts.loaded() && known.facts_generation == generation ? 2 : 1);
     if (known.facts_wait_for_budget() && !worker_.shared().take_catalog_time(worker_.now_ms(), cost_ms)) {
         known.retry_ms = worker_.now_ms() + kBudgetRetryMs;
@@ -77,7 +77,7 @@ void Pools::outdate_facts() {
     }
 }
 
-// After relcache_expire, also where nothing but reads goes by; and after DDL, if the query had to wait.
+// Rereads facts after relcache_expire, even if only reads are running, and after DDL if the query was postponed.
 void Pools::want_outdated_facts() {
     const auto expire = worker_.config().relcache_expire.count();
     if (primary_ < 0 || bars(primary_)) {

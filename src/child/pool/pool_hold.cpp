@@ -1,9 +1,9 @@
-// pool_hold.cpp: Pools while nothing new may begin on a node: an operator has paused the service, another node is being
-// made the primary, the primary is being restarted, or there is none; or this instance may not use it (write_lease.h).
+// pool_hold.cpp: holds, during which no new work may begin on a node. The causes are a pause, a switchover or failover,
+// a restart of the primary, a missing primary, or that this instance may not use the primary (write_lease.h).
 //
-// Whoever needs the node waits in its lane, unread but for what he had sent, for failover_hold_timeout at most. What is
-// open goes on to its end. Afterwards the queue is served in its order, over the connections that are there and those
-// that are made, a few at a time.
+// A session that needs the node waits in its lane for at most failover_hold_timeout, and no more is read from its
+// client. Open transactions run to their end. After the hold, the queue is served in order, over the existing
+// connections and over new ones, which are opened a few at a time.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/waiter.h"
@@ -76,7 +76,7 @@ void Pools::take_up_hold() {
         send_waiters_away();
     } else if ((before & ~hold_ & kHoldIsolated) != 0) {
         for (const auto &[name, known] : databases_) {
-            known->facts_generation = UINT64_MAX; // perhaps a standby's: they are read again
+            known->facts_generation = UINT64_MAX; // the facts may have come from a standby, so read them again
             known->facts_wanted = true;
         }
     }
@@ -88,7 +88,7 @@ void Pools::take_up_hold() {
     }
 }
 
-// It is about to be stopped, and that takes the longer, the more of its processes there are.
+// Closes the unused connections to a primary that is about to stop, because each server process slows the shutdown.
 void Pools::leave_primary() {
     for (size_t i = 0; i < slots_.size(); i++) {
         ServerConnection *server = slots_[i].get();
@@ -102,7 +102,7 @@ void Pools::leave_primary() {
     }
 }
 
-// What is under way there stands still, in both directions.
+// Suspends all traffic on the connections to the primary, in both directions.
 void Pools::freeze_primary() {
     for (const auto &server : slots_) {
         if (server != nullptr && server->node() == primary_) {
@@ -121,7 +121,7 @@ void Pools::thaw() {
     worker_.to_clients().flush();
 }
 
-// What the kernel still tries to deliver may reach a primary that has been replaced by then.
+// Drops frozen connections with undelivered bytes, which the kernel might deliver after the primary is replaced.
 void Pools::lose_undelivered() {
     for (size_t i = 0; i < slots_.size(); i++) {
         if (slots_[i] != nullptr && slots_[i]->frozen() && slots_[i]->has_undelivered()) {
@@ -130,16 +130,16 @@ void Pools::lose_undelivered() {
     }
 }
 
-// This instance may not use the primary now. Who waits for it asks anew: reads go elsewhere, and the others wait on, or
-// are refused by admit_newcomers().
+// Called when this instance may no longer use the primary. The sessions that wait for it choose a node again: reads go
+// elsewhere, and other sessions keep waiting or are refused by admit_newcomers().
 void Pools::send_waiters_away() {
     send_waiters_of([this](const Lane &lane) { return lane.node == primary_ || lane.node < 0; });
 }
 
-// Those who need not wait any more, in their order.
+// Resumes the sessions whose node is no longer held, in queue order.
 void Pools::release() {
     std::vector<ServerConnection *> free;
-    std::vector<Waiter *> kept; // they have a server connection and wait all the same
+    std::vector<Waiter *> kept; // sessions that have a server connection and may be waiting for the hold to end
     for_each_lane([&](Lane &lane) {
         if (!bars(lane.node) && !lane.waiters.empty()) {
             free.insert(free.end(), lane.idle.begin(), lane.idle.end());
@@ -162,7 +162,7 @@ void Pools::release() {
     worker_.to_clients().flush();
 }
 
-// Of what is held nothing is under way here any more, idle pinned sessions aside.
+// Whether no work is running on any held node. Idle pinned sessions do not count.
 bool Pools::complies() const {
     for (const auto &server : slots_) {
         if (server != nullptr && bars(server->node()) && server->busy()) {
@@ -193,7 +193,7 @@ void Pools::settle_hold() {
 void Pools::admit_newcomers() {
     const Config &config = worker_.config();
     SharedState &shared = worker_.shared();
-    while (!newcomers_.empty()) { // who is refused may go on with his next statement
+    while (!newcomers_.empty()) { // a refused session may begin to wait again with its next statement
         for (Waiter *waiter : std::exchange(newcomers_, {})) {
             if (!waiter->waiting() || away_since_ms_ == 0) {
                 continue;
@@ -222,7 +222,7 @@ void Pools::admit_newcomers() {
     }
 }
 
-// Who leaves the queue is not looked for: they are counted anew from time to time.
+// Recounts the bytes that held sessions have buffered. The counter is not lowered when a session leaves a queue.
 void Pools::count_held() {
     uint64_t bytes = 0;
     if (away_since_ms_ != 0) {

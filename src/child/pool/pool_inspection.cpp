@@ -17,19 +17,19 @@ namespace {
 constexpr int64_t kLoginSettingsHoldMs = 8000;
 constexpr int64_t kCheckLateMs = 1000;
 
-// See FunctionChecksShm.
+// Returns the key under which workers share this result of a function check; see FunctionChecksShm.
 uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
     return SharedState::name_key(server.account().database() + '\0' + std::to_string(server.node()) + ' ' + digest);
 }
 
 } // namespace
 
-// For a connection that is free, and in no idle list. True: it cannot be lent now.
+// Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
     Database &known = server.account().known();
     Inspection &inspection = server.inspection();
     if (inspection.discard_due) {
-        if (!save_numbers(server, nullptr)) { // else it comes here again
+        if (!save_numbers(server, nullptr)) { // otherwise inspect() runs again after the values are saved
             inspection.discard_due = false;
             server.send_internal_query("DISCARD ALL", Purpose::discard);
             worker_.to_servers().flush();
@@ -46,7 +46,7 @@ bool Pools::inspect(ServerConnection &server) {
         return true;
     }
     if (known.functions.details().login_trigger && !std::exchange(inspection.login_probed, true)) {
-        if (server.was_leased()) { // what a probe would find now may be a session's
+        if (server.was_leased()) { // a probe could not tell the trigger's state from a session's
             server.mark_stale();
             give_back(server);
         } else {
@@ -59,7 +59,7 @@ bool Pools::inspect(ServerConnection &server) {
 }
 
 // The check that comes with the probe is too late for a function that is replaced again while its caller's transaction
-// is open. So after DDL for a function there is a check before the next lease, too. True: it is under way.
+// is open. So after DDL for a function there is a check before the next lease, too. Returns true if a check is running.
 bool Pools::inspect_after_ddl(ServerConnection &server) {
     Inspection &inspection = server.inspection();
     if (server.node() != primary_ || inspection.just_checked) {
@@ -89,7 +89,7 @@ void Pools::end_inspection(ServerConnection &server) {
     }
 }
 
-// Functions are checked in a database at rest, too: a client may come at any time.
+// Runs the function checks in idle databases too, because a client may connect at any time.
 void Pools::inspect_idle(int64_t now_ms) {
     for_each_lane([&](Lane &lane) {
         if (lane.idle.empty() || lane.inspecting > 0 || bars(lane.node) ||
@@ -146,7 +146,7 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
     const std::vector<std::string> names = std::move(answer.custom_settings);
     const FunctionWatch::Change change =
         known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));
-    // A standby's digest also differs while it is behind, so it counts only if the primary is not being checked.
+    // A standby's digest also differs while it lags, so it counts only if the primary is not being checked.
     const bool decides = primary || primary_ < 0 || worker_.now_ms() > known.functions.due_ms(primary_) + kCheckLateMs;
     if (facts_differ && !known.facts_loading && decides) {
         if (known.facts_generation == known.version.facts.load(std::memory_order_acquire)) {
@@ -185,7 +185,7 @@ void Pools::renew_after_change(const ServerConnection &checked, const FunctionWa
         inspection.next_ms = 0;
         inspection.replace_ms = std::min(inspection.replace_ms, worker_.now_ms());
         if (server->established().has_login_settings()) {
-            server->mark_stale(); // DISCARD ALL would remove them
+            server->mark_stale(); // DISCARD ALL would remove the login trigger's settings
         }
         if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
             server->established().distrust_settings_after(known.custom_settings.size());

@@ -1,7 +1,7 @@
 // pool_login_checks.cpp: Pools deciding whether a new client may use the pooled connections. See login_check.h.
 //
-// The primary decides whether the client gets in. A standby that refuses loses the pool's connections, so that the
-// pool's reads run elsewhere. Connections to the primary are never closed here: open sessions go on, as in PostgreSQL.
+// The primary decides whether the client is admitted. If a standby refuses, the pool closes its connections there, so
+// that reads run elsewhere. Connections to the primary are never closed here: open sessions continue, as in PostgreSQL.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/waiter.h"
@@ -16,15 +16,15 @@ namespace pgbalancer {
 
 namespace {
 
-// Checks that one worker has logging in at one node. They take no slot of max_pool, so that a full pool admits clients.
+// The limit of concurrent check logins per worker and node. They take no max_pool slot, so a full pool admits clients.
 constexpr int kMostChecksAtOnce = 4;
-// Between two checks for clients that are refused.
+// The minimum time between two checks while the server refuses the pool's logins.
 constexpr int64_t kRefusedCheckSpacingMs = 500;
-// A standby that is slow delays no login for longer.
+// The longest time that a client's login waits for the check of a slow standby.
 constexpr int64_t kStandbyAwaitedMs = 1000;
 
-// The conditions of InitializeSessionUserId() and CheckMyDatabase() in PostgreSQL, except for how many connections
-// there are: the pool may have used up a limit itself, and a new client takes no further connection.
+// The conditions of InitializeSessionUserId() and CheckMyDatabase() in PostgreSQL, except for the current number of
+// connections: the pool may have used up a limit itself, and a new client takes no further connection.
 constexpr const char *kMayLogIn =
     "SELECT EXISTS (SELECT FROM pg_catalog.pg_roles r, pg_catalog.pg_database d "
     "WHERE r.rolname OPERATOR(pg_catalog.=) SESSION_USER "
@@ -41,12 +41,12 @@ Pools::Entry Pools::admit(Waiter &waiter, bool leases) {
     if (entry == Entry::waits) {
         unchecked_.emplace_back(waiter.index(), waiter.identity());
     } else if (entry != Entry::refused) {
-        check_standbys(*waiter.pool()); // some may have been too slow to wait for
+        check_standbys(*waiter.pool()); // some standbys may have been too slow to wait for
     }
     return entry;
 }
 
-// Without a primary the reads have nowhere else to go.
+// Reads avoid a standby during its check only if a primary is available, because otherwise they have no other node.
 void Pools::check_standbys(Pool &pool) {
     for (int node = 0; node < worker_.topology().size(); node++) {
         Lane &lane = pool.lane(node);
@@ -65,7 +65,7 @@ Pools::Entry Pools::decide_entry(Pool &pool, int64_t came_ms, bool leases) {
     bool refused = false;
     for (int node = 0; node < worker_.topology().size(); node++) {
         Lane &lane = pool.lane(node);
-        // Without a connection there is nothing that a client could get unchecked.
+        // Skip a standby to which the pool has no connection: the client cannot get an unchecked connection there.
         if (node == primary_ || !may_check(node) || (has_primary && !lane.is_connected())) {
             continue;
         }
@@ -77,7 +77,7 @@ Pools::Entry Pools::decide_entry(Pool &pool, int64_t came_ms, bool leases) {
             waits = waits || worker_.now_ms() - std::min(since_ms, came_ms) < kStandbyAwaitedMs;
         }
     }
-    // A standby's refusal may be its own affair. The client then waits for the primary, which decides.
+    // Without a primary, a refusal by the standbys is not final. The client waits for the primary, which decides.
     const Entry entry = has_primary            ? decide_at_primary(pool.lane(primary_), came_ms, leases)
                         : refused && !accepted ? Entry::by_lease
                                                : Entry::admitted;
@@ -93,7 +93,7 @@ Pools::Entry Pools::decide_at_primary(Lane &lane, int64_t came_ms, bool leases) 
         if (check.is_newer_than(came_ms)) {
             return Entry::refused;
         }
-        // The right may have been given back since.
+        // The refusal is older than this client, and the role may be allowed to log in by now, so check again.
         if (worker_.now_ms() - check.began_ms >= kRefusedCheckSpacingMs) {
             begin_check(lane);
         }
@@ -105,7 +105,7 @@ Pools::Entry Pools::decide_at_primary(Lane &lane, int64_t came_ms, bool leases) 
     return check.result == LoginCheck::Result::full ? Entry::by_lease : Entry::admitted;
 }
 
-// Begins the next check when it is due.
+// Whether the lane's last result is recent enough for a client that came at `came_ms`. Starts the next check if due.
 bool Pools::has_recent_result(Lane &lane, int64_t came_ms) {
     if (!lane.check.is_newer_than(came_ms - kLoginRecheckMs)) {
         begin_check(lane);
@@ -126,13 +126,13 @@ void Pools::wake_unchecked() {
 
 // -- The checks.
 
-// Also during a pause: clients log in then, and get the pooled connections afterwards.
+// Whether a login check may run on the node. It may during a pause, because clients still log in then.
 bool Pools::may_check(int node) const {
     const bool held = (hold_ & kHoldReasons & ~uint64_t{kHoldPause}) != 0;
     return serves(node) && (node != primary_ || (worker_.topology().has_primary() && !held));
 }
 
-// Does nothing if the check cannot begin now. The caller comes again with the next tick.
+// Does nothing if the check cannot begin now. The caller tries again at the next tick.
 void Pools::begin_check(Lane &lane) {
     if (lane.check.stage != LoginCheck::Stage::none || !may_check(lane.node)) {
         return;
@@ -172,7 +172,7 @@ void Pools::on_check_failed(Lane &lane, std::string_view report_body, bool unrea
     }
 }
 
-// If all connections are in use, give_back() takes the next that is free.
+// Runs the check over an idle connection. If all connections are in use, give_back() uses the next free one.
 void Pools::find_connection_for_check(Lane &lane) {
     if (!lane.is_connected()) {
         const bool full = read_report(lane.check.failure).sqlstate == "53300";
@@ -186,7 +186,7 @@ void Pools::find_connection_for_check(Lane &lane) {
 
 void Pools::read_login_rights(ServerConnection &server) {
     if (save_numbers(server, nullptr)) {
-        return; // their owner may need them meanwhile; give_back() comes here again
+        return; // save sequence values first, as their owner may need them; give_back() then calls this again
     }
     lane_of(server).check.stage = LoginCheck::Stage::reads_catalog;
     server.send_internal_query(kMayLogIn, Purpose::rights);
@@ -200,7 +200,7 @@ void Pools::on_login_rights(ServerConnection &server, bool may_log_in) {
     }
 }
 
-// Result::none: the check is given up.
+// Ends the lane's login check. Result::none means that the check is abandoned.
 void Pools::end_check(Lane &lane, LoginCheck::Result result) {
     LoginCheck &check = lane.check;
     close_check_connection(lane);
@@ -218,7 +218,7 @@ void Pools::end_check(Lane &lane, LoginCheck::Result result) {
             }
         }
     }
-    // Not from here: a check can fail at once, inside the login that has begun it.
+    // Wake the waiting clients from a timer, because a check can fail at once, inside the login that started it.
     checked_.arm<&Pools::wake_unchecked>(worker_.loop(), std::chrono::microseconds(0), this);
 }
 
@@ -240,7 +240,7 @@ void Pools::watch_checks(int64_t now_ms) {
                 slow_login_ms_ = now_ms;
                 worker_.report_suspect(lane->node);
             }
-        } else if (std::ranges::none_of(slots_, reads_catalog)) { // not asked yet, or that connection is lost
+        } else if (std::ranges::none_of(slots_, reads_catalog)) { // the query is not sent, or its connection is lost
             check.stage = LoginCheck::Stage::awaits_connection;
             find_connection_for_check(*lane);
         }

@@ -1,4 +1,4 @@
-// pool_nodes.cpp: Pools when nodes come and go.
+// pool_nodes.cpp: what Pools does when nodes are added, are lost or change their role.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/waiter.h"
@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A postmaster hears within this that one of its processes has crashed, and refuses new connections then.
+// Within this time a postmaster notices that one of its processes has crashed, and starts to refuse new connections.
 constexpr std::chrono::milliseconds kDoubt{30};
 
 } // namespace
@@ -35,7 +35,7 @@ void Pools::on_nodes_changed() {
             }
         }
     }
-    // What they wait for may be elsewhere now.
+    // Sessions that wait for the former primary, or for a node that is out of use, must choose a node again.
     const auto has_ended = [&](const Lane &lane) {
         return lane.node != primary_ && (lane.node == former || !serves(lane.node));
     };
@@ -49,7 +49,7 @@ void Pools::on_nodes_changed() {
     end_hopeless_reads();
 }
 
-// Reads under way on a node that is none for reads any more: it may never answer, and the primary will.
+// Closes connections whose read runs on a node that no longer serves reads, and may never answer. The read is repeated.
 void Pools::end_hopeless_reads() {
     for (const auto &slot : slots_) {
         ServerConnection *server = slot.get();
@@ -62,21 +62,21 @@ void Pools::end_hopeless_reads() {
     worker_.to_clients().flush();
 }
 
-// Its node's host name stands for another server now.
+// Whether the node's host name now resolves to another server than the one this connection goes to.
 bool Pools::has_moved(const ServerConnection &server) const {
     NodeSnapshot node;
     return worker_.shared().read_node(server.node(), node) && server.host() != node.where();
 }
 
-// The primary, or a standby that may be given reads. What is connected to the last known primary is good as long as
-// there is no other.
+// Whether the node is the primary, or a standby that may serve reads. The last known primary counts as the primary
+// until there is a new one.
 bool Pools::serves(int node) const {
-    // There are lanes for nodes that may be added later.
+    // Lanes also exist for nodes that may be added later, so check the index.
     return node >= 0 && node < worker_.topology().size() && !worker_.topology()[node].leaving &&
            (node == primary_ || worker_.topology()[node].standby);
 }
 
-// Whatever is under way there ends, and sessions hear what has become of it.
+// Closes all connections to the node, including those in use. Their sessions learn the outcome of their work.
 void Pools::lose(int node) {
     departures_.forget_node(node);
     for (size_t i = 0; i < slots_.size(); i++) {
@@ -100,7 +100,7 @@ void Pools::doubt() {
         if (server == nullptr || server->node() != primary_) {
             continue;
         }
-        server->mark_stale(); // one that is in use may end a moment later, with whoever has got it next
+        server->mark_stale(); // a connection in use may die a moment later, when the next session has it
         if (server->state() == ServerConnection::State::idle && !server->cancel_in_flight()) {
             server->close();
         }
@@ -128,7 +128,7 @@ bool Pools::out_of_reach(Pool &pool, int node) const {
            (lane.failing_since_ms != 0 && worker_.now_ms() < lane.retry_ms && lane.idle.empty());
 }
 
-// They are in no queue any more.
+// Makes these sessions choose a node again, longest wait first. The caller has removed them from their queues.
 void Pools::send_elsewhere(std::vector<Waiter *> &waiters) {
     std::ranges::stable_sort(waiters, {}, &Waiter::waiting_since_ms);
     count();

@@ -1,4 +1,4 @@
-// pool_opening.cpp: Pools opening server connections: how many, for whom, in whose place, and what if it fails.
+// pool_opening.cpp: how Pools opens server connections: how many, for which sessions, in which slots, and after errors.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/slot_policy.h"
@@ -12,14 +12,14 @@ namespace pgbalancer {
 
 namespace {
 
-// The same at a standby: its reads go to the primary meanwhile.
+// The delay before the next attempt to connect to a standby. Its reads go to the primary meanwhile.
 constexpr int64_t kRetryStandbyMs = 1000;
-// So many connections are made at a time to a server that has none yet; then as many as it has. A primary that has just
-// been promoted is not met by all who wait for it.
+// A lane opens at most this many connections at a time, or as many as it already has if that is more. So a newly
+// promoted primary does not get the logins of all waiting sessions at once.
 constexpr int kFirstOpenings = 8;
-// A server is asked again and again for those who wait.
+// How long is_refused() stays true after a refusal. While sessions wait, new attempts renew it.
 constexpr int64_t kRefusedMs = 1000;
-constexpr int64_t kRoomWantedMs = 500; // between two requests
+constexpr int64_t kRoomWantedMs = 500; // the minimum time between a lane's requests for room
 // The functions of PostgreSQL that enforce CONNECTION LIMIT, as its errors name them.
 constexpr std::string_view kChecksRole = "InitializeSessionUserId";
 constexpr std::string_view kChecksDatabase = "CheckMyDatabase";
@@ -27,7 +27,7 @@ constexpr std::string_view kChecksDatabase = "CheckMyDatabase";
 } // namespace
 
 void Pools::open_for(Lane &lane) {
-    // As many as there are waiters whom no connection under way will serve.
+    // Open one connection for each waiter that no connection being opened or inspected will serve.
     while (!lane.served() && lane.opening < std::max(kFirstOpenings, lane.open - lane.opening)) {
         if (!open_one(lane)) {
             return;
@@ -35,7 +35,7 @@ void Pools::open_for(Lane &lane) {
     }
 }
 
-// The first waiter for whom no connection under way is meant.
+// Returns the first waiter for which no connection is being opened, or null if there is none.
 const Waiter *Pools::first_unserved(const Lane &lane) const {
     if (lane.pool->plain()) {
         return lane.served() ? nullptr : lane.waiters[static_cast<size_t>(lane.opening)];
@@ -77,7 +77,7 @@ bool Pools::open_one(Lane &lane) {
     return true;
 }
 
-// There is a free slot.
+// Creates a connection object for the lane. The caller must have checked that a slot is free.
 ServerConnection &Pools::open_slot(Lane &lane) {
     const int slot = free_slot();
     auto made = std::make_unique<ServerConnection>(*this, *lane.pool, slot, lane.node);
@@ -122,8 +122,8 @@ ServerConnection *Pools::open_replication(Waiter &waiter, std::string startup_pa
     return &server;
 }
 
-// "Too many connections" by CONNECTION LIMIT 0 is a refusal: neither waiting nor closing other connections helps. The
-// server's error does not tell the limit; the health process does.
+// Whether "too many connections" is due to CONNECTION LIMIT 0. That is a refusal: neither waiting nor closing other
+// connections helps. The server's error does not show the limit, so the health process publishes it.
 bool Pools::has_limit_of_zero(const Pool &pool, const ServerReport &said) const {
     const auto lists = [](const NameKeysShm &keys, const std::string &name) {
         const uint64_t wanted = SharedState::name_key(name);
@@ -134,11 +134,11 @@ bool Pools::has_limit_of_zero(const Pool &pool, const ServerReport &said) const 
            (said.routine == kChecksDatabase && lists(worker_.shared().closed_databases(), pool.database()));
 }
 
-// The server has no room for the first connection of this lane: what is idle, in any worker, gives way.
+// Asks all workers to close idle connections, because the server has no room for this lane's first connection.
 void Pools::want_room(Lane &lane, const ServerReport &said) const {
     const SharedState &shared = worker_.shared();
-    // Where the role or the database has a limit of its own, only theirs is in the way; what is in use
-    // now may be idle the next time.
+    // If the limit of a role or database was hit, only closing its own connections helps. The request is repeated,
+    // because a connection that is in use now may be idle next time.
     const bool limited_role = said.routine == kChecksRole;
     const bool limited_database = said.routine == kChecksDatabase;
     if (!limited_role && !limited_database) {
@@ -149,7 +149,7 @@ void Pools::want_room(Lane &lane, const ServerReport &said) const {
     }
 }
 
-// The server lets this lane have no more connections: one that suits nobody who waits is in the way of one that would.
+// Called when the server is full. Closes an idle connection that fits no waiter, to make room for one that does.
 void Pools::close_unsuitable(const Lane &lane) {
     ServerConnection *oldest = oldest_idle([&lane](const ServerConnection &server) {
         return &lane_of(server) == &lane &&
@@ -160,7 +160,7 @@ void Pools::close_unsuitable(const Lane &lane) {
     }
 }
 
-// The connection that has been idle longest of those that may go; null: none.
+// Returns the connection that has been idle longest among those that `may_go` accepts, or null if there is none.
 template <class MayGo> ServerConnection *Pools::oldest_idle(MayGo may_go) const {
     ServerConnection *oldest = nullptr;
     for (const auto &server : slots_) {
@@ -188,8 +188,8 @@ void Pools::close_oldest_idle() {
     }
 }
 
-// Closes a connection of another lane, or of this one where all who wait need another kind. (One that reads catalog
-// facts just now will be free in a moment.) `at_any_price`: for whom will not ask again.
+// Closes an idle connection of another lane, or of this lane if the waiters need another kind (unless a connection is
+// reading catalog facts and will soon be free). `at_any_price` closes any idle one, for a caller that cannot retry.
 bool Pools::make_room(const Lane &for_whom, bool at_any_price) {
     if (!at_any_price && is_retiring()) {
         return false;
@@ -222,7 +222,7 @@ void Pools::on_opened(ServerConnection &server) {
     lane.failing_since_ms = 0;
     bump(worker_.counters().openings);
     bump(worker_.shared().node_counters(worker_.index(), server.node()).openings);
-    if (Waiter *waiter = waiter_of(server)) { // replication: it was opened for this one
+    if (Waiter *waiter = waiter_of(server)) { // a replication connection, opened for this session
         waiter->on_lease(server);
         return;
     }
@@ -244,12 +244,12 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     const ParameterSetRef birth = server.born_with();
     lane.opening--;
     server.close_unopened();
-    // Starting up, shutting down or out of connections: passes. Anything else the server says (no such database, wrong
-    // password) will not get better by asking again.
+    // The error is temporary if the server is starting, shutting down or full. Any other error from the server (no such
+    // database, wrong password) would only repeat.
     const bool full = said.sqlstate == "53300" && !has_limit_of_zero(*lane.pool, said);
     const bool passing = unreachable || said.goes_down() || full;
     if (own == nullptr && lane.node == primary_ && !passing && !birth->empty()) {
-        fail_waiters(lane, report, birth); // it may well be about the settings, which are theirs alone
+        fail_waiters(lane, report, birth); // the cause may be their startup settings, so other waiters stay
         open_for(lane);
         return;
     }
@@ -270,7 +270,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     if (!passing && lane.check.result == LoginCheck::Result::accepted) {
         lane.check.result = LoginCheck::Result::none; // the next client waits for a check
     }
-    if (lane.node != primary_) { // reads, which the primary can run as well
+    if (lane.node != primary_) { // the waiters are reads, which the primary can run as well
         lane.retry_ms = worker_.now_ms() + kRetryStandbyMs;
         std::vector<Waiter *> waiters(lane.waiters.begin(), lane.waiters.end());
         waiting_ -= waiters.size();
@@ -284,14 +284,14 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
         if (full && !lane.waiters.empty()) {
             close_unsuitable(lane);
         }
-        return; // the other waiters wait on, for as long as connect_timeout lets them (tick)
+        return; // the other waiters keep waiting until connect_timeout; see tick()
     }
     fail_waiters(lane, report, birth);
 }
 
-// Those who wait for a connection of this birth.
+// Sends the error to the waiters that need a connection opened with the startup settings `birth`.
 void Pools::fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth) {
-    // Those who queue up while the others are told are not among them.
+    // Collect the waiters first, so that sessions which queue during the callbacks do not get the error.
     std::vector<Waiter *> told;
     std::erase_if(lane.waiters, [&](Waiter *waiter) {
         if (!(waiter->needed_birth() == birth)) {

@@ -1,6 +1,6 @@
-// pool_renewal.cpp: Pools making connections anew that are not what a new one would be: opened before a role's or
-// database's settings were changed, too old, or unwanted by an operator. An idle one is closed, one in use when its
-// lease ends. Nobody is disconnected: who needs another gets it.
+// pool_renewal.cpp: replacing server connections that predate a change of a role's or database's settings, are too old,
+// or that an operator wants renewed. An idle connection is closed at once, a leased one when its lease ends. No client
+// is disconnected: a session that needs a connection gets a new one.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/waiter.h"
@@ -13,13 +13,13 @@ namespace pgbalancer {
 namespace {
 
 constexpr int64_t kAssumedBehindMs = 10000;
-constexpr int64_t kSpareMs = 500; // who has been idle so long may make room for somebody else
+constexpr int64_t kSpareMs = 500; // a connection that is idle this long may be closed to make room
 
 } // namespace
 
 void Pools::expire(ServerConnection &server) {
     if (worker_.topology()[server.node()].refuses_logins) {
-        server.set_unwanted(); // there would be none in its place
+        server.set_unwanted(); // keep the connection for now, because no replacement could log in
         any_unwanted_ = true;
         return;
     }
@@ -29,7 +29,7 @@ void Pools::expire(ServerConnection &server) {
     }
 }
 
-// Connections that are in use stay: the server may let nobody in although they have gone.
+// Closes idle connections of the role or database `whose`. Leased ones stay, because closing them might not help.
 void Pools::make_room_at_server(uint64_t whose) {
     for (const auto &server : slots_) {
         if (server != nullptr && server->state() == ServerConnection::State::idle && !server->cancel_in_flight() &&
@@ -61,7 +61,7 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
                     pool->note_defaults_changed(renewal.time_us);
                 }
             } else if (role) {
-                pool->forget_told_with("role"); // the server must say again whether a new client may take that role
+                pool->forget_told_with("role"); // the server must confirm again that a new client may take that role
             }
             if (defaults && renewal.whose == SharedState::name_key(pool->database())) {
                 pool->known().facts_generation = UINT64_MAX; // another database may have the name now
@@ -76,8 +76,8 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
             if (server == nullptr || server->opened_ms() > renewal.time_us / 1000) {
                 continue;
             }
-            // Who has SET ROLE goes, too: the server remembers the role's number, and another may have its name now.
-            // What a session has set that is tied to its connection is not known before it parts from it.
+            // After a change of a role, also close connections with SET ROLE: the server remembers the role's OID, and
+            // the name may now belong to another role. Close pinned ones too, because their settings are not known.
             const bool concerned =
                 renewal.why == Renewal::node
                     ? renewal.whose == SharedState::kEverybody || renewal.whose == SharedState::node_key(server->node())
@@ -91,8 +91,8 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
     }
 }
 
-// A connection to it would not begin with what was changed last: the standby has not come to that yet. Of one that is
-// not known to show anything it is assumed for a while.
+// Whether this standby has not yet replayed the last change of the pool's defaults, so a new connection would lack it.
+// If the standby's replay position is not known, that is assumed for kAssumedBehindMs.
 bool Pools::lacks_defaults(const Lane &lane) const {
     const int64_t changed_us = lane.pool->defaults_us();
     if (changed_us == 0 || lane.node == primary_) {
@@ -102,8 +102,8 @@ bool Pools::lacks_defaults(const Lane &lane) const {
     return fresh_until_us != 0 ? fresh_until_us < changed_us : worker_.now_ms() < changed_us / 1000 + kAssumedBehindMs;
 }
 
-// Those that could not be made anew before. Reads are not sent to a standby that lacks what was changed, unless
-// somebody insists or nothing is known of it (router.h).
+// Retries the connections that could not be replaced earlier. Meanwhile a standby that lacks the change gets no reads,
+// unless they are forced there or its replay position is not known (router.h).
 void Pools::expire_unwanted() {
     if (!any_unwanted_) {
         return;
@@ -124,7 +124,7 @@ bool Pools::may_be_behind(const ServerConnection &server) const {
     return configured_ms_ != 0 && server.opened_ms() <= configured_ms_;
 }
 
-// Where no new one can be had just now, an old one is better than none.
+// Closes connections that are past connection_max_age or their replace_ms, but only if a new one can be opened.
 void Pools::expire_aged(int64_t now_ms) {
     const int64_t most_ms = worker_.config().connection_max_age.count();
     for (const auto &server : slots_) {
@@ -140,8 +140,8 @@ void Pools::expire_aged(int64_t now_ms) {
     }
 }
 
-// Open sessions are disconnected if the primary refuses their pool and the pool has no connection left. After a change
-// of the password it does so until a client has logged in with the new one. Begins a login check where one is needed.
+// Whether a new connection could log in; starts a login check if needed. Open sessions are disconnected if the primary
+// refuses a pool that has no connection left, as it does after a password change until a client has used the new one.
 bool Pools::can_be_replaced(const ServerConnection &server, int64_t since_ms) {
     Lane &lane = lane_of(server);
     const bool needed = lane.node == primary_ && lane.pool->sessions_ > 0;

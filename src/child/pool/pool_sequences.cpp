@@ -1,6 +1,6 @@
-// pool_sequences.cpp: Pools and the numbers that sessions have drawn from sequences: PostgreSQL's currval() and
-// lastval() know them on the server connection where that was. Before another session gets that, they are asked for,
-// and the session keeps them itself (session_sequences.cpp).
+// pool_sequences.cpp: saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and
+// lastval() on the server connection that drew them. Before another session gets that connection, Pools reads the
+// values, and the session that owns them keeps them (session_sequences.cpp).
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/waiter.h"
@@ -23,13 +23,13 @@ std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::v
 
 } // namespace
 
-// Null: nobody can ask for what it knows.
+// Returns the session that owns the sequence values on this connection, or null if no session can ask for them.
 Waiter *Pools::owner_of(const ServerConnection &server) const {
     Waiter *owner = Waiter::at(worker_, server.drawn_here().owner_index());
     return owner != nullptr && server.has_numbers_of(*owner) ? owner : nullptr;
 }
 
-// Whether it is being asked, and free again in a moment. `next`: who is about to get it.
+// Saves the sequence values before `next` (may be null) gets the connection. Returns true if it is busy with that now.
 bool Pools::ask_owner_for_numbers(ServerConnection &server, const Waiter *next) {
     Waiter *owner = owner_of(server);
     if (owner == nullptr || owner == next || !owner->needs_numbers() ||
@@ -40,8 +40,8 @@ bool Pools::ask_owner_for_numbers(ServerConnection &server, const Waiter *next) 
     return true;
 }
 
-// Sends the question in front of the next session's statement (sent_ahead.h). It cannot be asked again then, so this is
-// for one sequence only: if that has no value, there is no other to lose. A session that asks for values itself waits.
+// Sends the query for the values in front of the next session's statement (sent_ahead.h). It cannot be repeated then,
+// so this is only for one sequence: an error loses no other value. Not used if `next` asks for values itself.
 bool Pools::ask_ahead_of(const Waiter &next, ServerConnection &server, const Waiter &owner) {
     const DrawnNumbers &drawn = *owner.drawn();
     const auto *known = drawn.hidden ? nullptr : server.account().known().sequence_sources.find(drawn.from);
@@ -56,7 +56,7 @@ bool Pools::ask_ahead_of(const Waiter &next, ServerConnection &server, const Wai
     return true;
 }
 
-// Null: the session has gone, or has discarded its values.
+// Returns the session whose values were requested, or null if it has ended or has discarded its values.
 Waiter *Pools::owner_of(const NumbersAhead &question) const {
     Waiter *owner = Waiter::at(worker_, question.owner.index);
     const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
@@ -105,7 +105,7 @@ void Pools::ask_for_numbers(ServerConnection &server, const Waiter &owner, std::
     worker_.to_servers().flush();
 }
 
-// To the leased server connection, which knows none: what its session has drawn elsewhere.
+// Restores the session's saved sequence values on its leased server connection, which has none.
 void Pools::restore_numbers(ServerConnection &server, const Waiter &owner, Asked asked) {
     const bool in_transaction = server.transaction_status() != 'I';
     saving_++;
@@ -123,7 +123,7 @@ void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, con
     }
     const SequenceUser user = server.lessee()->sequence_user();
     if (!restored) {
-        there.disown(); // it may know some of them
+        there.disown(); // some of the values may have been restored
         there.note_attempt(user);
         return;
     }
@@ -147,11 +147,11 @@ void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, con
     }
 }
 
-// Whether another server connection still has them: it is being asked then.
+// Fetches the session's sequence values from another connection that still has them. Returns true if they are coming.
 bool Pools::fetch_numbers(const Waiter &waiter) {
     for (const auto &server : slots_) {
         if (server != nullptr && server->numbers_ahead() != nullptr && owner_of(*server->numbers_ahead()) == &waiter) {
-            worker_.to_servers().flush(); // the session that it was sent ahead of may be this one
+            worker_.to_servers().flush(); // the query may have been sent ahead of this session's own statement
             return true;
         }
         if (server == nullptr || !server->has_numbers_of(waiter) || server->lessee() != nullptr) {
@@ -167,7 +167,7 @@ bool Pools::fetch_numbers(const Waiter &waiter) {
     return false;
 }
 
-// Closes it, as soon as its owner has his numbers.
+// Closes an idle connection, after its sequence values have been saved for their owner.
 void Pools::retire(ServerConnection &idle) {
     if (!save_numbers(idle, nullptr)) {
         idle.close();
@@ -177,7 +177,7 @@ void Pools::retire(ServerConnection &idle) {
     std::erase(lane_of(idle).idle, &idle);
 }
 
-// One that was to make room does so in a moment.
+// Whether a connection is about to be closed, and so will free its slot in a moment.
 bool Pools::is_retiring() const {
     return saving_ > 0 && std::ranges::any_of(slots_, [](const auto &server) {
                return server != nullptr && server->stale() && server->lessee() == nullptr &&
@@ -221,7 +221,7 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
     }
     if (owner != nullptr && saved) {
         if (asked.partly && !saved->complete && owner->drawn() != nullptr && owner->drawn()->earlier) {
-            owner->forget_numbers(); // better none than former ones
+            owner->forget_numbers(); // the answer is incomplete, and no value is better than an outdated one
         }
         owner->take_numbers(saved->drawn);
     } else if (owner != nullptr) {
@@ -230,7 +230,7 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
     return true;
 }
 
-// Nobody will ask for its numbers any more, but they are still there.
+// The values remain on those connections, but no session will ask for them.
 void Pools::disown(const Waiter &waiter, const ServerConnection *own) {
     for (const auto &server : slots_) {
         if (server != nullptr && server.get() != own && server->drawn_here().owner() == waiter.identity()) {
@@ -239,8 +239,8 @@ void Pools::disown(const Waiter &waiter, const ServerConnection *own) {
     }
 }
 
-// Where every slot is taken, those who keep a connection for nothing but what currval() might be asked, and do not need
-// it just now, part from it: one for each who would wait in vain.
+// If all slots are taken, asks sessions to release connections that they keep only for currval() and do not use now.
+// One connection is released for each waiter for which none is being opened.
 void Pools::part_from_sequences(const Lane &needy) {
     if (free_slot() >= 0 || !serves(needy.node) || away_since_ms(needy.node) != 0) {
         return;
@@ -251,7 +251,7 @@ void Pools::part_from_sequences(const Lane &needy) {
     std::vector<ServerConnection *> kept;
     for (const auto &server : slots_) {
         if (server != nullptr && server->lessee() == nullptr && server->state() == ServerConnection::State::internal) {
-            return; // free in a moment
+            return; // that connection will be free in a moment
         }
         if (server != nullptr && server->lessee() != nullptr && waiter_of(*server)->keeps_only_sequences(urgent)) {
             kept.push_back(server.get());

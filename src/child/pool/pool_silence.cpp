@@ -1,8 +1,8 @@
-// pool_silence.cpp: Pools and machines from which nothing comes any more, not even from their kernels.
+// pool_silence.cpp: avoiding *silent* nodes, whose machines no longer acknowledge even TCP packets.
 //
-// Health finds a server lost when its checks have not been answered in time, which takes some seconds, since it may be
-// busy. A machine that does not confirm packets is not busy. Reads need not wait until that is certain: those under way
-// are run again elsewhere, and for a while the node gets no more than what nobody else can answer.
+// The health process needs several seconds to declare a server lost, because the server may only be busy. But a busy
+// machine still acknowledges packets. So reads need not wait for that decision: reads in progress are repeated
+// elsewhere, and for a while the node gets only statements that no other node can answer.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
@@ -13,7 +13,7 @@ namespace pgbalancer {
 
 namespace {
 
-// By then health knows better, as a rule.
+// How long a silent node is avoided. By then the health process has usually decided whether the node is down.
 constexpr int64_t kAvoidedMs = 10'000;
 
 } // namespace

@@ -1,6 +1,6 @@
-// waiter.h: whoever waits for a server connection or has one, as far as the pools know him: Session.
+// waiter.h: Waiter is a Session as the pools see it: a session that waits for a server connection or has one.
 //
-// As in lessee.h, what he is asked and told goes up by functions that are defined where Session is.
+// As in lessee.h, the functions that call into the session are defined next to Session.
 #pragma once
 
 #include "child/server/lessee.h"
@@ -18,40 +18,40 @@ class Worker;
 
 class Waiter : public Lessee {
   public:
-    // Null: there is none any more.
+    // Returns the session with this index, or null if it no longer exists.
     static Waiter *at(Worker &worker, uint32_t index);
 
     Pool *pool() const { return pool_; }
     int64_t activity_ms() const { return activity_ms_; }
     int64_t waiting_since_ms() const { return waiting_since_ms_; }
     bool waiting() const;
-    // Where it needs a server connection, index; -1: at whichever will be the first primary.
+    // The index of the node on which the session needs a connection; -1 stands for the primary until one is known.
     int wanted_node() const;
     size_t buffered_bytes() const;
 
-    // -- Its place in a queue.
+    // -- Events of a waiting session.
     void on_lease(ServerConnection &server);
-    // It waited for a node that is not the one any more: asks again, without losing its time.
+    // The session decides again what it waits for, such as after a change of nodes. It keeps its waiting time.
     void look_again();
-    // It waits no longer: its statement, or its login, fails.
+    // Ends the wait: the session's statement, or its login, fails with `error`.
     void give_up_waiting(const ClientError &error);
-    // What was held may go on.
+    // The hold has ended, so a session that has a server connection may continue.
     void on_released();
-    // No server connection can be had: `report` is the server's or our own ErrorResponse body.
+    // No server connection can be opened. `report_body` is an ErrorResponse body from the server or from pgbalancer.
     void on_lease_failed(std::string_view report_body);
 
     // -- Sequences.
-    // Some server connection may answer for it what the last value of a sequence was.
+    // Whether some server connection may still hold sequence values of this session.
     bool owns_sequences() const { return owns_sequences_; }
-    // What it wants a server connection for asks for their numbers, or something soon may.
+    // Whether the waiting statement asks for currval() or lastval(), or a later statement is likely to.
     bool asks_numbers() const;
-    // What it has drawn; null: nothing that is known of.
+    // What the session knows about its sequence values; null if it is not known to have used a sequence.
     const DrawnNumbers *drawn() const { return drawn_.get(); }
     bool needs_numbers() const;
-    // What a server connection knew that does not know it any more.
+    // Gives the session the values that were read from a server connection and then discarded there.
     void take_numbers(SequenceNumbers numbers);
     void forget_numbers() { drawn_.reset(); }
-    // Nor does anybody else.
+    // Called when the session's values on a server connection are lost before they could be read.
     void lose_numbers();
     bool keeps_only_sequences(bool urgent) const;
     void part_from_sequences();
@@ -62,7 +62,7 @@ class Waiter : public Lessee {
     ~Waiter() = default;
 
     Pool *pool_ = nullptr;
-    std::unique_ptr<DrawnNumbers> drawn_; // null: nothing is known
+    std::unique_ptr<DrawnNumbers> drawn_; // null if no use of a sequence is known
     int64_t activity_ms_;
     int64_t waiting_since_ms_ = 0;
     bool owns_sequences_ = false;
