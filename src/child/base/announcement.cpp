@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-// All workers write the same place: not more often than it matters.
+// wanted_us is updated at most this often, because all workers write to the same memory.
 constexpr int64_t kNotedUs = 10'000;
 
 } // namespace
@@ -42,7 +42,7 @@ int64_t Announcement::newest_change_us() const {
     const int64_t now_us = monotonic_now_us();
     if (now_us >= watchdog.writes_until_us.load(std::memory_order_acquire) &&
         !watchdog.majority.load(std::memory_order_relaxed)) {
-        return 0; // Config::no_quorum_reads says whether that matters
+        return 0; // without a quorum, Config::no_quorum_reads decides whether reads are allowed
     }
     const int64_t quiet_until_us = speech.quiet_until_us.load(std::memory_order_acquire);
     if (now_us >= quiet_until_us) {

@@ -1,10 +1,10 @@
 // announcement.h: whether a change may be acknowledged, where other pgbalancers must know of it first.
 //
-// With read_your_writes = global and use_watchdog, reads through any pgbalancer show what this one has acknowledged
-// before they came. For that the others must know that it writes, from before it says so (watchdog/leases/silence.h). A
-// worker announces it when a transaction first changes something, while the server works on that. What the server has
-// answered to such a session counts only if it was read while the announcement stood; else it is kept until that does
-// (unannounced.h). One worker's; nothing blocks.
+// With read_your_writes = global and use_watchdog, a read through any pgbalancer must see all changes acknowledged
+// before it. So the others must know that this one writes before it acknowledges a write (watchdog/leases/silence.h). A
+// worker announces that at a transaction's first change, while the server executes it. The server's answer is forwarded
+// only if it was read while the announcement was valid; otherwise it is kept until then (unannounced.h). One per
+// worker; nothing blocks.
 #pragma once
 
 #include <cstdint>
@@ -15,16 +15,16 @@ class SharedState;
 
 class Announcement {
   public:
-    // `watchdog`: the bell of who makes it.
+    // `watchdog` is the bell that wakes the watchdog process, which sends the announcement.
     Announcement(SharedState &shared, int watchdog) : shared_(shared), watchdog_(watchdog) {}
 
-    // A session has changed something, and its client will be told.
+    // Requests the announcement. Called when a session makes a change that will be acknowledged to its client.
     void make();
-    // Whether it may be told now.
+    // Whether the announcement is valid, so that changes may be acknowledged now. If not, requests it again.
     [[nodiscard]] bool stands();
 
-    // The newest change that the session of a read must see: of any instance. Monotonic; kForEver: any moment may be
-    // one.
+    // Returns the monotonic time of the newest change, through any instance, that a read must see. Returns kForEver if
+    // another instance may be writing at any moment.
     int64_t newest_change_us() const;
 
   private:

@@ -14,8 +14,8 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// Whatever the role, its database or the server have as defaults. Names are the query's own to qualify; what a client
-// calls itself is compared byte by byte.
+// These settings override the defaults of the role, the database and the server. The query must qualify its names with
+// schemas, and the client's user name is compared byte by byte.
 constexpr const char *kFixedSettings = "-c search_path=pg_catalog,pg_temp -c client_encoding=SQL_ASCII "
                                        "-c statement_timeout=3s -c default_transaction_isolation=read\\ committed";
 constexpr std::chrono::milliseconds kTimeForOne = 2s;
@@ -75,7 +75,7 @@ const FetchedSecret *AuthQuery::ask(const std::string &database, const std::stri
     return nullptr;
 }
 
-// -- Whom to ask.
+// -- Choosing a node.
 
 void AuthQuery::go_on() {
     const NodeConnection::Stage stage = connection_.stage();
@@ -116,7 +116,7 @@ void AuthQuery::open(int node, bool others) {
                       .tls = tls_to(backend),
                       .password_socket = login_for(LoginPurpose::passwords, worker_.config(), backend).password_socket,
                       .password_patience = {kTimeForOne / 2}};
-    if (!snapshot.address.view().empty()) { // else the host is an address itself
+    if (!snapshot.address.view().empty()) { // otherwise the host is already an address
         target.lookup = NodeTarget::Lookup::done;
         target.addresses = snapshot.address.view();
     }
@@ -143,12 +143,12 @@ void AuthQuery::close_to_others(Questions::iterator question) {
 }
 
 void AuthQuery::send() {
-    close_to_others(questions_.begin()); // who comes from now on may know of a change that the answer does not
+    close_to_others(questions_.begin()); // a later login may follow a password change that this answer misses
     const char *values[] = {questions_.front().user.c_str()};
     connection_.ask(way_.query.c_str(), values);
 }
 
-// -- What comes of it.
+// -- Answers and failures.
 
 void AuthQuery::on_connection_answer(const PGresult &answer) {
     const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
@@ -170,7 +170,8 @@ void AuthQuery::on_connection_answer(const PGresult &answer) {
 
 void AuthQuery::on_connection_failed(const NodeConnection::Failure &failure) {
     limit_.disarm();
-    const bool says_nothing = failure.during == NodeConnection::Stage::idle || has_answered_; // a new one will tell
+    // The end of an idle or previously working connection is not an error. A new connection shows the cause.
+    const bool says_nothing = failure.during == NodeConnection::Stage::idle || has_answered_;
     if (says_nothing) {
         soon();
         return;
@@ -199,7 +200,7 @@ void AuthQuery::attempt_failed(const std::string &why, std::string_view sqlstate
     soon();
 }
 
-// No node has answered.
+// Called when no node has answered. Tries again if the failures may be temporary, and otherwise refuses the logins.
 void AuthQuery::end_round(bool any_node) {
     const int64_t now_ms = worker_.now_ms();
     const bool again = std::exchange(may_pass_, false) || !any_node;
@@ -231,7 +232,7 @@ void AuthQuery::answer_those(const std::function<bool(const Question &)> &meant,
     tell(answered, answer);
 }
 
-// Who is told may ask something new.
+// Gives the answer to the waiting sessions. A session may call ask() again from its callback.
 void AuthQuery::tell(const Questions &answered, const FetchedSecret &answer) {
     for (const Question &question : answered) {
         for (const auto &[session, identity] : question.askers) {

@@ -1,8 +1,8 @@
 // auth_query.h: asking the servers for the passwords of users without an entry in pool_passwd.
 //
-// One per worker, with one connection at most. That is auth_user's own: nothing that a client has sent gets there but
-// its user's name, and its database's if auth_database is empty. Questions are asked one after the other; whoever logs
-// in as the same user before his has been sent shares it. Any node that is up will do, the primary first. Never blocks.
+// One per worker, with at most one connection, which belongs to auth_user. Nothing from a client reaches it except the
+// user name, and the database name if auth_database is empty. Queries run one at a time, and logins of the same user
+// share a query that is not sent yet. Any node that is up can answer; the primary is tried first. Never blocks.
 #pragma once
 
 #include "child/auth/fetched_secrets.h"
@@ -28,12 +28,12 @@ class AuthQuery final : NodeConnection::Owner {
     explicit AuthQuery(Worker &worker);
 
     bool is_on() const { return !way_.user.empty(); }
-    // Null: Worker::on_fetched() will tell that session, from another callback. Else valid until the next call.
+    // Returns the answer, valid until the next call, or null. After null, a later callback calls Worker::on_fetched().
     const FetchedSecret *ask(const std::string &database, const std::string &user, uint32_t session, uint64_t identity);
-    // The configuration may be another one.
+    // Called after a reload, which may have changed the auth_* parameters.
     void take_configuration();
 
-    // What is known of somebody who has logged in.
+    // Returns the remembered secret of a user that has logged in before, or null.
     const Secret *find(std::string_view database, std::string_view user) const {
         return secrets_.find(scope(database), user);
     }
@@ -43,13 +43,13 @@ class AuthQuery final : NodeConnection::Owner {
 
   private:
     struct Question {
-        std::string database; // its client's
+        std::string database; // the database that the client asked for
         std::string user;
         int64_t since_ms;
         std::vector<std::pair<uint32_t, uint64_t>> askers;
     };
     using Questions = std::list<Question>;
-    // What the configuration says.
+    // The values of auth_user, auth_password, auth_database and auth_query.
     struct Way {
         std::string user;
         std::string password;
@@ -59,7 +59,7 @@ class AuthQuery final : NodeConnection::Owner {
     };
 
     static Way way(const Config &config);
-    // For which databases an answer holds; empty: for all.
+    // Returns the database for which an answer is valid, or an empty string if it is valid for all databases.
     std::string_view scope(std::string_view database) const { return way_.database.empty() ? database : ""; }
     const std::string &where(const Question &question) const {
         return way_.database.empty() ? question.database : way_.database;
@@ -86,21 +86,21 @@ class AuthQuery final : NodeConnection::Owner {
     EventLoop &loop_;
     Way way_;
     FetchedSecrets secrets_;
-    Questions questions_;                                           // the first is the one that is asked
+    Questions questions_;                                           // the first question is the one being asked
     std::unordered_map<std::string, Questions::iterator> not_sent_; // by key()
     NodeConnection connection_;
-    NodeTarget target_; // of the connection
+    NodeTarget target_; // where connection_ goes
     int node_ = -1;
-    bool has_answered_ = false;  // the connection
-    std::vector<int> tried_;     // nodes, in vain
-    std::string why_;            // the last of them did not answer
-    bool may_pass_ = false;      // what was the matter with some of them
-    FetchedSecret refusal_;      // for who asks right after it
-    std::string refusing_where_; // the database
+    bool has_answered_ = false;  // connection_ has answered at least one query
+    std::vector<int> tried_;     // the nodes that have failed in this round
+    std::string why_;            // why the last of those nodes failed
+    bool may_pass_ = false;      // at least one of those failures may be temporary
+    FetchedSecret refusal_;      // the answer for logins until refused_until_ms_
+    std::string refusing_where_; // the database to which refusal_ applies
     int64_t refused_until_ms_ = 0;
-    std::unordered_map<int, int64_t> doubtful_until_ms_; // nodes
+    std::unordered_map<int, int64_t> doubtful_until_ms_; // by node: until when it is avoided after a failure
     TimerEvent next_;
-    TimerEvent limit_; // of the connection in its present stage
+    TimerEvent limit_; // the time limit for the connection's current stage
 };
 
 } // namespace pgbalancer

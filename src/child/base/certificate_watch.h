@@ -1,6 +1,6 @@
 // certificate_watch.h: when to warn that the certificate which clients are shown is about to expire.
 //
-// Two weeks ahead, or a fifth of its life if that is less, and every day from then on. Pure.
+// The first warning comes two weeks before, or a fifth of the lifetime if that is less. It repeats daily. Pure.
 #pragma once
 
 #include <algorithm>
@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 class CertificateWatch {
   public:
-    // All in seconds since the Unix epoch. To be asked now and then.
+    // Whether a warning is due now. All times are seconds since the Unix epoch. Call this periodically.
     bool must_warn(int64_t begins_s, int64_t expires_s, int64_t now_s) {
         const int64_t ahead_s = std::min(kAheadS, (expires_s - begins_s) / 5);
         if (now_s < expires_s - ahead_s || (expires_s == about_s_ && now_s - warned_s_ < kDayS)) {

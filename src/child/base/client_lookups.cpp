@@ -33,7 +33,7 @@ void ClientLookups::await_members(uint32_t session, uint64_t identity) {
 }
 
 void ClientLookups::on_host_name(const PeerAddress &address, const std::string &name) {
-    const std::string copy = name; // who is told may ask for another
+    const std::string copy = name; // a notified session may start another lookup, which invalidates `name`
     tell([&](const WaitingLogin &login) { return login.address == address; }, &copy);
 }
 
@@ -47,7 +47,7 @@ void ClientLookups::on_period() {
     }
 }
 
-// Who is told may wait for something else at once.
+// Notifies the logins that `meant` selects. They are removed first, because a session may start a new wait at once.
 template <class Meant> void ClientLookups::tell(Meant meant, const std::string *host_name) {
     const auto told =
         std::stable_partition(waiting_.begin(), waiting_.end(), [&](const WaitingLogin &l) { return !meant(l); });

@@ -1,7 +1,7 @@
-// client_lookups.h: logins that wait for what a rule of pool_hba asks of the world: what the client's host is called,
-// or who is a member of which role.
+// client_lookups.h: logins that wait for information which a pool_hba rule needs: the client's host name, or the
+// members of roles.
 //
-// One per worker. The members come from the health process, which has asked the primary before most clients come.
+// One per worker. The health process reads the role members from the primary, usually before clients connect.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,16 +20,16 @@ class ClientLookups final : HostNames::Asker {
   public:
     explicit ClientLookups(Worker &worker);
 
-    // Null: Worker::on_looked_up() will tell that session, from another callback. Else valid until the next call.
+    // Returns the name, valid until the next call, or null. After null, a later callback calls Worker::on_looked_up().
     const std::string *host_name(const PeerAddress &address, uint32_t session, uint64_t identity);
-    // Likewise, when they are known or have not come for a while.
+    // Calls Worker::on_looked_up() later, when the role members are known or the wait has timed out.
     void await_members(uint32_t session, uint64_t identity);
 
   private:
     struct WaitingLogin {
         uint32_t session;
         uint64_t identity;
-        std::optional<PeerAddress> address; // whose name it waits for; nothing: for members
+        std::optional<PeerAddress> address; // the address being looked up; empty if the login waits for role members
         int64_t since_ms;
     };
 

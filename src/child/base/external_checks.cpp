@@ -18,14 +18,14 @@ namespace {
 constexpr size_t kLongestPacket = 8192;
 constexpr std::chrono::milliseconds kPause{20};
 
-// Shorter than the client's own time, so that the log says why it is refused.
+// The time limit of a check. It is shorter than authentication_timeout, so that the log can say why the login failed.
 std::chrono::milliseconds patience(const Config &config) {
     constexpr std::chrono::milliseconds kMost{60'000};
     const auto own = config.authentication_timeout;
     return own.count() == 0 ? kMost : std::min(kMost, own * 8 / 10);
 }
 
-// What may hang together.
+// Names the service that a rule uses. If the service hangs, all checks of this kind hang together.
 std::string kind_of(const ExternalRule &rule) {
     if (const auto *pam = std::get_if<PamRule>(&rule)) {
         return "PAM service \"" + pam->service + "\"";
@@ -40,11 +40,11 @@ std::string kind_of(const ExternalRule &rule) {
 ExternalChecks::Check::Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity)
     : owner_(owner), kind_(kind_of(question.rule)), session_(session), identity_(identity),
       question_(write_question(question)) {
-    // A process that gives up by itself can say whom it has asked.
+    // Wait a little longer than the checking process, whose own timeout error names the server that it asked.
     limit_.arm<&Check::on_time_over>(owner.worker_.loop(), question.patience * 9 / 8, this);
 }
 
-// The authenticator gets the other end of a new socket, in which the question lies already: it goes nowhere else.
+// Writes the question into a new socket pair, whose other end only the authenticator gets.
 bool ExternalChecks::Check::begin() {
     int ends[2];
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) != 0) {
@@ -121,7 +121,7 @@ void ExternalChecks::begin_next() {
         if (check.under_way() || same >= kMostAtOnce) {
             continue;
         }
-        if (!check.begin()) { // the authenticator has enough to do
+        if (!check.begin()) { // the authenticator may be busy, so try again shortly
             again_.arm<&ExternalChecks::begin_next>(worker_.loop(), kPause, this);
             return;
         }

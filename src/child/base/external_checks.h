@@ -1,8 +1,8 @@
-// external_checks.h: logins that wait for somebody else to say whether a password is right, such as a directory.
+// external_checks.h: logins that wait for an external service (LDAP or PAM) to check their password.
 //
-// One per worker. The authenticator (main/authenticator.h) has each question asked by a process of its own. Of those
-// that go to the same servers so many are under way at once, and the others wait here for their turn: servers that hang
-// hold up nobody but who needs them.
+// One per worker. The authenticator (main/authenticator.h) runs each check in a separate process. Only a limited number
+// of checks run at once for the same servers, and the rest wait here. So servers that hang delay only the logins that
+// need them.
 #pragma once
 
 #include "common/event_loop.h"
@@ -21,25 +21,25 @@ class Worker;
 
 class ExternalChecks {
   public:
-    static constexpr size_t kMostAtOnce = 16;   // of one kind, see below
-    static constexpr size_t kMostWaiting = 256; // besides
+    static constexpr size_t kMostAtOnce = 16;   // running checks of one Check::kind()
+    static constexpr size_t kMostWaiting = 256; // waiting checks of one kind, in addition to the running ones
 
     ExternalChecks(Worker &worker, int authenticator) : worker_(worker), authenticator_(authenticator) {}
 
-    // Worker::on_checked() will tell that session, from another callback, some time before authentication_timeout.
-    // False: too many wait for the same servers.
+    // Queues a check. A later callback calls Worker::on_checked() for the session, before authentication_timeout.
+    // Returns false if too many checks already wait for the same servers.
     [[nodiscard]] bool ask(LoginQuestion question, uint32_t session, uint64_t identity);
-    // It waits no longer. Whoever asks for it stops.
+    // Cancels the session's check. A process that is running the check stops.
     void forget(uint32_t session, uint64_t identity);
 
   private:
     class Check {
       public:
         Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity);
-        // False: not now.
+        // Passes the check to the authenticator. Returns false if that is not possible now.
         bool begin();
         bool under_way() const { return static_cast<bool>(socket_); }
-        // What is asked; checks of one kind wait for each other.
+        // Names the LDAP servers or the PAM service. Checks of one kind share the limits.
         const std::string &kind() const { return kind_; }
         bool is_for(uint32_t session, uint64_t identity) const { return session_ == session && identity_ == identity; }
 
@@ -51,7 +51,7 @@ class ExternalChecks {
         std::string kind_;
         uint32_t session_;
         uint64_t identity_;
-        SecretText question_; // until it has been asked
+        SecretText question_; // cleared when the question has been sent
         UniqueFd socket_;
         IoEvent event_;
         TimerEvent limit_;
@@ -61,9 +61,9 @@ class ExternalChecks {
     void begin_next();
 
     Worker &worker_;
-    UniqueFd authenticator_;  // takes questions, each a socket with a packet in it
-    std::list<Check> checks_; // in the order in which they came
-    std::list<Check> ended_;  // in its own callback
+    UniqueFd authenticator_;  // each check is passed here as a socket that holds the question
+    std::list<Check> checks_; // in arrival order
+    std::list<Check> ended_;  // keeps the last finished check alive, because it ends inside its own callback
     TimerEvent again_;
 };
 

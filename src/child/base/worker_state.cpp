@@ -80,7 +80,7 @@ void Worker::watch_certificate() {
 const RoleMembers *Worker::members() {
     const RoleMembersShm &published = shared().role_members();
     const uint64_t version = published.version();
-    const bool is_written = (version & 1) != 0; // just now: what was known is good for a moment more
+    const bool is_written = (version & 1) != 0; // an update is in progress, so keep using the old copy
     if (version != members_version_ && !is_written && !published.read(members_, members_version_)) {
         members_version_ = 0;
     }
@@ -106,7 +106,7 @@ uint64_t Worker::lsn_to_show(const LogTicket &ticket) const {
     return pgbalancer::lsn_to_show(ticket, topology_.timeline(), history);
 }
 
-// What is no ticket of this cluster's asks for all there is.
+// Returns the WAL position of the hint's ticket. An invalid or foreign ticket gives kNoLsn, which no standby reaches.
 uint64_t Worker::hinted_lsn(std::string_view text) const {
     const auto ticket = read_ticket(hinted_ticket(text), context_.shared->system_identifier());
     return ticket ? lsn_to_show(*ticket) : kNoLsn;

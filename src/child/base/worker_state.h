@@ -1,8 +1,8 @@
 // worker_state.h: what the parts of one worker share: the loop, the clocks, the configuration, views of shared memory,
-// the tables, who may log in, the nodes.
+// the interning tables, the login rules and the nodes.
 //
-// One object per worker process, made after the fork, handed to every part by reference. Higher floors add to it what
-// they know themselves, each in a class derived from the one below: ServingWorker for sessions, WorkerProcess.
+// One object per worker process, created after the fork and passed to every part by reference. Higher layers add their
+// own state in derived classes: first ServingWorker for the sessions, then WorkerProcess.
 #pragma once
 
 #include "child/auth/auth_hba.h"
@@ -45,23 +45,23 @@ class Worker {
     WorkerCountersShm &counters() { return counters_; }
     int index() const { return context_.index; }
     EventLoop &loop() { return loop_; }
-    // Milliseconds of the monotonic clock, read once per turn, exact to a tick of the kernel's (1 to 10 ms).
+    // Monotonic milliseconds, read between two turns of the loop. Accurate to one kernel tick (1 to 10 ms).
     int64_t now_ms() const { return now_ms_; }
-    // The same, but read in this turn, once, when somebody asks: how long something took.
+    // Like now_ms(), but read at the first call within the current turn. Use it to measure durations.
     int64_t turn_ms() {
         if (turn_ms_ == 0) {
             turn_ms_ = std::chrono::duration_cast<std::chrono::milliseconds>(coarse_monotonic_now()).count();
         }
         return turn_ms_;
     }
-    // Wall clock, microseconds, as of the same moment.
+    // Wall-clock microseconds, read together with now_ms().
     int64_t now_us() const { return now_us_; }
 
     Outgoing &to_clients() { return to_clients_; }
     Outgoing &to_servers() { return to_servers_; }
     TurnSends &turn_sends() { return turn_sends_; }
     TurnReceives &turn_receives() { return turn_receives_; }
-    // Where recv() puts bytes; valid within one callback.
+    // Scratch buffers for recv(). Their contents are valid only within one callback.
     static constexpr size_t kScratchBytes = 65536;
     char *client_scratch() { return client_scratch_.get(); }
     char *server_scratch() { return server_scratch_.get(); }
@@ -83,58 +83,58 @@ class Worker {
     // How connections to a node are encrypted.
     const TlsConnectors &connectors() const { return connectors_; }
     AuthQuery &auth_query() { return auth_query_; }
-    // What a server has said of the user that this session logs in as, if it still is there.
+    // Delivers the answer of auth_query to a session that is logging in, if the session still exists.
     virtual void on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) = 0;
     ClientLookups &lookups() { return lookups_; }
-    // What this session waits for to log in is known, or will not be; see Login::go_on().
+    // Tells a session that the lookup for its login has finished or failed; see Login::go_on().
     virtual void on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) = 0;
     ExternalChecks &checks() { return checks_; }
-    // Whether the password is right that this session has logged in with.
+    // Tells a session the result of the LDAP or PAM check of its password.
     virtual void on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) = 0;
     // A cancel request has had its effect, or will have none. The sender may be a session of any worker.
     virtual void on_cancel_done(const CancelSender &sender) = 0;
-    // Of roles; null: not known. Valid within one callback.
+    // Returns the members of roles, or null if they are not known. The pointer is valid within one callback.
     const RoleMembers *members();
-    // For pgbalancer's own logins as that user; null: none is known.
+    // Returns the secret with which pgbalancer logs in to servers as this user, or null if none is known.
     const Secret *secret_of(std::string_view database, std::string_view user) const {
         const Secret *listed = passwords_.find(user);
         const Secret *proven = listed != nullptr ? listed : proven_.find(database, user);
         return proven != nullptr ? proven : auth_query_.find(database, user);
     }
-    // Passwords that somebody else has found to be right, for the servers to do so, too.
+    // Clear-text passwords that were verified elsewhere, such as by LDAP or PAM. They are kept for logins to servers.
     FetchedSecrets &proven() { return proven_; }
-    const TlsAcceptorRef &tls() const { return tls_; } // null: there is none towards clients
+    const TlsAcceptorRef &tls() const { return tls_; } // null if TLS for clients is off
     ProxiedClients &proxied() { return proxied_; }
 
     WriteLease &write_lease() { return write_lease_; }
-    virtual void on_write_lease() = 0; // it is over, or there is one again
+    virtual void on_write_lease() = 0; // called when the right to write ends or returns
     Announcement &announcement() { return announcement_; }
-    // Others must know of changes before these are acknowledged; see announcement.h.
+    // Whether other pgbalancers must know of a change before it is acknowledged; see announcement.h.
     bool announces() const { return write_lease_.watched() && routing_.how().global; }
-    // What a read must see of what was acknowledged to anybody, with read_your_writes = global; else 0.
+    // With read_your_writes = global, the time of the newest acknowledged change, which a read must see. Otherwise 0.
     int64_t global_mark_us() const {
         return !routing_.how().global   ? 0
                : write_lease_.watched() ? announcement_.newest_change_us()
                                         : context_.shared->last_write_us();
     }
-    // When data may last have been changed; of what others do that is known with read_your_writes = global only.
+    // When data may last have changed. Other pgbalancers' changes are known only with read_your_writes = global.
     int64_t last_change_us() const {
         return !write_lease_.watched() ? context_.shared->last_change_us()
                : routing_.how().global ? std::max(context_.shared->last_change_us(), announcement_.newest_change_us())
                                        : kForEver;
     }
 
-    // -- Routing. The nodes as they were taken up last: see ServingWorker::catch_up().
+    // -- Routing. topology() shows the nodes as of the last ServingWorker::catch_up().
     Topology &topology() { return topology_; }
     const RoutingRules &routing() const { return routing_; }
-    // There may be a standby some time: sessions remember when they changed something.
+    // Whether sessions record when they change data. They do if there is more than one node, or on request (below).
     bool notes_changes() const { return topology_.size() > most_unnoted_; }
-    // Somebody wants to know of them.
+    // Turns notes_changes() on even for a single node, because a client wants the tickets of its commits.
     void note_changes_from_now() { most_unnoted_ = 0; }
     RouteDice &dice() { return dice_; }
-    // How far a standby must have replayed for it; see RouteSession.
+    // Returns the WAL position that a standby must have replayed to satisfy the ticket; see RouteSession.
     uint64_t lsn_to_show(const LogTicket &ticket) const;
-    // RoutingRules::need_of() with what a standby must show for the statement: its tables, and a ticket in its hint.
+    // RoutingRules::need_of(), plus what a standby must have replayed: changes of the tables read, and a hinted ticket.
     RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
                         const ParameterSet &settings) const {
         RoutingNeed need = routing_.need_of(statement, facts, text, &settings);
@@ -157,10 +157,10 @@ class Worker {
     const WorkerContext &context() const { return context_; }
     ControlChannel &control() { return control_; } // to the supervisor
     void read_clocks();
-    // False if a file has an error; what was loaded before stays in force then.
+    // Loads passwords, rules and certificates. Returns false if a file has an error; its old contents stay in force.
     [[nodiscard]] bool load_credentials();
     void take_configuration(const Config &config);
-    void watch_certificate(); // now and then, by one worker
+    void watch_certificate(); // warns if the certificate expires soon; one worker calls this periodically
 
   private:
     void load_certificate(FileProblems &problems);
@@ -172,7 +172,7 @@ class Worker {
     EventLoop loop_;
     ControlChannel control_;
     int64_t now_ms_ = 0;
-    int64_t turn_ms_ = 0; // 0: not asked for yet
+    int64_t turn_ms_ = 0; // 0 until turn_ms() is called in this turn
     int64_t now_us_ = 0;
     std::unique_ptr<char[]> client_scratch_;
     std::unique_ptr<char[]> server_scratch_;
@@ -195,12 +195,12 @@ class Worker {
     ExternalChecks checks_;
     FetchedSecrets proven_;
     RoleMembers members_;
-    uint64_t members_version_ = 0; // 0: not known
+    uint64_t members_version_ = 0; // 0 if the members are not known
     WriteLease write_lease_;
     Announcement announcement_;
     Topology topology_;
-    int most_unnoted_ = 1;    // nodes
-    uint32_t rules_made_ = 1; // RoutingRules so far
+    int most_unnoted_ = 1;    // with at most this many nodes, sessions do not record their changes
+    uint32_t rules_made_ = 1; // counts the RoutingRules objects created so far
     RoutingRules routing_;
     RedirectPreferences preferences_;
     RouteDice dice_;

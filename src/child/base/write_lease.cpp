@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The others may be started a little later: no reason to warn anybody.
+// For this long after startup, a missing quorum is not logged, because the other pgbalancers may start a little later.
 constexpr int64_t kOrdinaryStartUs = 10'000'000;
 
 } // namespace
@@ -29,7 +29,7 @@ void WriteLease::look() {
     if (right != WriteRight::lost && facts.until_us != kForEver) {
         const int64_t until_us = right == WriteRight::held ? facts.until_us : awaits_write_right_until(facts);
         if (until_us < end_us_ || !end_.pending()) {
-            // By then it ends later, as a rule.
+            // Check again at the deadline. Usually the lease has been extended by then.
             end_us_ = until_us;
             const auto left =
                 std::chrono::ceil<std::chrono::milliseconds>(std::chrono::microseconds(until_us - now_us));

@@ -1,12 +1,11 @@
 // write_lease.h: until when a worker may use the primary.
 //
-// With use_watchdog, other pgbalancers may have made another node the primary as soon as the time in
-// WatchdogShm::writes_until_us has passed. A worker sees that by its own clock, for the watchdog process and the
-// supervisor may be the ones that are stopped. It looks after each message of a client, before anything is sent on, and
-// after each answer of a server, before that is passed on: what a server said earlier it had done earlier. When the
-// time is over, everything on the primary stands still for a moment (write_right_policy.h); if it does not come back,
-// all that is under way there is given up, and who wants more of it is refused at once (pool_hold.cpp). One worker's;
-// nothing blocks.
+// With use_watchdog, other pgbalancers may promote another node as soon as WatchdogShm::writes_until_us has passed. A
+// worker checks that with its own clock, because the watchdog process and the supervisor may be suspended. It checks
+// after it reads a client's message or a server's answer, and before it forwards that. So a forwarded answer describes
+// work that was done within the lease. When the lease ends, all traffic with the primary pauses briefly
+// (write_right_policy.h). If the lease is not renewed, work in progress there is given up, and new requests are refused
+// at once (pool_hold.cpp). One per worker; nothing blocks.
 #pragma once
 
 #include "child/protocol/wire.h"
@@ -22,10 +21,10 @@ class Worker;
 class WriteLease {
   public:
     explicit WriteLease(Worker &worker);
-    // Whether there are others at all; as long as the process lives.
+    // Whether use_watchdog is on. This does not change while the process runs.
     bool watched() const { return watched_; }
     WriteRight right() const { return right_; }
-    // Reads the clock. Where that changes anything, it has been done when this returns.
+    // Reads the clock and updates right(). If right() changes, the worker has reacted by the time this returns.
     void look();
     // The error for a session that needs the primary while the lease is over.
     ClientError why_over() const;
@@ -37,8 +36,8 @@ class WriteLease {
     const bool watched_;
     const int64_t began_us_;
     WriteRight right_ = WriteRight::held;
-    bool told_ = false; // the log, that it is lost
-    TimerEvent end_;    // for a worker that sleeps
+    bool told_ = false; // the loss of the right has been logged
+    TimerEvent end_;    // calls look() at the deadline, in case the worker is idle then
     int64_t end_us_ = 0;
 };
 
