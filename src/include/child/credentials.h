@@ -1,5 +1,5 @@
-// credentials.h: are the files that say who may log in as they must be? For `pgbalancer -f FILE check`, which runs
-// before any worker exists. Reads pool_passwd, pool_hba_file, certificate and key from the disk as a worker does.
+// credentials.h: validates the files that control logins. For `pgbalancer -f FILE check`, which runs before any worker
+// exists. Reads pool_passwd, pool_hba_file, the certificate and its key from disk, as a worker does.
 #pragma once
 
 #include "config/config.h"
@@ -9,15 +9,15 @@
 
 namespace pgbalancer {
 
-// "path:line: what is wrong"; a worker starts only without errors.
+// Each message has the form "path:line: what is wrong". A worker starts only if there are no errors.
 struct CredentialProblems {
     std::vector<std::string> errors;
     std::vector<std::string> warnings;
-    std::string expired = {}; // the certificate for clients: does not take the place of one that is still valid
+    std::string expired = {}; // a message if the certificate for clients has expired; it never replaces a valid one
 };
 CredentialProblems check_credentials(const Config &config);
 
-// Whether a rule of pool_hba has others check the password (method ldap).
+// Whether a pool_hba rule has an external service check the password (method ldap or pam).
 bool has_rules_for_others(const Config &config);
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
-// hba_verdict.h: which line of pool_hba decides about a client that is only thought of. For `pgbalancer hba-test`;
-// reads the files as a worker does.
+// hba_verdict.h: which line of pool_hba would match a hypothetical client. For `pgbalancer hba-test`; reads the files
+// as a worker does.
 #pragma once
 
 #include "common/auth_address.h"
@@ -15,18 +15,18 @@ struct ImaginedClient {
     std::string database;
     PeerAddress address;
     bool tls = false;
-    bool replication = false; // physical
+    bool replication = false; // a physical replication connection
 };
 
 struct HbaVerdict {
-    std::string place;  // "file:line"; empty: there is no line for it
-    std::string text;   // as the line is written
-    std::string method; // the line's
+    std::string place;  // "file:line" of the matching line; empty if no line matches
+    std::string text;   // the line as it is written in the file
+    std::string method; // the line's authentication method
     bool refused = true;
 };
 
-// Blocks: on the disk, and where a line asks for it, on name servers and on a server that is asked who is a member of
-// which role. The error names what is wrong, a line for each thing.
+// Finds the line that matches the client. Blocks on the disk and, if a line needs them, on DNS and on a server query
+// for role members. An error has one line for each problem.
 Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &client);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// kernel_tls_support.h: can clients be encrypted by the kernel here (ssl_ktls)? For who starts, and `check`.
+// kernel_tls_support.h: whether the kernel can encrypt client connections (ssl_ktls). Used at startup and by `check`.
 #pragma once
 
 #include "config/config.h"
@@ -7,7 +7,7 @@
 
 namespace pgbalancer {
 
-// Why not, although the configuration asks for it. Empty: nothing stands in its way, or it does not ask.
+// Returns why kernel TLS cannot be used, or "" if it can, or if the configuration does not ask for it.
 std::string kernel_tls_obstacle(const Config &config);
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
-// password_entry.h: a line of pool_passwd, made from a password, and put into the text of that file. Pure, but for
-// chance; a key derivation takes a millisecond.
+// password_entry.h: makes a pool_passwd line from a password, and puts it into the text of that file. Pure, except for
+// the random salt. A key derivation takes a millisecond.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -12,10 +12,11 @@ namespace pgbalancer {
 
 enum class PasswordNotation : uint8_t { scram_sha_256, md5, plain };
 
-// As with ALTER ROLE … PASSWORD, a hash stays what it is, unless clear text is wanted.
+// Encodes a password. As with ALTER ROLE … PASSWORD, a hash is kept as it is, unless the notation is `plain`.
 Result<Secret> make_secret(PasswordNotation notation, std::string_view user, std::string_view password);
 
-// Every other line is as it was, byte for byte. Fails for a name that the file cannot hold, or that has two lines.
+// Returns the file's `text` with the user's line added or replaced; all other lines stay the same, byte for byte. Fails
+// if the file cannot hold the user's name, or has two lines for that user.
 Result<SecretText> with_password_entry(std::string_view text, std::string_view user, const Secret &secret);
 
 } // namespace pgbalancer

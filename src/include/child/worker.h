@@ -1,8 +1,8 @@
 // worker.h: the worker process: client sessions over pooled server connections, one event loop.
 //
-// Forked by the supervisor, which hands over everything in a WorkerContext. Reads top to bottom in
-// worker.cpp. Returns the process's exit code: 0 after an ordered shutdown, 1 when the supervisor is gone or
-// something broke (it will be replaced), 2 when a replacement would fail the same way.
+// The supervisor forks the worker and passes everything in a WorkerContext. Start reading in worker.cpp. run_worker()
+// returns the process's exit code: 0 after a requested shutdown, 1 if the supervisor is gone or the worker failed (it
+// will be replaced), 2 if a replacement would fail the same way.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -19,19 +19,19 @@ struct WorkerContext {
     Config config;
     SharedState *shared;        // the segment, mapped before the fork; outlives the worker
     int index;                  // 0..num_init_children-1: this worker's slots in shared memory
-    uint32_t generation;        // grows with every replacement
+    uint32_t generation;        // increases each time the worker with this index is replaced
     std::vector<int> listeners; // bound, listening, non-blocking; shared by all workers
     UniqueFd control;           // socketpair to the supervisor
-    // Random, the same in all workers of one service: makes what an unknown user is shown repeatable.
+    // A random key that all workers share, so that an unknown user gets the same fake login data from each of them.
     std::array<unsigned char, 32> login_key;
-    // Control channels through which workers hand clients over to each other (ControlType::session): where to receive,
-    // and where to send to each worker. -1 and none: there is only one worker.
+    // Control channels through which workers hand clients over to each other (ControlType::session). A worker receives
+    // on `inbox`, and has one outbox for each worker. With only one worker, they are -1 and empty.
     int inbox = -1;
     std::vector<int> outboxes = {};
-    // With use_watchdog: rings when the watchdog process has news for workers; and its own one. See common/bell.h.
+    // With use_watchdog: the watchdog process wakes workers by `bell`; they wake it by `watchdog_bell` (common/bell.h).
     int bell = -1;
     int watchdog_bell = -1;
-    // To the authenticator (common/passed_descriptor.h); -1: there is none.
+    // The socket to the authenticator (common/passed_descriptor.h); -1 if there is no authenticator.
     int questions = -1;
 };
 
