@@ -1,4 +1,4 @@
-// admission.cpp: ServingWorker at the door: who may come in to log in, and who has to go for it.
+// admission.cpp: the limits on clients that are logging in ("at the door"), and ending slow logins to make room.
 #include "child/auth/door.h"
 #include "child/protocol/wire.h"
 #include "child/session/serving_worker.h"
@@ -10,14 +10,14 @@ namespace pgbalancer {
 
 namespace {
 
-// Who needs no longer than that to log in is never sent away.
+// A client that logs in within this time is never disconnected to make room.
 constexpr int64_t kPatienceMs = 1000;
-// Where there are too many, some of them will do.
+// relieve_door() examines at most this many session slots. If too many clients are logging in, a sample finds one.
 constexpr size_t kLooks = 64;
 
-// What the client wants has not been read, but this answers anything, a request for encryption too.
+// Refuses a client without parsing its first packet. An error is a valid answer to any, even to a request for TLS.
 void refuse_unheard(const UniqueFd &fd, const ClientError &error) {
-    char unread[1024]; // would turn the close into a reset, which can overtake the message
+    char unread[1024]; // unread bytes would turn the close into a TCP reset, which can overtake the error
     (void)recv(fd.get(), unread, sizeof unread, MSG_DONTWAIT);
     std::string out;
     append_error(out, "FATAL", error);
@@ -39,7 +39,7 @@ ClientError too_many_clients() {
 
 void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
     bump(counters().connections);
-    const bool proxied = this->proxied().trusts(address); // whose limits count is not known yet
+    const bool proxied = this->proxied().trusts(address); // behind a proxy, the client's address is not known yet
     std::optional<ClientError> full = proxied ? std::nullopt : too_many_from(address);
     if (!full && !has_room_at_door()) {
         full = too_many_logins();

@@ -1,5 +1,5 @@
-// cancel_routing.cpp: ServingWorker taking a cancel request to the worker that has its session, and telling the sender
-// when the request has had its effect.
+// cancel_routing.cpp: passing a cancel request to the worker that has the target session, and notifying the sender when
+// the request has taken effect.
 #include "child/session/serving_worker.h"
 #include "common/log.h"
 
@@ -10,18 +10,18 @@ namespace pgbalancer {
 
 namespace {
 
-// In a tick.
+// The most cancel requests that a worker sends to peer pgbalancers in one tick.
 constexpr int kMostDistantCancels = 50;
-// Other pgbalancers do not answer. This is enough for a request to reach their servers in a local network.
+// How long the sender waits for peer pgbalancers, which do not reply. Enough to reach their servers in a local network.
 constexpr int64_t kDistantCancelMs = 200;
-// Beyond connect_timeout, which bounds the request to the server: the session's worker may have died.
+// The sender waits this much longer than connect_timeout, and then gives up: the target's worker may have died.
 constexpr int64_t kLostCancelMs = 2000;
 
 } // namespace
 
 void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool terminates) {
     const CancelBody request{
-        .worker = 0, // this and the next two: see pass_cancel()
+        .worker = 0, // pass_cancel() fills in this field and the next two
         .worker_generation = 0,
         .session = 0,
         .key_pid = static_cast<uint32_t>(key >> 32),
@@ -80,7 +80,7 @@ bool ServingWorker::send_to_peers(const CancelBody &request) {
                                DistantCancelBody{.key_pid = request.key_pid, .key_secret = request.key_secret});
 }
 
-// False: no session has the key.
+// Delivers the request to the worker that has its session. Returns false if no session has the key.
 bool ServingWorker::pass_cancel(CancelBody request) {
     const auto owner = shared().find_cancel_key(uint64_t{request.key_pid} << 32 | request.key_secret);
     if (!owner) {
@@ -116,7 +116,7 @@ void ServingWorker::on_cancel_done(const CancelSender &sender) {
         return;
     }
     if (sender.worker != static_cast<uint32_t>(index())) {
-        (void)control().send_body(ControlType::cancel_done, sender); // if it is lost, the sender's wait times out
+        (void)control().send_body(ControlType::cancel_done, sender); // if this message is lost, the sender times out
         return;
     }
     const auto awaited = std::ranges::find_if(awaited_cancels_, [&sender](const AwaitedCancel &cancel) {

@@ -1,7 +1,7 @@
-// interception.h: a statement about other clients, which pgbalancer may have to answer itself.
+// interception.h: the state of a statement about other clients, which pgbalancer may have to answer itself.
 //
-// Such a statement stays at the front of the session's intake while it waits, and is handled again after each wait.
-// Interception is what the session remembers from one time to the next.
+// Such a statement (pg_cancel_backend(), DROP DATABASE) stays first in the session's input while it waits, and is
+// handled again after each wait. Interception holds what the session remembers between these attempts.
 #pragma once
 
 #include "common/event_loop.h"
@@ -14,19 +14,19 @@
 namespace pgbalancer {
 
 struct Interception {
-    uint64_t subject = 0; // tells one statement from another
+    uint64_t subject = 0; // hash of the statement's text and parameter, to recognize the statement
     int64_t since_ms = 0;
     TimerEvent timer;
 
-    // The server's answer to the check: 't' or 'f' for each column. Nothing: it has not answered.
+    // The server's answer to the privilege check: 't' or 'f' for each column. Unset until the server has answered.
     std::optional<std::string> checked;
-    std::optional<Error> failure; // of the check
+    std::optional<Error> failure; // set if the check's query failed
 
-    // -- Of pg_cancel_backend() and pg_terminate_backend().
+    // -- Only for pg_cancel_backend() and pg_terminate_backend().
     enum class Signal : uint8_t { unsent, sent, done };
     Signal signal = Signal::unsent;
     bool terminates = false;
-    bool looked_twice = false; // for the session, which may be on its way to another worker
+    bool looked_twice = false; // the target session is looked up twice, because it may be moving to another worker
     uint64_t cancel_key = 0;
 };
 

@@ -8,12 +8,12 @@ namespace pgbalancer {
 
 namespace {
 
-// Types by their numbers in pg_type.dat.
+// Type OIDs from pg_type.dat.
 constexpr uint32_t kBool = 16;
 constexpr uint32_t kInt8 = 20;
 constexpr uint32_t kInt4 = 23;
 
-// Of the only parameter, or the only column. False: there are more, or the code is unknown.
+// Reads the format code of the only parameter or column. Returns false for several codes, or for an unknown code.
 bool read_format(FieldReader &fields, bool &binary) {
     const uint16_t count = fields.u16();
     const uint16_t code = count == 1 ? fields.u16() : 0;
@@ -29,18 +29,18 @@ bool read_bind(FieldReader &fields, LoneStatement &lone) {
     }
     const uint16_t count = fields.u16();
     if (count == 1) {
-        lone.parameter = fields.bytes(fields.u32()); // NULL is a length that is not there
+        lone.parameter = fields.bytes(fields.u32()); // NULL has the length -1, which makes `fields` fail
     }
     return count <= 1 && read_format(fields, lone.binary_result);
 }
 
-// Returns what stands for the message in LoneStatement::messages; 0: it has no place there.
+// Reads one message. Returns its letter for LoneStatement::messages, or 0 if the message does not fit the statement.
 char read_message(char type, FieldReader &fields, LoneStatement &lone) {
     const bool bound = lone.messages.find('B') != std::string::npos;
     switch (type) {
     case 'P':
         lone.name = fields.string();
-        (void)fields.bytes(fields.rest().size()); // text and types are known
+        (void)fields.bytes(fields.rest().size()); // the caller has set text and types already
         return lone.messages.empty() ? 'P' : '\0';
     case 'B': return !bound && read_bind(fields, lone) ? 'B' : '\0';
     case 'D':
@@ -58,7 +58,7 @@ char read_message(char type, FieldReader &fields, LoneStatement &lone) {
     }
 }
 
-// Of $1, as the server would take it.
+// Returns the type of $1: the declared type, or int4, which the server would infer.
 uint32_t parameter_type(std::string_view types) {
     FieldReader fields(types);
     const uint32_t declared = fields.u16() > 0 ? fields.u32() : 0;
@@ -136,7 +136,7 @@ void LoneStatement::append_preamble(std::string &out, std::string_view column) c
 void LoneStatement::append_true(std::string &out) const {
     MessageWriter(out).begin('D').u16(1).u32(1).u8(binary_result ? 1 : 't').end();
     if (most_rows == 1) {
-        MessageWriter(out).begin('s').end(); // a server does not look whether more rows would come
+        MessageWriter(out).begin('s').end(); // PortalSuspended: at the row limit, a server does not look for more rows
     } else {
         append_command_complete(out, "SELECT 1");
     }

@@ -6,7 +6,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr uint64_t kNeverSeen = UINT64_MAX; // of SharedState::changes()
+constexpr uint64_t kNeverSeen = UINT64_MAX; // a value that SharedState::changes() never has
 
 } // namespace
 
@@ -61,7 +61,7 @@ void ServingWorker::on_write_lease() {
     const bool held = write_lease().right() == WriteRight::held;
     topology().isolate(!held);
     topology().refresh(shared(), config(), true);
-    if (held) { // another node may be the primary by now: who waits must not be sent to the former one
+    if (held) { // the primary may have changed, and waiting sessions must not be sent to the old one
         pools_.on_nodes_changed();
     }
     pools_.take_up_hold();
@@ -109,7 +109,7 @@ std::optional<uint32_t> ServingWorker::find_place() {
     return std::nullopt;
 }
 
-// Whoever has been silent for longest without having logged in.
+// Closes the session that has been silent longest among those that have not authenticated.
 void ServingWorker::end_a_stranger() {
     Session *oldest = nullptr;
     for (const auto &session : sessions_) {
@@ -145,7 +145,7 @@ bool ServingWorker::take_over(UniqueFd fd, std::string_view state) {
 }
 
 void ServingWorker::take_client(UniqueFd fd) {
-    if (const auto client = PeerSocket::of_peer(fd.get())) { // else it has hung up
+    if (const auto client = PeerSocket::of_peer(fd.get())) { // fails if the client has already disconnected
         add_client(std::move(fd), client->address);
     }
 }
@@ -153,7 +153,7 @@ void ServingWorker::take_client(UniqueFd fd) {
 void ServingWorker::take_tls_client(UniqueFd fd, const TlsClientBody &about) {
     const auto client = about.proxied ? about.client : PeerSocket::of_peer(fd.get());
     const auto index = client ? find_place() : std::nullopt;
-    if (!index) { // or it has hung up
+    if (!index) { // no slot is free, or the client has disconnected
         bump(counters().disconnections);
         return;
     }

@@ -1,6 +1,6 @@
-// serving_worker.h: a worker as its sessions know it: its server connections and the other sessions.
+// serving_worker.h: the part of a worker that sessions use: its pools and its table of sessions.
 //
-// Whose a cancel request is, is found out here, too.
+// ServingWorker also admits new clients, and routes each cancel request to its session.
 #pragma once
 
 #include "child/base/worker_state.h"
@@ -20,7 +20,7 @@
 
 namespace pgbalancer {
 
-// More than a client is on its way from one worker to another.
+// An upper bound for the time that a client needs to move from one worker to another.
 inline constexpr std::chrono::milliseconds kHandoverTime{5};
 
 class ServingWorker : public Worker {
@@ -28,29 +28,29 @@ class ServingWorker : public Worker {
     Pools &pools() { return pools_; }
     TlsTurns &tls_turns() { return tls_turns_; }
 
-    // What other processes have published before now counts from here on: call it when a client's message has come.
+    // Applies the changes that other processes have published so far. Call this whenever a client's message arrives.
     void catch_up() {
         if (shared().changes() != changes_) {
             take_up_changes();
         }
     }
 
-    // -- At the door (admission.cpp).
+    // -- Admitting new clients (admission.cpp).
     void add_client(UniqueFd fd, const PeerAddress &address);
-    // The error if no further client may log in from this address now.
+    // Returns the error to send if this address has reached max_login_connections_per_address.
     std::optional<ClientError> too_many_from(const PeerAddress &address);
-    // One more gets in only if somebody who is logging in goes, of whichever worker.
+    // Whether max_login_connections or max_client_conn is reached, counted over all workers.
     bool is_full();
-    // Somebody who takes his time to log in has to go. `counted`: one who has a place of max_client_conn. False: there
-    // is none.
+    // Ends one session that is slow to log in, to make room. With `counted`, only a session that counts against
+    // max_client_conn qualifies. Returns false if no such session was found.
     bool relieve_door(bool counted);
 
-    // One that another worker hands over. False: `state` is none of a session, or there is no room.
+    // Takes a session from another worker. Returns false if `state` is invalid or no session slot is free.
     [[nodiscard]] bool take_over(UniqueFd fd, std::string_view state);
     void session_closed(Session &session);
     Session *session(uint32_t index) { return index < sessions_.size() ? sessions_[index].get() : nullptr; }
     uint32_t session_slots() const { return static_cast<uint32_t>(sessions_.size()); }
-    // One may close others, and new ones may come.
+    // Calls `visit` for each session. `visit` may close sessions, and new sessions may be added meanwhile.
     template <class Visit> void for_each_session(Visit visit) {
         for (uint32_t i = 0; i < sessions_.size(); i++) {
             if (sessions_[i] != nullptr) {
@@ -60,10 +60,10 @@ class ServingWorker : public Worker {
     }
     size_t session_count() const { return session_count_; }
     uint64_t next_session_identity() { return ++last_identity_; }
-    // Sessions are to go as they come to the end of their transactions.
+    // Whether the worker is shutting down. Each session then ends when its transaction ends.
     bool draining() const { return draining_; }
 
-    // Clients are to go to another worker (handover.h): who has just come to the end of a transaction offers itself.
+    // While clients should move to another worker (handover.h), each session offers itself when its transaction ends.
     struct Offer {
         uint32_t index;
         uint64_t identity;
@@ -72,18 +72,18 @@ class ServingWorker : public Worker {
     void want_offers(bool wanted) { wants_offers_ = wanted; }
     void offer(const Session &session) { offered_.push_back({session.index(), session.identity()}); }
     std::vector<Offer> take_offers() { return std::exchange(offered_, {}); }
-    // Who is about to be encrypted, here or by another worker: Session::begin_tls() if it is here.
+    // Queues a session that wants TLS. Handover moves it to another worker, or calls Session::begin_tls() here.
     void offer_for_tls(const Session &session) { tls_offers_.push_back({session.index(), session.identity()}); }
     std::vector<Offer> take_tls_offers() { return std::exchange(tls_offers_, {}); }
     void take_tls_client(UniqueFd fd, const TlsClientBody &about);
-    // Who has just connected, to another worker.
+    // Takes a new client that another worker has accepted and passed on.
     void take_client(UniqueFd fd);
 
     // A client has logged in to this pool. If its password is new, the other workers need it for their open sessions.
     virtual void share_secret(Pool &pool) = 0;
 
     // -- Cancel requests (cancel_routing.cpp).
-    // Takes the request to the session with this key. Session::on_cancel_done() of the sender follows, perhaps at once.
+    // Sends a cancel request to the session with this key. The sender then gets on_cancel_done(), perhaps at once.
     void route_cancel(const Session &sender, uint64_t key, bool terminates = false);
     void on_cancel_done(const CancelSender &sender) override;
     // Ends the sessions of a database in all workers, after this turn of the loop.
@@ -99,7 +99,7 @@ class ServingWorker : public Worker {
     ~ServingWorker();
 
     void start_serving();
-    void look_at_nodes(); // all of them, whether they have changed or not
+    void look_at_nodes(); // reads the state of all nodes, changed or not
     void drain_from_now() { draining_ = true; }
     void on_cancel_message(const CancelBody &body);
     void tick_cancels();
@@ -116,7 +116,7 @@ class ServingWorker : public Worker {
     bool pass_cancel(CancelBody request);
     struct LateCancel {
         CancelBody request;
-        bool by_client = false; // and not passed on by somebody who had found its session here
+        bool by_client = false; // the request came straight from a client, so it may be meant for a peer pgbalancer
     };
     struct AwaitedCancel {
         CancelSender sender;
@@ -126,11 +126,11 @@ class ServingWorker : public Worker {
     void on_late_cancels();
     bool send_to_peers(const CancelBody &request);
 
-    uint64_t changes_ = 0;  // as last seen; with a lease to look at never what is there now
-    uint64_t taken_up_ = 0; // likewise, but right
+    uint64_t changes_ = 0; // as taken_up_, but kNeverSeen while the write lease is watched, so catch_up() always checks
+    uint64_t taken_up_ = 0; // SharedState::changes() when the changes were last applied
     std::vector<LateCancel> late_cancels_;
     std::vector<AwaitedCancel> awaited_cancels_;
-    int distant_cancels_ = 0; // sent on since the last tick
+    int distant_cancels_ = 0; // cancel requests sent to peers since the last tick
     TimerEvent late_cancels_event_;
     Pools pools_;
     TlsTurns tls_turns_;
@@ -138,7 +138,7 @@ class ServingWorker : public Worker {
     std::vector<uint32_t> free_sessions_;
     std::vector<std::unique_ptr<Session>> graveyard_;
     size_t session_count_ = 0;
-    size_t next_to_leave_ = 0; // from the door
+    size_t next_to_leave_ = 0; // the session slot at which relieve_door() stopped searching
     LogThrottle refusals_{60'000};
     uint64_t last_identity_ = 0;
     std::vector<Offer> offered_;

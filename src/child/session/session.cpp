@@ -14,7 +14,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What a client may have sent before it has logged in: one message of the login and one recv().
+// The most unprocessed input allowed before login: one login message plus one recv().
 constexpr size_t kMaxLoginBytes = 66000;
 
 } // namespace
@@ -35,7 +35,7 @@ void Session::start() {
     }
 }
 
-// By the time a new client is let in it has mostly said something: to look at once saves a turn of the loop.
+// Starts a new client and reads at once. Its first packet has usually arrived already, so this saves a loop turn.
 void Session::start_accepted() {
     start();
     if (worker_.tls() != nullptr) {
@@ -58,8 +58,8 @@ void Session::change_interest(short what) {
     }
 }
 
-// While paused nothing is read. (A hang-up is noticed by check_limits(): epoll cannot report it without reporting also,
-// again and again, that there are bytes which nobody wants to read yet.)
+// Chooses the socket events to wait for. A session that waits for something does not read its client. check_limits()
+// detects a hang-up then, because epoll would also report the unread bytes again and again.
 void Session::update_interest() {
     if (phase_ == Phase::closed) {
         return;
@@ -74,7 +74,7 @@ void Session::on_blocked() {
         return;
     }
     if (broken()) {
-        wait_for(EV_READ); // reading will say so, outside of whatever is going on now
+        wait_for(EV_READ); // the next read ends the session, outside of the current call chain
         return;
     }
     update_interest();
@@ -135,7 +135,7 @@ void Session::read_some() {
 void Session::on_received(const char *bytes, ssize_t result) {
     const bool takes = is_open() && !broken();
     if (takes && result > 0) {
-        take_in({bytes, static_cast<size_t>(result)}); // kept there if it must wait by now
+        take_in({bytes, static_cast<size_t>(result)}); // buffers the bytes if the session must wait by now
         if (reads_much() && is_open()) {
             read_some();
         }
@@ -150,7 +150,7 @@ void Session::on_received(const char *bytes, ssize_t result) {
     worker_.to_clients().flush();
 }
 
-// What OpenSSL has read ahead no socket calls for.
+// Schedules a read if OpenSSL has buffered data, because no socket event announces that data.
 void Session::read_more_soon() {
     if (tls_ != nullptr && tls_->has_unread()) {
         worker_.tls_turns().queue_reading(*this);
@@ -162,7 +162,7 @@ void Session::on_nothing_read(ssize_t n) {
         return;
     }
     if (n == 0 && must_finish_first()) {
-        // Perhaps only its sending side is closed: what it asked is answered, as PostgreSQL would.
+        // The client may have closed only its sending side. Answer its requests first, as PostgreSQL would.
         intake_.end();
         wait_for(blocked() ? EV_WRITE : short{0});
         return;
@@ -214,8 +214,7 @@ void Session::resume(Wait reason) {
     }
 }
 
-// Statements under way will come to their end without another byte from the client. One whose message is still to
-// come in part will not.
+// Whether the server has requests that will finish without more client input. False while a message is incomplete.
 bool Session::must_finish_first() const {
     return server_ != nullptr && intake_.rest() == 0 && server_->ends_by_itself();
 }
@@ -250,7 +249,7 @@ size_t Session::process(std::string_view data) {
             }
             return taken;
         }
-        return taken; // what follows is processed from the buffer
+        return taken; // the bytes after the login are processed later, from the buffer
     }
     size_t pos = 0;
     while (pos < data.size() && intake_.may_go_on() && phase_ == Phase::ready) {
@@ -279,14 +278,14 @@ size_t Session::process(std::string_view data) {
         }
         pos += taken;
         if (waiting_statement_) {
-            waiting_statement_ = {}; // it was skipped or refused after all
+            waiting_statement_ = {}; // the Query that waited was skipped or refused
         }
         destination_.handled(taken);
         if (blocked()) {
-            intake_.await(Wait::client); // answers given here must not pile up either
+            intake_.await(Wait::client); // stop reading, so that pgbalancer's own answers do not pile up
         }
     }
-    // A pause must leave what it is about with the kernel's and our buffers, not with the gatherer.
+    // Flush before the session pauses: the output may point into `data`, so it must be sent or buffered now.
     worker_.to_servers().flush();
     if (server_ != nullptr) {
         if (server_->copies_input()) {
@@ -304,18 +303,18 @@ void Session::gone() {
     if (worker_.config().log_disconnections && registration_.shown()) {
         log_at(LogLevel::log, "session %u: client %s disconnected", index_, client_address().c_str());
     }
-    worker_.to_clients().flush(); // what was answered before it
+    worker_.to_clients().flush(); // send the answers that are already queued
     send_at_once();
     if ((blocked() || !has_left()) && !broken()) {
-        end_with({}); // it may still be reading what it was sent
+        end_with({}); // the client may still be reading, so close only after the output is sent
         return;
     }
     close();
 }
 
-// Whether a client is still there whose statement takes long. One that has closed its connection looks like one that
-// has closed its sending side and waits for the answer, until it is told something: the one takes no notice of what it
-// knows already, for the other its system refuses it.
+// Whether the client of a long statement has disconnected. A closed socket looks like one that closed only its sending
+// side and awaits the answer. So this function sends a ParameterStatus that the client already knows. A live client
+// ignores it; a closed socket answers with a reset, which the next call sees.
 bool Session::has_vanished() {
     pollfd state{.fd = fd_.get(), .events = POLLRDHUP, .revents = 0};
     if (poll(&state, 1, 0) <= 0) {
@@ -331,7 +330,7 @@ bool Session::has_vanished() {
         append_parameter_status(out, kKnown, *value);
         reply(out);
         worker_.to_clients().flush();
-        activity_ms_ = worker_.now_ms(); // until the next time
+        activity_ms_ = worker_.now_ms(); // delays the next such test
     }
     return false;
 }
@@ -373,7 +372,7 @@ void Session::close() {
     }
     io_.disarm();
     if (tls_ != nullptr) {
-        if (!blocked()) { // else it would come in the middle of a record
+        if (!blocked()) { // with output pending, the TLS close alert would land in the middle of a record
             tls_->say_goodbye();
         }
         tls_.reset();
@@ -415,7 +414,7 @@ void Session::end_with(std::string_view messages) {
         server->abandon();
     }
     if ((!blocked() && has_left()) || broken()) {
-        // Let the client read the message before a reset can overtake it: bytes it sent may lie unread.
+        // Drain the client's input. Closing with unread bytes sends a reset, which can overtake the last message.
         if (tls_ != nullptr) {
             tls_->say_goodbye();
         }
@@ -442,13 +441,13 @@ bool Session::cancel(const CancelSender &sender) {
         return false;
     }
     if (lease_.exchange.held_ready() != 0) {
-        return false; // the statement is done: PostgreSQL would ignore it
+        return false; // the statement has finished, so PostgreSQL would ignore the cancel too
     }
     if (intake_.waits_for(Wait::exchange)) {
-        lease_.exchange.postpone_cancel(); // it is meant for the client's statement, which has not been sent yet
+        lease_.exchange.postpone_cancel(); // the cancel is for the client's statement, which is not sent yet
         return false;
     }
-    // Nothing is known of what a replication connection runs.
+    // pgbalancer does not know what a replication connection runs, so its cancel requests are always forwarded.
     return server_ != nullptr && (!server_->expected().empty() || is_replication()) &&
            worker_.pools().cancels().send(*server_, sender);
 }
@@ -458,8 +457,8 @@ void Session::terminate() {
     end("57P01", "terminating connection due to administrator command");
 }
 
-// Drivers send their next statement when the connection of their cancel request closes, as PostgreSQL closes it only
-// after it has sent the signal.
+// A cancel request's connection is closed only here, after the request has taken effect. PostgreSQL does the same, and
+// drivers send their next statement when that connection closes.
 void Session::on_cancel_done() {
     if (phase_ == Phase::ready) {
         on_signal_done();
@@ -468,7 +467,7 @@ void Session::on_cancel_done() {
     }
 }
 
-// -- From the leased server connection.
+// -- Called by the leased server connection.
 
 void Session::on_server_closed(ServerConnection &server, std::string_view why) {
     detach();
@@ -493,7 +492,7 @@ void Session::on_server_closed(ServerConnection &server, std::string_view why) {
     }
     if (why.empty()) {
         if (phase_ == Phase::ready || phase_ == Phase::login) {
-            end_with({}); // the server has told the client itself
+            end_with({}); // the server's own error has already been passed to the client
         }
         return;
     }
@@ -508,7 +507,7 @@ void Session::on_server_blocked() {
 void Session::on_server_unblocked() { resume(Wait::server); }
 
 void Session::on_replies_drained() {
-    activity_ms_ = worker_.now_ms(); // from here on the client may be idle
+    activity_ms_ = worker_.now_ms(); // the client's idle time starts now
     if (intake_.waits_for(Wait::queue) && server_ != nullptr && !server_->queue_full()) {
         resume(Wait::queue);
     }

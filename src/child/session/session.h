@@ -1,14 +1,13 @@
 // session.h: one client connection and the virtual server session behind it.
 //
-// Lives in one worker from accept to close. Speaks the protocol towards the client; leases a server connection when a
-// message needs one and gives it back when the server says that no transaction is open and nothing ties the two. What
-// PostgreSQL would keep per session is kept here: settings, prepared statements, a BEGIN not sent yet. Small, because
-// there are thousands: buffers and login state exist only while needed.
+// A session belongs to one worker at a time, and speaks the protocol with the client. It leases a server connection
+// when a message needs one. It returns the connection when no transaction is open and the session is not pinned. The
+// session keeps what PostgreSQL would keep per session: settings, prepared statements, and a BEGIN not sent yet. There
+// are thousands of sessions, so buffers and login state exist only while needed.
 //
-// Who wants to change one thing finds it below by the way of a statement, and each subject in a file of its own: what
-// comes from the client, what is answered without a server, how a server connection is found, what follows the answer.
-// There the order is decided; whatever can be decided without a socket, the members at the end decide, which have
-// tests.
+// The private functions follow the path of a statement, with one file per subject: input from the client, answers
+// without a server, finding a server connection, and the work after the server's answer. These functions decide the
+// order of the steps. The data members at the end make the decisions that need no socket, and have their own tests.
 #pragma once
 
 #include "child/auth/login.h"
@@ -65,14 +64,14 @@ struct LoneStatement;
 class Session final : public Waiter {
   public:
     enum class Phase : uint8_t {
-        proxied,        // waiting for its proxy to say who it is
+        proxied,        // waiting for the proxy's header with the client's address
         startup,        // waiting for the first packet
-        handshake,      // of TLS
+        handshake,      // in the TLS handshake
         authenticating, // waiting for an answer to an authentication request
-        refused,        // waiting to hear that its password was wrong
-        login,          // waiting to learn the parameters to report, from a server
+        refused,        // the password was wrong; the error is delayed (login_failure_delay)
+        login,          // authenticated; waiting for a server, which supplies the parameters to report
         ready,
-        closing, // flushes what is pending, then goes
+        closing, // sends the pending output, then closes
         closed,
     };
     Session(ServingWorker &worker, UniqueFd fd, uint32_t index, std::unique_ptr<Login> login);
@@ -83,66 +82,66 @@ class Session final : public Waiter {
     ServerConnection *server() const { return server_; }
     Registration &registration() { return registration_; }
     const Registration &registration() const { return registration_; }
-    // The server has got only part of a message: what comes next there is taken for the rest of it.
+    // Whether the session can make no progress until the client sends more.
     bool awaits_client() const;
-    // The client has sent or been told something, or waits for an answer.
+    // Whether the session had traffic since time `ms`, waits for a server connection, or has one.
     bool is_active_since(int64_t ms) const { return activity_ms_ >= ms || waiting() || server_ != nullptr; }
     bool is_stranger() const { return phase_ <= Phase::refused; }
     bool is_authenticating() const { return phase_ == Phase::authenticating || phase_ == Phase::refused; }
-    int64_t came_ms() const { return login_->came_ms(); } // of a stranger
+    int64_t came_ms() const { return login_->came_ms(); } // when the client connected; valid only during login
     bool is_replication() const { return (pins_ & kPinnedByReplication) != 0; }
     const LexRules &lex_rules() const { return settings_.lex_rules(); }
 
     // Starts listening to the client.
     void start();
     void start_accepted();
-    // Instead, if it comes through a proxy that tells who it is (session_proxied.cpp).
+    // Replaces start() for a client that comes through a proxy, which sends a header first (session_proxied.cpp).
     void start_proxied();
     // Ends the session: an ErrorResponse with severity FATAL, then close.
     void end(std::string_view sqlstate, std::string_view message);
     void end(const ClientError &error);
     void end_with(std::string_view messages);
     void close();
-    // Cancel request: forwarded, or answered here when the session only waits. True: it is on its way to a server, and
-    // the sender hears when it has arrived.
+    // Forwards a cancel request to the server, or handles it here if the session is only waiting. Returns true if the
+    // request was forwarded; `sender` is then notified when the request has arrived.
     bool cancel(const CancelSender &sender);
-    // pg_terminate_backend() of another session.
+    // Ends this session because pg_terminate_backend() or a forced DROP DATABASE asks for it.
     void terminate();
-    // The cancel request that this session has sent has had its effect, or will have none.
+    // Called when the cancel request that this session sent has taken effect, or will have none.
     void on_cancel_done();
-    // Every tick of the worker: limits on time.
+    // Enforces the time limits. Called at every tick of the worker.
     void check_limits(int64_t now_ms);
-    // Shutdown: whether the session can go now without tearing a transaction.
+    // For shutdown: whether the session can end now without interrupting a transaction.
     bool at_boundary() const;
-    // Shutdown: what it is to begin waits for what does not come any more.
+    // For shutdown: whether the session is waiting for a node that will not become available again.
     bool waits_in_vain() const;
 
-    // -- In its turn (TlsTurns, session_tls.cpp).
+    // -- Called by TlsTurns when it is this session's turn (session_tls.cpp).
     void shake_hands();
     void read_unread();
 
-    // -- To another worker (session_handover.cpp).
+    // -- Moving to another worker (session_handover.cpp).
     bool may_leave();
-    // What arrive() takes there; empty: that is more than so many bytes.
+    // Serializes the session for arrive() in the other worker. Returns an empty string if that exceeds `most` bytes.
     std::string state_to_take(size_t most);
-    UniqueFd leave(); // after registration().hide()
-    // Before it is encrypted; begin_tls() is for who stays, or has come for it.
+    UniqueFd leave(); // gives up the client's socket; call registration().hide() first
+    // Moving before the TLS handshake. The worker that ends up with the client calls begin_tls().
     bool has_asked_for_tls() const { return login_->has_asked_for_encryption(); }
     UniqueFd leave_unencrypted();
     void begin_tls();
-    // On a new session, instead of start(). False: that is no state of a session.
+    // Restores a moved session in a new Session, instead of start(). Returns false if `state` is invalid.
     [[nodiscard]] bool arrive(std::string_view state);
-    // There is no room for it at the end of its way.
+    // Releases a moved client's places in the connection limits when the receiving worker has no slot for it.
     static void lose(ServingWorker &worker, std::string_view state);
 
-    // The servers have been asked for its user's password.
+    // Called with the result of auth_query, which fetches the user's password from a server.
     void on_fetched(const FetchedSecret &answer);
-    // What a rule of pool_hba wants to know: see Login::go_on().
+    // Called when a lookup that a pool_hba rule needs has finished; see Login::go_on().
     void on_looked_up(const std::string *host_name);
-    // Somebody else has been asked whether its password is right.
+    // Called with the result of an external password check (LDAP or PAM).
     void on_checked(const LoginAnswer &answer);
 
-    // -- Asked and told by pools: see waiter.h.
+    // -- Called by the pools: see waiter.h.
     bool waiting() const { return intake_.waits_for(Wait::lease); }
     int wanted_node() const;
     size_t buffered_bytes() const { return intake_.size(); }
@@ -158,7 +157,7 @@ class Session final : public Waiter {
     bool keeps_only_sequences(bool urgent) const;
     void part_from_sequences();
 
-    // -- Asked and told by the leased server connection: see lessee.h.
+    // -- Called by the leased server connection: see lessee.h.
     const ParameterSetRef &needed_birth() const;
     std::string client_address() const;
     bool leaves_unknown_state() const;
@@ -191,18 +190,18 @@ class Session final : public Waiter {
 
   private:
     using Wait = Intake::Wait;
-    // Query and Parse up to this size are buffered and classified; larger ones are streamed and taken for anything.
+    // A Query or Parse up to this size is buffered and classified. A larger one is streamed and assumed to do anything.
     static constexpr size_t kMaxUnderstoodBytes = size_t{256} * 1024;
 
-    // What a part of handling a message has come to.
+    // The result of one step in handling a message.
     enum class Step : uint8_t {
-        next, // the message is still to be handled
+        next, // the message still needs the next step
         done,
-        wait, // it comes again
+        wait, // the session must wait; the message is handled again later
     };
 
-    // ==== What comes from the client. Each `bool on_…()` of a message returns false when it must wait (nothing was
-    // consumed), and each `size_t` one how many bytes were taken.
+    // ==== Input from the client. A message handler `bool on_…()` returns false if the message must wait, and then
+    // consumes nothing. A handler that returns `size_t` returns the number of bytes consumed.
 
     // session.cpp: the socket
     void on_io(short what);
@@ -232,11 +231,11 @@ class Session final : public Waiter {
     void protocol_violation(std::string_view message);
 
     // session_proxied.cpp
-    std::optional<PeerSocket> client() const; // nothing: it has gone
+    std::optional<PeerSocket> client() const; // the client's addresses; nullopt if it has disconnected
     void on_proxy_header(short what);
     void take_proxy_header(const ProxyHeader &header);
 
-    void go_on_here(); // having come from another worker (session_handover.cpp)
+    void go_on_here(); // resumes a session that has come from another worker (session_handover.cpp)
 
     // session_tls.cpp
     void await_first_byte();
@@ -245,7 +244,7 @@ class Session final : public Waiter {
     void on_handshake(short what);
     void on_tls();
     void end_encryption(const std::string &why);
-    // Of Phase::handshake.
+    // Valid only in Phase::handshake.
     TlsStream &handshake() { return static_cast<TlsStream &>(*tls_); }
     void fail_handshake(const std::string &why);
 
@@ -274,8 +273,8 @@ class Session final : public Waiter {
     bool take_place();
     bool take_own_places();
 
-    // session_messages.cpp: whose turn a message is, and those that are not of the extended protocol. What is inline is
-    // called for each statement, and by its own file only.
+    // session_messages.cpp: dispatching messages, and the messages outside the extended protocol. The inline functions
+    // run for every statement, and only that file calls them.
     size_t handle(MessageHeader header, std::string_view data);
     inline bool handle_whole(std::string_view message, std::string_view data);
     std::optional<size_t> handle_behind_error(MessageHeader header, std::string_view data);
@@ -305,7 +304,7 @@ class Session final : public Waiter {
                            Intake::Then then = Intake::Then::nothing);
     void on_streamed();
 
-    // session_extended.cpp: Parse, Bind, Describe, Execute, Close; a batch that does not go on
+    // session_extended.cpp: Parse, Bind, Describe, Execute and Close; batches that the client leaves incomplete
     struct Foreseen;
     struct BindMessage;
     Foreseen foresee(const PreparedStatement &statement, std::string_view data, size_t end);
@@ -335,7 +334,7 @@ class Session final : public Waiter {
     bool deallocation_under_way();
     bool awaits_answers();
 
-    // ==== What no server hears of.
+    // ==== Commands that pgbalancer answers without a server.
 
     // session_commands.cpp: a command, as a Query or alone in its batch
     bool may_answer_here() const;
@@ -346,7 +345,7 @@ class Session final : public Waiter {
     bool may_be_command_batch(std::string_view parse) const;
     std::optional<size_t> on_command_batch(std::string_view data);
 
-    // session_begin.cpp: a transaction that no server knows of yet, and one that could not begin
+    // session_begin.cpp: a transaction whose BEGIN is deferred, and a transaction that could not begin
     char transaction_status() const;
     bool on_virtual_query(const StatementRef &statement, std::string_view text);
     bool virtual_command(const StatementRef &statement, std::string_view text, std::string &out);
@@ -361,11 +360,11 @@ class Session final : public Waiter {
     bool refuse_transaction(bool more, const ClientError &error);
     void fail_locally(const ClientError &error);
 
-    // session_settings.cpp: the settings that are pgbalancer's own, and the ticket of the last commit
+    // session_settings.cpp: the pgbalancer.* settings, and the ticket of the last commit
     enum class OwnOutcome : uint8_t { done, failed, waits };
     OwnSettings &own();
     const ClientWishes &wishes() const;
-    News *news() const { return own_ && own_->news ? &*own_->news : nullptr; } // null: it does not want to know
+    News *news() const { return own_ && own_->news ? &*own_->news : nullptr; } // null if the client wants no reports
     void take_wishes(const ClientWishes &wishes);
     bool knows_ticket() const;
     const LogTicket &present_ticket();
@@ -385,12 +384,12 @@ class Session final : public Waiter {
     Step on_own_describe(char kind, std::string_view name);
     Step on_own_execute(std::string_view portal);
 
-    // ==== Statements about other clients, of which the server knows nothing.
+    // ==== Statements about other clients, which the server does not know.
 
-    // session_intercept.cpp: such a statement as a Query or in a batch, and what it waits for
+    // session_intercept.cpp: finding such a statement in a Query or batch, waiting, and answering it
     static constexpr uint32_t kAboutClients = kSignalsBackend | kNeedsIdleDatabase;
     [[gnu::cold]] Step intercept_query(std::string_view text);
-    // `data` begins with the statement's Parse or Bind. With Step::done, `taken` bytes of it have been answered.
+    // `data` begins with the statement's Parse or Bind. On Step::done, the first `taken` bytes have been answered.
     [[gnu::cold]] Step intercept_batch(const PreparedStatementRef &statement, std::string_view data, size_t &taken);
     Step intercept(const LoneStatement &lone);
     Interception &interception_of(const LoneStatement &lone);
@@ -401,7 +400,7 @@ class Session final : public Waiter {
     Step answer_lone(const LoneStatement &lone, std::string_view column, const Error *error,
                      std::string_view detail = {});
 
-    // session_signals.cpp: pg_cancel_backend() and pg_terminate_backend() with the process id that a client was told
+    // session_signals.cpp: pg_cancel_backend() and pg_terminate_backend() with a process id that pgbalancer made up
     Step intercept_signal(const LoneStatement &lone, const BackendSignal &signal);
     Step check_signal(const BackendSignal &signal, std::string_view role);
     void stop_waiting_to_check();
@@ -411,11 +410,11 @@ class Session final : public Waiter {
     // session_database_use.cpp: DROP DATABASE and its relatives while clients are connected to the database
     Step intercept_database_command(const LoneStatement &lone, const DatabaseCommand &command);
 
-    // ==== Before a statement is sent: a server connection that may run it.
+    // ==== Before a statement is sent: getting a server connection that may run it.
 
-    // session_routing.cpp: at which node
-    // Each says whether the session has a server connection for what comes next. False: it waits for one, or for an
-    // answer to pgbalancer itself.
+    // session_routing.cpp: choosing the node
+    // The ensure_server…() functions return true if the session has a server connection for the next message. They
+    // return false if the session must wait for a connection, for more of the batch, or for an internal query.
     bool ensure_server();
     bool ensure_server_for_query(const StatementRef &statement, std::string_view text, std::string_view message);
     bool ensure_server_for_batch(std::string_view data);
@@ -427,18 +426,18 @@ class Session final : public Waiter {
     bool merge_need_of(std::string_view name, const ParsedAhead &parsed, RoutingNeed &need);
     RoutingNeed need_of(const PreparedStatementRef &statement);
     RouteSession &remember_state();
-    Asker asker(); // of SHOW POOL_… and EXPLAIN ROUTE
+    Asker asker(); // the session's state for SHOW POOL_… and EXPLAIN ROUTE
     Tie tie() const;
     void note_tied();
     NodeCountersShm &count_route();
     void count_statement_sent(const StatementRef &statement, std::string_view text);
-    void count_unread_sent() { bump(count_route().others); } // one that could not be read
+    void count_unread_sent() { bump(count_route().others); } // counts a statement that was not classified
     void tell_route(std::string_view text);
     std::string route_reason() const;
     void end_transaction(bool committed);
     ServerConnection *detach();
 
-    // session_changes.cpp: which tables and catalogs it changes
+    // session_changes.cpp: which tables and catalogs a statement changes
     void note_changes(const StatementRef &statement, uint32_t effects, std::string_view text);
     void note_changes_by_words(StatementKind kind, std::string_view text);
     void note_ddl(const Classification &what, bool calls_ddl);
@@ -455,7 +454,7 @@ class Session final : public Waiter {
     void end_changes(ServerConnection &server);
     void publish_ddl();
 
-    // session_lease.cpp: from the pool, with the session's settings
+    // session_lease.cpp: leasing a connection from the pool, and applying the session's settings to it
     bool lease();
     void attach(ServerConnection &server);
     [[gnu::cold]] void take_login_state();
@@ -463,11 +462,11 @@ class Session final : public Waiter {
     bool send_settings_ahead();
     void bring_in_line(bool deallocate = false);
 
-    // session_resets.cpp: one that was started with them, where a statement resets some
+    // session_resets.cpp: some resets need a connection opened with the session's startup settings (its "birth")
     enum class Birth : uint8_t {
         right, // the server connection, or the one that will be leased, may run the statement
-        wait,  // for the end of what is under way, or for more of the batch
-        wrong, // it cannot be changed for another now
+        wait,  // wait for the running statement to end, or for more of the batch
+        wrong, // the connection was opened with other settings, and cannot be exchanged now
     };
     enum class Rest : uint8_t { its_own, others, unknown };
     void need_birth();
@@ -481,19 +480,19 @@ class Session final : public Waiter {
     void refuse_reset();
     bool may_be_hidden_reset(std::string_view name, std::string_view value) const;
 
-    // session_sequences.cpp: one that knows nobody else's currval()
+    // session_sequences.cpp: giving the session its own currval() and lastval(), and never another session's
     enum class Sequences : uint8_t {
-        own,     // what the server connection would answer is this session's, or it knows nothing
-        wait,    // it is being made to forget
-        foreign, // it is another's, and cannot be made to forget now
-        ahead,   // own, but what follows in the batch may need more: has_numbers_for_batch()
+        own,     // the server connection has this session's sequence values, or none
+        wait,    // the session must wait while sequence values are discarded, fetched or restored
+        foreign, // the connection has another session's values, which cannot be discarded now
+        ahead,   // like `own`, but later statements of the batch may need more values: see has_numbers_for_batch()
     };
-    // Before a statement with such effects is sent. Null: its text is not known.
+    // Call before sending a statement with these effects. `statement` is null if the text is not known.
     Sequences own_sequences(uint32_t effects, const StatementRef &statement = {}, std::string_view text = {}) {
         return (effects & (kReadsSequenceState | kMayMoveSequences)) == 0 ? Sequences::own
                                                                           : claim_sequences(effects, statement, text);
     }
-    static constexpr uint32_t kCurrval = 1575; // their numbers in pg_proc.dat
+    static constexpr uint32_t kCurrval = 1575; // function OIDs from pg_proc.dat
     static constexpr uint32_t kLastval = 2559;
     Sequences claim_sequences(uint32_t effects, const StatementRef &statement, std::string_view text);
     Sequences catch_up_on_numbers(bool asks, const StatementRef &statement, std::string_view text);
@@ -504,7 +503,7 @@ class Session final : public Waiter {
     std::string unsearched_sources(const StatementRef &statement, std::string_view text);
     void await_numbers();
     void note_question(uint32_t effects) { asks_numbers_ = (effects & kReadsSequenceState) != 0; }
-    // What a text hides may ask for a sequence, or move one.
+    // Adds kPinSequence for an opaque statement, because hidden code may read or advance a sequence.
     static uint32_t hidden_moves(const StatementRef &statement, uint32_t effects) {
         return (statement->what().effects & kOpaque) != 0 ? effects | kPinSequence : effects;
     }
@@ -522,7 +521,7 @@ class Session final : public Waiter {
     std::string answered_call(std::string_view body) const;
     uint32_t release_doubted(uint32_t effects);
 
-    // session_effects.cpp: what it may leave behind there
+    // session_effects.cpp: the state that a statement may leave on the server connection
     const CatalogFacts &catalog();
     uint32_t effects_of(const StatementRef &statement);
     void note_effects(const StatementRef &statement, uint32_t effects, std::string_view text);
@@ -540,9 +539,9 @@ class Session final : public Waiter {
     void note_meaning(const Classification &what, uint32_t effects, std::string_view text);
     void note_settings_in_large(std::string_view text, bool more);
 
-    // ==== When it is answered.
+    // ==== When the server has answered.
 
-    // session_transaction.cpp: what has been left behind, and what the client is told of it
+    // session_transaction.cpp: finding the state that a transaction left, and reporting changes to the client
     bool conclude(char status);
     bool settle();
     void publish_altered_defaults();
@@ -559,7 +558,7 @@ class Session final : public Waiter {
     void report_changes();
     void set_pins(uint16_t pins);
 
-    // session_reads.cpp: by a standby
+    // session_reads.cpp: reads on a standby
     void keep_for_rerun(std::string_view name);
     bool end_read();
     void flush_read();
@@ -569,21 +568,21 @@ class Session final : public Waiter {
     void learn_refusal(std::string_view batch);
     void note_read(const ServerConnection &server);
 
-    // session_news.cpp: for who wants to be told where his statements run (ClientWishes::report_route)
+    // session_news.cpp: reporting to the client where its statements ran (ClientWishes::report_route)
     void note_kind(const Classification &what);
     void note_where_it_ran();
     void append_news(std::string &out);
     bool is_unchanged();
-    // ReadyForQuery, by pgbalancer itself.
+    // Ends an answer from pgbalancer itself: appends the reports that the client wants, then ReadyForQuery.
     void end_answer(std::string &out, char status) {
         append_news(out);
         append_ready(out, status);
     }
 
-    // ==== When it is not.
+    // ==== When no answer comes.
 
-    // session_limits.cpp: for how long
-    // For a server connection, or until something may begin on the one it has.
+    // session_limits.cpp: time limits
+    // Whether the session waits for a server connection, or for a hold on its own connection to end.
     bool is_kept_waiting() const { return waiting() || intake_.waits_for(Wait::hold); }
     void limit_waiting(int64_t now_ms);
     bool has_hung_up() const;
@@ -603,25 +602,25 @@ class Session final : public Waiter {
     void append_loss(std::string &out, Loss loss);
     void answer_for(const ServerConnection &server, const Lease &lost, const Interrupted &was);
 
-    // ==== What it is made of, besides what Waiter and Lessee have: a part for each subject, which decides by itself.
+    // ==== Data, in addition to that of Waiter and Lessee. Each member covers one subject and makes its own decisions.
 
     ServingWorker &worker_;
     ServerConnection *server_ = nullptr;
-    std::unique_ptr<Login> login_; // until it has logged in
+    std::unique_ptr<Login> login_; // null once the client has logged in
     Registration registration_;
     Intake intake_;
     VirtualTransaction virtual_;
-    PreparedStatementRef ahead_;                 // parsed when the batch was looked at
-    StatementRef waiting_statement_;             // classified before the session had to wait
-    std::unique_ptr<RefusedBatch> refused_;      // what is discarded after an error of ours while it waited
-    std::unique_ptr<OwnSettings> own_;           // null: it has none
-    std::unique_ptr<Interception> interception_; // null: no statement about other clients waits
+    PreparedStatementRef ahead_;                 // the last Parse seen while looking ahead in the batch
+    StatementRef waiting_statement_;             // the Query that was classified before the session had to wait
+    std::unique_ptr<RefusedBatch> refused_;      // tracks a batch that is discarded because its wait failed
+    std::unique_ptr<OwnSettings> own_;           // the pgbalancer.* settings; null if the session has used none
+    std::unique_ptr<Interception> interception_; // null unless a statement about other clients is waiting
     Destination destination_;
     Phase phase_ = Phase::startup;
-    bool discarding_ = false; // after an error of ours in the extended protocol: up to the next Sync
-    bool asks_again_ = false; // it has waited before, for another node
+    bool discarding_ = false; // skip messages up to the next Sync, after pgbalancer has sent an error itself
+    bool asks_again_ = false; // the session repeats its request for a connection, and keeps its waiting time
     bool asks_numbers_ = false;
-    bool terminated_ = false; // what it has under way is cancelled, also a write
+    bool terminated_ = false; // set by terminate(): the running statement is cancelled, even a write
 };
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// session_begin.cpp: Session in a transaction that no server knows of yet: the deferred BEGIN, and what ends it.
+// session_begin.cpp: transactions that no server knows of yet: the deferred BEGIN, and how such a transaction ends.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -10,12 +10,12 @@
 
 namespace pgbalancer {
 
-// As the client knows it.
+// Returns the transaction status as the client sees it.
 char Session::transaction_status() const {
     return server_ != nullptr ? server_->transaction_status() : virtual_.status();
 }
 
-// Takes a transaction command that no server needs to hear of. `out` receives the answer without ReadyForQuery.
+// Answers a transaction command without a server, in `out` and without ReadyForQuery. Returns false if a server must.
 bool Session::virtual_command(const StatementRef &statement, std::string_view text, std::string &out) {
     using Answer = VirtualTransaction::Answer;
     const Classification &what = statement->what();
@@ -68,7 +68,7 @@ bool Session::on_virtual_query(const StatementRef &statement, std::string_view t
 void Session::send_deferred_begin() {
     VirtualTransaction::Opening opening = virtual_.open();
     lease_.footprint.follow(sent_kind(StatementKind::begin));
-    // Without a Sync: should it fail, the server skips what follows as well.
+    // BEGIN is sent without a Sync, so that the server also skips the client's statement if BEGIN fails.
     std::string messages;
     MessageWriter w(messages);
     w.begin('P').string("").string(opening.begin->text()).u16(0).end();
@@ -79,19 +79,19 @@ void Session::send_deferred_begin() {
     server_->expect(Reply::bind, Purpose::begin);
     server_->expect(Reply::execute, Purpose::begin);
     if (opening.queried) {
-        // PostgreSQL refuses some of SET TRANSACTION when the transaction has taken a snapshot, as Parse does here.
+        // A standby has run a query. This Parse takes a snapshot, so that a late SET TRANSACTION fails as it should.
         std::string query;
         MessageWriter(query).begin('P').string("").string("SELECT").u16(0).end();
         server_->send_copy(query);
         server_->expect(Reply::parse, Purpose::begin);
     }
-    server_->set_unnamed({true, std::move(opening.begin)}); // none of the client's
+    server_->set_unnamed({true, std::move(opening.begin)}); // the server's unnamed statement is not the client's now
     lease_.statements.begin_portal = !opening.bound;
 }
 
-// A transaction of which no server has heard failed with a read on a standby, and the client goes on in it. PostgreSQL
-// has more to say of that than that it failed: what is wrong with a statement, or which savepoint there is none of. So
-// it becomes a failed transaction of the primary's. The message comes again when it is one.
+// Opens a failed transaction on the primary, when the client continues a deferred transaction that failed on a standby.
+// PostgreSQL can then give its exact errors, such as a syntax error or an unknown savepoint. The client's message is
+// handled again afterwards.
 void Session::fail_on_server() {
     if (!ensure_server()) {
         return;
@@ -104,9 +104,10 @@ void Session::fail_on_server() {
     intake_.await(Wait::exchange);
 }
 
-// A message of a batch that was refused. False: more of it must come.
+// Records a message of a refused batch, to learn whether the batch opens a transaction. Returns false if more of the
+// message must arrive first.
 bool Session::look_at_refused(MessageHeader header, std::string_view data) {
-    constexpr size_t kLongestNames = 8192; // of a portal and a statement
+    constexpr size_t kLongestNames = 8192; // bytes for a portal name and a statement name
     const std::string_view body = data.substr(kHeaderBytes, header.body());
     const bool understood = header.total() <= kMaxUnderstoodBytes;
     if (data.size() < header.total() && (header.type == 'P' ? understood : body.size() < kLongestNames)) {
@@ -134,8 +135,9 @@ bool Session::look_at_refused(MessageHeader header, std::string_view data) {
     return true;
 }
 
-// A transaction that could not begin counts as a failed one: what the client has sent behind it is meant for it. One
-// that is tied to its server connection cannot have such; it ends where there is `more`. False: it has ended.
+// Marks a transaction that could not begin as failed, so that the client's next statements do not run outside it. That
+// is impossible while the session has a server connection. The session then ends if the client has sent `more`. Returns
+// false if the session has ended.
 bool Session::refuse_transaction(bool more, const ClientError &error) {
     if (server_ == nullptr) {
         virtual_.fail_here();
@@ -146,7 +148,7 @@ bool Session::refuse_transaction(bool more, const ClientError &error) {
     return true;
 }
 
-// An error of ours in the place of the server's, while the session waits for a server connection.
+// Fails the message that waits for a server connection, with an error from pgbalancer instead of from a server.
 void Session::fail_locally(const ClientError &error) {
     if (phase_ != Phase::ready || intake_.empty()) {
         end(error);
@@ -164,7 +166,7 @@ void Session::fail_locally(const ClientError &error) {
     const MessageHeader header = read_header(intake_.kept().data());
     if (header.type == 'Q' && virtual_.none()) {
         if (intake_.size() < header.total()) {
-            end(error); // what the rest of a long text would do cannot be told
+            end(error); // the Query is incomplete, so it is unknown whether it opens a transaction
             return;
         }
         const std::string_view text = until_nul(intake_.kept().substr(kHeaderBytes, header.body()));
@@ -174,13 +176,13 @@ void Session::fail_locally(const ClientError &error) {
         }
     }
     if (header.type != 'Q' && header.type != 'F') {
-        discarding_ = true; // the message that waited, too
+        discarding_ = true; // this also discards the message that waited
         refused_ = virtual_.none() ? std::make_unique<RefusedBatch>() : nullptr;
         reply(out);
     } else {
         end_answer(out, virtual_.status());
         reply(out);
-        // The message that waited is consumed; of a large one the rest is still to come.
+        // Drop the message that waited, including any part of it that has not arrived yet.
         const size_t n = std::min(intake_.size(), header.total());
         intake_.drop(n);
         intake_.stream(header.total() - n, false);

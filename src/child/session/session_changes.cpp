@@ -1,4 +1,4 @@
-// session_changes.cpp: Session noting which tables and catalogs its statements change, and telling all workers.
+// session_changes.cpp: recording which tables and catalogs a session changes, and publishing that to all workers.
 //
 // The marks of the changed tables are raised twice: when a statement that may commit is sent, and before its answer is
 // passed on. The first is needed because other clients can see the commit on the primary before the answer arrives.
@@ -57,18 +57,18 @@ void Session::note_changes(const StatementRef &statement, uint32_t effects, std:
     }
 }
 
-// For a DO block, and for a text that the grammar cannot read. The command tags of such a text are checked, too.
+// Records changes by a DO block or unparsable text, judging by its words. Such a text's command tags are checked, too.
 [[gnu::cold]] void Session::note_changes_by_words(StatementKind kind, std::string_view text) {
     const CatalogFacts &facts = pool_->known().facts;
     const bool block = kind == StatementKind::do_block;
     const Classification words = block ? classify_block(text) : classify_words(text, lex_rules());
     StatementTables tables;
     facts.tables_of(words, tables);
-    // Dynamic SQL in a block is mostly a migration's DDL.
+    // Assume DDL if the block's tables are unknown: dynamic SQL in a DO block is mostly a migration's DDL.
     const bool hides_ddl = block && (tables.changed.unknown() || !facts.ever_loaded());
     note_ddl(words, hides_ddl || (facts.effects_of(words) & kDdl) != 0);
     note_changed_tables(words, tables);
-    // The words do not tell whether a function is called now, or is the default of a new temporary table.
+    // The words do not show whether a function is called now, or is the default of a new temporary table.
     lease_.may_have_made_code |= !words.temporary.empty() && !tables.changed.empty();
 }
 
@@ -128,7 +128,7 @@ bool Session::has_temporary_objects() const {
     return (pins_ & kPinnedByTempObject) != 0 || lease_.footprint.ever_may(kPinTempObject);
 }
 
-// The catalog facts know nothing of a temporary view, trigger or function, so it may write any table.
+// Whether the session may have a temporary view, trigger or function. Such code is unknown, and may write any table.
 bool Session::has_temporary_code() const { return lease_.may_have_made_code && has_temporary_objects(); }
 
 bool Session::is_temporary(const std::string &relation) {
@@ -146,7 +146,7 @@ void Session::begin_changes() {
     }
 }
 
-// -- While it runs.
+// -- While the statement runs.
 
 void Session::raise_marks(ServerConnection &server, int64_t time_us) {
     const Database &known = pool_->known();
@@ -158,20 +158,21 @@ void Session::raise_marks(ServerConnection &server, int64_t time_us) {
     changed.raise_marks(worker_.table_marks(), known.facts, time_us);
 }
 
-// At each tick. DDL is left out: an index that takes an hour to build must not keep all reads on the primary.
+// Raises the marks at each tick while a statement that may commit is running. DDL is left out: an index that takes an
+// hour to build must not keep all reads on the primary.
 void Session::mark_running_commit() {
     if (server_ != nullptr && !lease_.changes_catalog && (!lease_.in_block || may_commit(lease_.footprint.sent()))) {
         raise_marks(*server_, monotonic_now_us() + kMarkAheadUs);
     }
 }
 
-// -- When it has ended.
+// -- When the statement has ended.
 
-// The server's ReadyForQuery is about to be passed on. `quiet`: nothing is under way behind it.
+// Called before the server's ReadyForQuery is passed on. `quiet` means that no further request is in progress.
 void Session::note_completion(char status, bool quiet) {
-    // COMMIT AND CHAIN, or COMMIT; BEGIN in one Query: something is done, and the next transaction is open already.
+    // After COMMIT AND CHAIN, or COMMIT; BEGIN in one Query, changes are committed although a transaction is open.
     if (lease_.changes && worker_.notes_changes() && (status == 'I' || may_commit(lease_.footprint.sent()))) {
-        if (lease_.changes_catalog && (status != 'I' || !quiet)) { // publish_ddl() comes only at the next boundary
+        if (lease_.changes_catalog && (status != 'I' || !quiet)) { // publish_ddl() would come too late
             pool_->known().version.facts.fetch_add(1, std::memory_order_acq_rel);
         }
         const int64_t now_us = monotonic_now_us();
@@ -194,7 +195,7 @@ void Session::note_completion(char status, bool quiet) {
         lease_.unnoted = false;
     }
     lease_.in_block = false;
-    end_transaction(true); // else on_rollback() has been there before
+    end_transaction(true); // after a rollback, on_rollback() has already undone the pgbalancer.* settings
 }
 
 void Session::end_changes(ServerConnection &server) {
@@ -204,7 +205,7 @@ void Session::end_changes(ServerConnection &server) {
     }
 }
 
-// Tells all workers that the catalog may have changed.
+// Announces to all workers that the catalog may have changed.
 void Session::publish_ddl() {
     Database &known = pool_->known();
     worker_.shared().ddl_generation().fetch_add(1, std::memory_order_acq_rel);
@@ -213,7 +214,7 @@ void Session::publish_ddl() {
     }
     if (std::exchange(lease_.changes_catalog, false)) {
         known.version.facts.fetch_add(1, std::memory_order_acq_rel);
-        // Covers the writes that other workers have acknowledged by the old facts until now.
+        // Mark the whole database: until now, other workers chose the tables to mark from outdated catalog facts.
         mark_whole_database(worker_.table_marks(), known.facts, monotonic_now_us());
     }
 }

@@ -1,5 +1,5 @@
-// session_commands.cpp: Session with a command that no server needs to hear of: BEGIN, COMMIT or ROLLBACK of a deferred
-// transaction (session_begin.cpp), a DEALLOCATE, SHOW POOL_….
+// session_commands.cpp: commands that a session answers without a server: BEGIN, COMMIT or ROLLBACK of a deferred
+// transaction (session_begin.cpp), DEALLOCATE, and SHOW POOL_….
 #include "child/console/pooler_commands.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -15,7 +15,7 @@ constexpr size_t kMaxMessageBytes = VirtualTransaction::kMaxText + 64;
 
 } // namespace
 
-// Nothing is under way with a server, so that an answer given here comes in the right order.
+// Whether pgbalancer may answer now: no server reply could be overtaken, and the server's transaction has not failed.
 bool Session::may_answer_here() const {
     return server_ == nullptr || (server_->quiet() && server_->transaction_status() != 'E');
 }
@@ -33,8 +33,8 @@ bool Session::on_local_command(std::string_view text) {
     return true;
 }
 
-// The statement that this DEALLOCATE ends, if no server connection has it under the client's name: then none needs to
-// hear of it. Null otherwise.
+// Returns the statement that this DEALLOCATE removes, if no server is needed for that. Returns null if the statement is
+// unknown, or exists on a server connection under the client's name.
 const NamedStatement *Session::deallocated_here(const Classification &what) {
     if (what.kind != StatementKind::deallocate || virtual_.failed()) {
         return nullptr;
@@ -57,17 +57,16 @@ bool Session::on_local_deallocate(const StatementRef &statement) {
     return true;
 }
 
-// -- As a batch of the extended protocol, alone in it: Parse and Bind, or Bind of a prepared statement, perhaps
-// Describe, Execute and Sync.
+// -- The same commands in the extended protocol, alone in a batch: [Parse,] Bind, [Describe,] Execute, Sync.
 
-// What has been read of it. Until answer() the session stays as it is.
+// Collects the messages of such a batch and their replies. The session does not change until answer() is called.
 class Session::CommandBatch {
   public:
     explicit CommandBatch(Session &session)
         : session_(session), virtual_(session.virtual_),
           defers_(session.server_ == nullptr && (!virtual_.none() || session.worker_.config().lazy_begin)) {}
 
-    // The next message. False: the batch is none that can be answered here.
+    // Takes the next message. Returns false if the batch cannot be answered without a server.
     bool take(char type, FieldReader fields) {
         switch (type) {
         case 'P': return parse(fields);
@@ -77,15 +76,15 @@ class Session::CommandBatch {
         default: return false;
         }
     }
-    // Whether Sync may come now.
+    // Whether the batch can be answered if Sync comes next.
     bool is_complete() const {
         if (!bound_) {
             return is_poolers_ && parsed_;
         }
         return executed_ && !(virtual_.failed() && kind() == StatementKind::begin);
     }
-    // Whether it can be answered before the Parse that comes now: drivers send BEGIN ahead. No server need hear of it
-    // for what is answered here.
+    // Whether the batch so far is a BEGIN, and `parse` is a command on a pgbalancer.* setting. Drivers send BEGIN in
+    // the same batch. The BEGIN is then answered first, so that neither command needs a server.
     bool is_begin_before(FieldReader parse) const {
         if (!executed_ || !virtual_.none() || kind() != StatementKind::begin) {
             return false;
@@ -93,8 +92,8 @@ class Session::CommandBatch {
         (void)parse.string();
         return session_.is_own_command(parse.string());
     }
-    // Whether it is worth to wait for the rest. Where that does not come, PostgreSQL would say nothing either, neither
-    // error nor warning, before Sync or Flush.
+    // Whether to wait for the rest of an incomplete batch. If the client has stalled, waiting is right only where
+    // PostgreSQL would send no error or warning before Sync or Flush either.
     bool awaits_rest() const {
         if (!session_.intake_.is_cut() || is_poolers_ || deallocated_ != nullptr) {
             return true;
@@ -103,7 +102,7 @@ class Session::CommandBatch {
         return virtual_.none() ? kind == StatementKind::begin
                                : kind == StatementKind::commit || kind == StatementKind::rollback;
     }
-    // False: it is for a server after all. `synced`: with ReadyForQuery.
+    // Runs the command and replies, with ReadyForQuery if `synced`. Returns false if a server must run the command.
     bool answer(bool synced);
 
   private:
@@ -119,11 +118,11 @@ class Session::CommandBatch {
     const VirtualTransaction &virtual_;
     PreparedStatementRef parsed_;
     PreparedStatementRef bound_;
-    std::string_view name_; // of what was parsed
+    std::string_view name_; // the statement name in the Parse
     std::string out_;       // the answers so far
     const NamedStatement *deallocated_ = nullptr;
     bool defers_;             // transaction commands are answered here
-    bool is_poolers_ = false; // SHOW POOL_…
+    bool is_poolers_ = false; // the command is SHOW POOL_… or EXPLAIN ROUTE
     bool executed_ = false;
 };
 
@@ -194,7 +193,7 @@ bool Session::CommandBatch::execute(FieldReader fields) {
     return true;
 }
 
-// The command itself. False: as in answer().
+// Runs the command itself. Returns false if a server must run it.
 bool Session::CommandBatch::run() {
     if (is_poolers_) {
         if (executed_) {
@@ -228,7 +227,7 @@ bool Session::CommandBatch::answer(bool synced) {
     return true;
 }
 
-// Cheap and cautious: false means that a batch which begins with this Parse is surely none for on_command_batch().
+// A cheap pre-check. Returns false only if on_command_batch() cannot answer a batch that begins with this Parse.
 bool Session::may_be_command_batch(std::string_view parse) const {
     if (!may_answer_here()) {
         return false;
@@ -238,12 +237,12 @@ bool Session::may_be_command_batch(std::string_view parse) const {
     }
     FieldReader fields(parse.substr(kHeaderBytes));
     (void)fields.string();
-    const std::string_view text = fields.rest(); // and whatever follows it: its beginning matters
+    const std::string_view text = fields.rest(); // includes the bytes after the text; only the beginning matters
     return may_be_begin(text) || may_be_pooler_command(text) ||
            (!statements_.named().empty() && may_be_deallocate(text));
 }
 
-// Looks at the messages up to Sync, and takes all of them or none.
+// Tries to answer a whole batch. Returns the bytes consumed, 0 to wait for more, or nullopt to handle it as usual.
 std::optional<size_t> Session::on_command_batch(std::string_view data) {
     CommandBatch batch(*this);
     size_t pos = 0;
@@ -256,7 +255,7 @@ std::optional<size_t> Session::on_command_batch(std::string_view data) {
             return {};
         }
         if (!has_header || rest.size() < header.total()) {
-            // Before the first message nothing says that it is one.
+            // Wait for the rest only if an earlier message has shown that this may be a command batch.
             return pos > 0 && batch.awaits_rest() ? std::optional<size_t>(0) : std::nullopt;
         }
         const FieldReader fields(rest.substr(kHeaderBytes, header.body()));

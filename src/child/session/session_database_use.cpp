@@ -1,7 +1,7 @@
-// session_database_use.cpp: Session with DROP DATABASE, or another statement that needs a database without sessions.
+// session_database_use.cpp: DROP DATABASE, and other statements that need a database without sessions.
 //
 // The server sees only pooled connections, which pgbalancer closes for such a statement. So pgbalancer counts the
-// database's clients itself. Like PostgreSQL it gives them five seconds to go, and then refuses the statement.
+// database's clients itself. Like PostgreSQL, it gives them five seconds to disconnect, and then refuses the statement.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/lone_statement.h"
@@ -19,7 +19,7 @@ using CommandKind = DatabaseCommand::Does;
 constexpr int64_t kLongestWaitMs = 5000;
 constexpr std::chrono::milliseconds kLookAgainAfter{100};
 
-// Whether the database exists and the session has the right. Otherwise the server has another error to tell.
+// Builds a query for whether the database exists and the user has the privilege. If not, the server's error applies.
 std::string database_question(const DatabaseCommand &command) {
     const std::string templates = command.does == CommandKind::copy   ? " OR datistemplate"
                                   : command.does == CommandKind::drop ? " AND NOT datistemplate"
@@ -37,7 +37,7 @@ std::string users_detail(uint32_t count) {
 
 Session::Step Session::intercept_database_command(const LoneStatement &lone, const DatabaseCommand &command) {
     if (command.does == CommandKind::drop_by_force) {
-        // The server decides whether the session may. See on_command_complete() for the clients.
+        // The server checks the privilege. If the drop succeeds, on_command_complete() ends the database's clients.
         if (awaits_answers() || !ensure_server()) {
             return Step::wait;
         }

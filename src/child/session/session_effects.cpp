@@ -1,4 +1,4 @@
-// session_effects.cpp: Session noting, before a statement runs, what it may leave behind.
+// session_effects.cpp: recording, before a statement runs, which state it may leave on the server connection.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -15,11 +15,11 @@ namespace pgbalancer {
 
 namespace {
 
-// Whether what is parsed behind it may mean something else than before. What a function sets is seen when the server
-// reports it.
+// Whether the statement may change how later statements are parsed, for example by setting search_path. A setting that
+// a function changes is noticed later, when the server reports it.
 bool changes_meaning(const Classification &what, uint32_t effects, std::string_view text) {
     if ((effects & (kPinTempObject | kDdl)) != 0) {
-        return true; // names may stand for other tables, for this session or until it is rolled back
+        return true; // names may now refer to other tables, in this session or until a rollback
     }
     switch (what.kind) {
     case StatementKind::set_local: return decides_meaning(what.name);
@@ -42,7 +42,7 @@ std::set<uint64_t> whose_defaults(const Classification &what) {
     return whose;
 }
 
-// What it sets, the text does not show.
+// Whether a statement of this kind can change settings that its text does not show.
 bool may_set_out_of_sight(StatementKind kind) {
     return kind == StatementKind::do_block || kind == StatementKind::unknown;
 }
@@ -75,7 +75,7 @@ void Session::note_unknown_statement(SentKinds kinds) {
 const CatalogFacts &Session::catalog() {
     Database &known = pool_->known();
     if (known.facts.loaded() && known.facts_generation != known.version.facts.load(std::memory_order_acquire)) {
-        known.facts.forget(); // DDL went by: the cautious answers until they are read again
+        known.facts.forget(); // outdated by DDL; the facts give cautious answers until they are read again
         known.sequence_sources.forget();
     }
     return known.facts;
@@ -117,20 +117,20 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
     }
 }
 
-// DDL that was prepared counts when it is committed, by whichever session.
+// Treats COMMIT PREPARED as DDL if any session has prepared a transaction with DDL, which takes effect only now.
 inline void Session::note_two_phases(StatementKind kind) {
     if (kind == StatementKind::commit_prepared && worker_.shared().ddl_prepared().load(std::memory_order_relaxed)) {
         note_catalog_change();
-        server_->changed_tables().all_databases = true; // it may have been about a role
+        server_->changed_tables().all_databases = true; // the DDL may have changed a role
         lease_.to_settle().defines_function = true;
         announce_new_code();
     }
 }
 
-// Other sessions, whose server connections are in the way, or have other defaults from now on.
+// Handles effects on other sessions: their pooled connections may block the statement, or get outdated defaults.
 void Session::note_whom_it_concerns(const Classification &what, uint32_t effects) {
     if ((effects & kNeedsIdleDatabase) != 0) {
-        // PostgreSQL gives others five seconds to go (CountOtherDBBackends).
+        // Have the pooled connections closed. PostgreSQL waits five seconds for that (CountOtherDBBackends).
         for (const uint64_t whose : whose_defaults(what)) {
             worker_.shared().renew(Renewal::role, whose);
         }
@@ -141,7 +141,7 @@ void Session::note_whom_it_concerns(const Classification &what, uint32_t effects
     }
 }
 
-// Its settings, and its prepared statements as SQL names them.
+// Records changes to the session's settings, and SQL commands that refer to prepared statements by name.
 void Session::note_session_state(const Classification &what, uint32_t effects, std::string_view text) {
     if ((effects & (kResets | kDeallocatesAll)) != 0) {
         lease_.barrier = true;
@@ -160,7 +160,7 @@ void Session::note_session_state(const Classification &what, uint32_t effects, s
     }
 }
 
-// What SQL is to find under the client's names is made to exist under them.
+// Prepares the statements that this SQL refers to under the client's own names, so that the server finds them.
 void Session::name_prepared(const Classification &what) {
     // In a failed transaction a Parse would fail, and with it a Query that begins with ROLLBACK.
     if (server_->transaction_status() != 'E') {
@@ -173,11 +173,11 @@ void Session::name_prepared(const Classification &what) {
     }
 }
 
-// The server tells of them only if it is asked by name.
+// Records the names of the custom settings in a statement, because a probe can read them only by name.
 void Session::note_custom_settings(const Classification &what, std::string_view text) {
     for (std::string &name : custom_settings_in(what, text)) {
         if (pins_ != kNotPinned || server_->established().distrusts_settings()) {
-            server_->note_custom_setting(name); // perhaps no probe will
+            server_->note_custom_setting(name); // a probe may never record this name on the connection
         }
         if (!pool_->known().add_custom_setting(std::move(name))) {
             lease_.footprint.add(kPinSession);
@@ -188,7 +188,7 @@ void Session::note_custom_settings(const Classification &what, std::string_view 
     }
 }
 
-// A SET or RESET, which the session takes over when it has succeeded.
+// Records a SET or RESET. The session adopts the new value when the statement has succeeded.
 void Session::note_setting(const Classification &what, uint32_t effects, std::string_view text) {
     std::unique_ptr<PendingSetting> &setting = lease_.to_settle().setting;
     if (setting) {
@@ -215,8 +215,8 @@ void Session::note_setting(const Classification &what, uint32_t effects, std::st
     }
 }
 
-// Of a Query that passes through, `text` is the next part. Most of it is data, which may read like anything: no name is
-// learned from it, but who may have set one that is not asked for stays on the connection.
+// Scans `text`, the next part of a large streamed Query, for custom settings. Most of such a Query is data that may
+// look like anything, so no names are learned. A name that the probe does not ask for pins the session instead.
 void Session::note_settings_in_large(std::string_view text, bool more) {
     std::string &large = *lease_.unsettled->large;
     large.append(text);
@@ -256,14 +256,14 @@ void Session::note_code(const Classification &what, uint32_t effects, std::strin
     }
 }
 
-// Other sessions can run a new function as soon as it is committed, which is before publish_ddl() tells them.
+// Warns other sessions that a function is being defined. They can run it after the commit, even before publish_ddl().
 void Session::announce_new_code() {
     if (lease_.changes_catalog && lease_.unsettled && lease_.unsettled->defines_function) {
         pool_->known().version.defining_ms.store(worker_.now_ms(), std::memory_order_release);
     }
 }
 
-// Whether a function that was judged by its text may have been replaced before it ran. Asked once per transaction.
+// Whether a function that was judged by its text may have been replaced before it ran. Call once per transaction.
 bool Session::may_have_run_new_code() {
     constexpr int64_t kAnnouncedMs = 1000; // ten ticks
     const auto judged_by = lease_.unsettled ? std::exchange(lease_.unsettled->judged_by, {}) : std::nullopt;
@@ -276,10 +276,10 @@ bool Session::may_have_run_new_code() {
            *judged_by != version.facts.load(std::memory_order_acquire);
 }
 
-// What the catalog facts cannot tell yet, or no more: the server is asked with the probe.
+// Records the called functions for which catalog facts are missing or outdated. The next probe asks about them.
 void Session::note_unread_calls(const Classification &what) {
     if ((pins_ & ~kProbedReasons) != 0) {
-        return; // tied for good
+        return; // the session is pinned permanently, so no probe is needed
     }
     const CatalogFacts &facts = pool_->known().facts;
     const bool sure = facts.loaded() && !lease_.footprint.ever_may(kDdl);

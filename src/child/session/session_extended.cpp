@@ -1,5 +1,5 @@
-// session_extended.cpp: Session taking the messages of the extended protocol: Parse, Bind, Describe, Execute and Close.
-// A client's names of statements are replaced by ours on the way.
+// session_extended.cpp: the messages of the extended protocol: Parse, Bind, Describe, Execute and Close.
+// The client's statement names are replaced by pgbalancer's names on the way to the server.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -13,10 +13,10 @@ namespace pgbalancer {
 
 namespace {
 
-// Portal and statement name of a Bind must end within this.
+// The portal name and statement name of a Bind must end within this many bytes.
 constexpr size_t kMaxNamesBytes = 8192;
 
-// In PostgreSQL's words; empty: none.
+// Returns PostgreSQL's error text for a malformed Close message, or an empty string if the message is valid.
 std::string flaw_in_close(std::string_view body) {
     if (body.empty()) {
         return "no data left in message";
@@ -34,7 +34,7 @@ std::string flaw_in_close(std::string_view body) {
     return {};
 }
 
-// An EXECUTE of a statement that the client has prepared through the protocol.
+// Whether `statement` is an SQL EXECUTE of a statement that the client has prepared through the protocol.
 bool executes_prepared(const PreparedStatement &statement, ClientStatements &prepared) {
     const Classification &what = statement.statement()->what();
     return what.kind == StatementKind::execute && prepared.find_named(what.name) != nullptr;
@@ -45,11 +45,11 @@ bool executes_prepared(const PreparedStatement &statement, ClientStatements &pre
 // What a statement of a batch may do, as far as that must be known before a server connection is leased for it.
 struct Session::Foreseen {
     uint32_t effects = 0;
-    uint32_t moves = kPinSequence; // may ask for a sequence, or move one; it may if it is not known
+    uint32_t moves = kPinSequence; // effects for own_sequences(); an unknown statement may read or advance a sequence
     Birth birth = Birth::right;
 };
 
-// `data`, `end`: as in birth_in_batch().
+// Works out what a statement needs from its server connection. `data` and `end` are as in birth_in_batch().
 Session::Foreseen Session::foresee(const PreparedStatement &statement, std::string_view data, size_t end) {
     const StatementRef &what = statement.statement();
     const uint32_t effects = effects_of(what);
@@ -73,7 +73,7 @@ bool Session::on_parse(std::string_view message, std::string_view data) {
             }
         }
         next = foresee(*statement, data, message.size());
-        if (next.birth == Birth::wait) { // on the wrong connection Bind is refused, if it comes to that
+        if (next.birth == Birth::wait) { // Birth::wrong is no error here; a later Bind is refused
             return false;
         }
         if ((next.effects & (kNamesPrepared | kAboutClients)) != 0) {
@@ -94,11 +94,11 @@ bool Session::on_parse(std::string_view message, std::string_view data) {
     const Sequences sequences =
         own_sequences(next.moves | kOpaque, statement ? statement->statement() : StatementRef(), text);
     if (sequences != Sequences::own && !has_numbers_for_batch(sequences, data.substr(message.size()))) {
-        return false; // what follows in the batch may ask for a sequence
+        return false; // wait for sequence values, which later statements of the batch may read
     }
     open_deferred_transaction();
     if (!fields.ok()) {
-        server_->expect(Reply::parse); // the server will say what is wrong with it
+        server_->expect(Reply::parse); // the Parse is malformed; the server reports the error
         server_->send(message);
         return true;
     }
@@ -117,25 +117,25 @@ bool Session::on_parse(std::string_view message, std::string_view data) {
     return true;
 }
 
-// `data` begins with the Parse.
+// Handles the Parse of a statement about other clients or about prepared statements. `data` begins with the Parse.
 Session::Step Session::on_rare_parse(const PreparedStatementRef &statement, uint32_t effects, std::string_view data) {
     if ((effects & kAboutClients) != 0) {
         size_t taken = 0;
         const Step step = intercept_batch(statement, data, taken);
         if (step == Step::done) {
-            intake_.stream(taken - read_header(data.data()).total(), false); // Bind and Execute are answered, too
+            intake_.stream(taken - read_header(data.data()).total(), false); // skip Bind and Execute, answered too
         }
         if (step != Step::next) {
             return step;
         }
     }
-    // Whether the named statement exists must be known.
+    // Before an EXECUTE, wait for earlier replies, which decide whether the named statement exists.
     return executes_prepared(*statement, statements_) && awaits_answers() ? Step::wait : Step::next;
 }
 
-// A program that serves several connections from one thread, as pgbench does, and waits for this answer would wait for
-// itself if all server connections were taken by the transactions of the others. So what a server has accepted before
-// is answered here then, if nothing else is asked.
+// Answers a lone Parse and Sync without a server, if all server connections are taken and a server has accepted the
+// statement before. Otherwise a program like pgbench would deadlock: its one thread waits for this answer while its
+// other clients' transactions hold all connections.
 bool Session::on_local_parse(std::string_view name, const PreparedStatementRef &statement, std::string_view next) {
     if (server_ != nullptr || virtual_.failed() || name.empty() || name.starts_with(kServerStatementPrefix) ||
         !next.starts_with(std::string_view("S\0\0\0\4", kHeaderBytes)) || statements_.find_named(name) != nullptr ||
@@ -147,22 +147,23 @@ bool Session::on_local_parse(std::string_view name, const PreparedStatementRef &
     return true;
 }
 
-// With what the client was shown of a statement: the message comes again then.
+// Waits until the server's description of a statement is compared with the one that the client saw. The message is then
+// handled again.
 void Session::await_comparison() {
     worker_.to_servers().flush();
     intake_.await(Wait::exchange);
 }
 
-// -- Bind. Only the names that it begins with are looked at; the values pass through.
+// -- Bind. Only the portal and statement names are examined; the values pass through.
 
 struct Session::BindMessage {
     MessageHeader header;
-    std::string_view data; // with what the client has sent behind it
+    std::string_view data; // the message, and whatever the client has sent after it
     std::string_view portal;
     std::string_view name;
-    std::string_view values; // as far as they are here
+    std::string_view values; // the rest of the body, as far as it has arrived
 
-    // Of the statement's name, the NUL behind it not included.
+    // The offset in the message of the NUL that ends the statement name.
     size_t name_end() const { return kHeaderBytes + portal.size() + 1 + name.size(); }
 };
 
@@ -222,13 +223,13 @@ size_t Session::on_bind(MessageHeader header, std::string_view data) {
                       statement != nullptr ? statement->text() : std::string_view());
     if (sequences != Sequences::own &&
         !has_numbers_for_batch(sequences, data.substr(std::min(data.size(), header.total())))) {
-        return 0; // as in on_parse()
+        return 0; // wait for sequence values, as in on_parse()
     }
     open_deferred_transaction();
     return statement != nullptr ? bind_known(bind, *named, next) : bind_unknown(bind);
 }
 
-// The client has no statement of this name, or one whose text is not known.
+// Handles a Bind of a statement name that the client has not defined, or whose text pgbalancer does not know.
 size_t Session::bind_unknown(const BindMessage &bind) {
     if (preparing().hide(bind.name)) {
         return start_streaming(bind.header, bind.data, false);
@@ -270,7 +271,7 @@ size_t Session::bind_unknown(const BindMessage &bind) {
     return has_clients_name ? send_bind(bind) : send_bind_renamed(bind, statement.server_name());
 }
 
-// The statement with the numbers that the session was told, if it asks for some.
+// Returns the statement with saved sequence values in place of currval() and lastval(), or nullopt if nothing changes.
 std::optional<ClientStatement> Session::with_numbers(const ClientStatement &asking) {
     const std::string text = answered(asking.statement->statement(), asking.statement->text());
     if (text.empty()) {
@@ -400,7 +401,7 @@ bool Session::on_close(std::string_view message) {
         return false;
     }
     if (server_ == nullptr) {
-        // Nothing of the client's is on any server but virtual statements.
+        // Without a server connection, the client has no portals, and its statements exist only in the session.
         if (of_statement) {
             statements_.remove(name);
         }
@@ -418,7 +419,7 @@ bool Session::on_close(std::string_view message) {
     return true;
 }
 
-// -- A batch that the client does not go on with.
+// -- Batches that the client leaves incomplete.
 
 // Replies are outstanding that the server may keep back until a Sync comes.
 bool Session::in_open_batch() const {
@@ -426,7 +427,7 @@ bool Session::in_open_batch() const {
            !server_->ends_by_itself() && !server_->copying_in();
 }
 
-// Whether it still works on the batch or waits for the client shows when it is asked for them.
+// Sends Flush once. The replies show whether the server is still working on the batch, or waits for the client.
 void Session::flush_open_batch() {
     if (!server_->asked_to_flush()) {
         server_->note_flush();
@@ -436,14 +437,14 @@ void Session::flush_open_batch() {
     }
 }
 
-// There are whole messages that wait for the end of their batch, because it matters for the first of them.
+// Whether complete messages are buffered because the first of them cannot be handled without the end of the batch.
 bool Session::awaits_rest_of_batch() const {
     return intake_.may_go_on() && !intake_.is_cut() && intake_.rest() == 0 && intake_.size() >= kHeaderBytes &&
            intake_.size() >= read_header(intake_.kept().data()).total();
 }
 
-// PostgreSQL tells an error, a notice or that it takes CopyData without being asked for it, and the client may wait for
-// that: what has come of the batch is handled as if nobody could know what follows.
+// Handles an incomplete batch without looking ahead. PostgreSQL sends an error, a notice or CopyInResponse without a
+// Sync or Flush, and the client may be waiting for that.
 void Session::go_on_with_part() {
     intake_.cut();
     process_buffered();

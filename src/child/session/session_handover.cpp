@@ -1,7 +1,7 @@
-// session_handover.cpp: Session on its way from one worker to another: when it may go, and what it takes along.
+// session_handover.cpp: moving a session to another worker: when it may move, and which state it takes along.
 //
-// All that a session is between two transactions, and nothing of its worker: interned texts are sent as texts and
-// interned there. Both workers are the same binary, so that plain structs are copied as they are.
+// The state is everything that a session has between two transactions. It has no references into the worker: interned
+// texts are sent in full and interned again. Both workers run the same binary, so plain structs are copied bytewise.
 #include "child/pool/pool.h"
 #include "child/protocol/kernel_tls.h"
 #include "child/session/serving_worker.h"
@@ -16,26 +16,26 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kMostStatements = 1000; // to be looked at each time
+constexpr size_t kMostStatements = 1000; // a session with more does not move, since each attempt examines them all
 
-// What has no text in it.
+// The fixed-size part of a session's state.
 struct PlainState {
-    PeerSocket client; // as its proxy has said, if it has one
+    PeerSocket client; // the addresses from the proxy's header, if `proxied`
     bool proxied;
     int64_t activity_ms;
-    int64_t waiting_since_ms; // for a server connection; 0 = it does not
+    int64_t waiting_since_ms; // since when the session waits for a server connection; 0 if it does not wait
     RouteSession route;
     Registration::Luggage registration;
-    uint64_t nodes;      // Topology::nodes_generation() for which route.chosen holds; 0 = it does not
-    bool asks_sequences; // its application does
-    bool has_own;        // the next two
+    uint64_t nodes;      // the Topology::nodes_generation() for which route.chosen is valid; 0 if it is outdated
+    bool asks_sequences; // the session's application is known to call currval() or lastval()
+    bool has_own;        // `settings` and `ticket` are in use
     PoolerSettings settings;
     CommitTicket ticket;
-    EncryptionTerms encryption; // by the kernel; empty: there is none
-    bool logging_in;            // and waits for a server connection, from which the parameters to report come
+    EncryptionTerms encryption; // describes the kernel's TLS connection; empty without TLS
+    bool logging_in;            // the login waits for a server connection, which supplies the parameters to report
 };
 
-// Takes no more than `most` bytes, nor the time to write more.
+// Serializes a session's state. Stops copying text beyond `most` bytes; take() then returns an empty string.
 class StateWriter {
   public:
     explicit StateWriter(size_t most) : most_(most) {}
@@ -134,10 +134,9 @@ class StateReader {
 
 } // namespace
 
-// Between two transactions, with nothing under way and nothing that only this worker knows of: what it left behind on a
-// server connection, what OpenSSL keeps of it, and which settings of its own its application uses. Who waits for a
-// server connection has done nothing yet that would not be done again when its message is read anew, as in
-// look_again().
+// Whether the session can move. It must be between two transactions, with nothing in progress. It must have no state
+// that only this worker knows: state on a server connection, OpenSSL's state, or custom settings. A session that waits
+// for a server connection can move, because its message is simply handled again, as in look_again().
 bool Session::may_leave() {
     const bool waits_only = intake_.waits_only_for(Wait::lease) && worker_.pools().away_since_ms(wanted_node()) == 0;
     const bool idle = (phase_ == Phase::ready || (phase_ == Phase::login && waits_only)) && server_ == nullptr &&
@@ -185,7 +184,8 @@ std::string Session::state_to_take(size_t most) {
     return out.take();
 }
 
-// From here on the client is somebody else's. The socket must stay open until the event loop has forgotten it.
+// Closes the session here, since another worker has the client now. Keep the returned socket open until the event loop
+// has removed it.
 UniqueFd Session::leave() {
     if (waiting()) {
         worker_.pools().withdraw(*this);
@@ -206,7 +206,7 @@ void Session::lose(ServingWorker &worker, std::string_view state) {
     StateReader in(state);
     const auto plain = in.plain<PlainState>();
     if (in.ok()) {
-        Registration nobodys(worker.shared(), worker.index(), 0); // never shown: it is not that session's
+        Registration nobodys(worker.shared(), worker.index(), 0); // temporary, and never shown: slot 0 is arbitrary
         nobodys.arrive(plain.registration);
         nobodys.give_places_back();
     }
@@ -236,7 +236,7 @@ bool Session::arrive(std::string_view state) {
     for (auto n = in.plain<uint32_t>(); n > 0 && in.ok(); n--) {
         custom.push_back(in.text());
     }
-    statements_.define(in.statement(worker_)); // the unnamed one
+    statements_.define(in.statement(worker_)); // the unnamed statement comes first
     while (in.ok() && !in.complete()) {
         statements_.define(in.statement(worker_));
     }
@@ -268,7 +268,7 @@ bool Session::arrive(std::string_view state) {
         pool_->known().sequence_askers.note_question(settings_.at_start());
     }
     for (const std::string_view name : custom) {
-        (void)pool_->known().add_custom_setting(std::string(name)); // what goes beyond its list ties who sets it
+        (void)pool_->known().add_custom_setting(std::string(name)); // if the list is full, setting this name pins
     }
     phase_ = plain.logging_in ? Phase::login : Phase::ready;
     if (phase_ == Phase::ready) {

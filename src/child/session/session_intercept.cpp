@@ -1,8 +1,8 @@
-// session_intercept.cpp: Session with a statement that is about other clients of pgbalancer.
+// session_intercept.cpp: statements that are about other clients of pgbalancer.
 //
-// The server cannot know those clients. What the statement does to them is in session_signals.cpp and
-// session_database_use.cpp. Here is what both need: they wait, ask the server whether the session has the right, and
-// answer in the server's place. With Step::next the statement goes to the server like any other.
+// The server does not know those clients. session_signals.cpp and session_database_use.cpp implement the statements.
+// This file has what both need: waiting, asking the server whether the user has the privilege, and answering in the
+// server's place. Step::next means that the statement goes to the server like any other.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/lone_statement.h"
@@ -29,7 +29,7 @@ Session::Step Session::intercept_batch(const PreparedStatementRef &statement, st
     }
     const bool parses = lone.messages.starts_with('P');
     if (parses && statements_.find_named(lone.name) != nullptr) {
-        return Step::next; // the name is taken
+        return Step::next; // the statement name is in use, so the Parse fails in the usual way
     }
     const Step step = intercept(lone);
     if (step == Step::done) {
@@ -56,7 +56,7 @@ Session::Step Session::intercept(const LoneStatement &lone) {
     return step;
 }
 
-// What the session remembers of the statement; nothing yet, if it comes for the first time.
+// Returns the state saved for this statement, or a new state if the statement is handled for the first time.
 Interception &Session::interception_of(const LoneStatement &lone) {
     const std::hash<std::string_view> hash;
     const uint64_t subject = hash(lone.text) ^ hash(lone.parameter.value_or(""));
@@ -68,8 +68,8 @@ Interception &Session::interception_of(const LoneStatement &lone) {
     return *interception_;
 }
 
-// Nothing: all that the client has sent before is answered, and the statement may be answered here. `column`: as in
-// answer_lone().
+// Returns nullopt if all earlier messages are answered and pgbalancer may answer the statement. Otherwise returns the
+// step to take instead. `column` is as in answer_lone().
 std::optional<Session::Step> Session::hinders_answer(const LoneStatement &lone, std::string_view column) {
     if (awaits_answers()) {
         return Step::wait;
@@ -91,7 +91,7 @@ std::optional<Session::Step> Session::hinders_answer(const LoneStatement &lone, 
     return would_commit || server_answers_own() ? std::optional(Step::next) : std::nullopt;
 }
 
-// `sql` gives one row of booleans. The statement comes again when Interception has them.
+// Runs `sql`, which returns one row of booleans. The statement is handled again when the Interception has the result.
 Session::Step Session::check_at_server(const std::string &sql) {
     if (ensure_server()) {
         server_->send_internal_query(sql, Purpose::check);
@@ -117,13 +117,13 @@ Session::Step Session::pause(std::chrono::milliseconds time) {
 }
 
 void Session::end_pause() {
-    // Otherwise the server connection was lost meanwhile, and the session waits for the next one to answer.
+    // If replies are pending, the server connection was replaced during the pause. Its answer resumes the session.
     if (server_ == nullptr || server_->expected().empty()) {
         resume(Wait::exchange);
     }
 }
 
-// With the value true in `column`, or with an error. `column` is empty for a statement without rows.
+// Answers the statement with true in `column`, or with `error`. `column` is empty for a statement without rows.
 Session::Step Session::answer_lone(const LoneStatement &lone, std::string_view column, const Error *error,
                                    std::string_view detail) {
     std::string out;

@@ -1,4 +1,4 @@
-// session_lease.cpp: Session and the server connection it has for a transaction: asking, waiting, getting, giving back.
+// session_lease.cpp: requesting a server connection, waiting for it, applying the settings, and returning it.
 #include "child/pool/pool.h"
 #include "child/protocol/client_encoding.h"
 #include "child/server/server_connection.h"
@@ -71,9 +71,9 @@ void Session::attach(ServerConnection &server) {
     }
 }
 
-// Gives the server connection the session's settings without a round trip (sent_ahead.h). False: the answer must be
-// awaited. A login reports it, a read leaves a standby that refuses a setting, and some settings decide how a text is
-// read.
+// Sends the session's settings without waiting for the answer (sent_ahead.h). Returns false, and sends nothing, if the
+// answer is needed first: a login reports the values, a read must leave a standby that refuses a setting, and some
+// settings decide how the server reads the next text.
 bool Session::send_settings_ahead() {
     const ParameterSet &from = *server_->settings();
     if (phase_ != Phase::ready || destination_.is_chosen() ||
@@ -82,7 +82,7 @@ bool Session::send_settings_ahead() {
     }
     server_->send_settings_ahead(settings_statements(from, *settings_.now(), SettingsPart::others));
     server_->set_settings(settings_.now());
-    // After a failure the server skips messages only up to the first Sync.
+    // Send nothing after this batch yet: if a setting fails, the server skips messages only up to the first Sync.
     lease_.barrier = lease_.settings_ahead = true;
     return true;
 }
@@ -144,23 +144,23 @@ void Session::on_lease_failed(std::string_view report_body) {
     end_with(out);
 }
 
-// The server connection is given the session's settings. It waits for the answer: were a setting refused, what follows
-// must not run with the wrong one.
+// Applies the session's settings to the server connection. The session waits for the answer, because its statements
+// must not run with a wrong value if the server refuses a setting.
 void Session::bring_in_line(bool deallocate) {
-    // A login may ask for what the server reports now. In session mode that also starts the server's
-    // idle_session_timeout anew: the connection's time in the pool must not count against the client.
+    // A login may need a query just to get the server's current parameters. In session mode, the query also restarts
+    // idle_session_timeout: the connection's time in the pool must not count against the client.
     const bool asks = phase_ == Phase::login &&
                       (worker_.pools().may_be_behind(*server_) || (pins_ != kNotPinned && server_->may_time_out()));
     if (server_->settings() == settings_.now() && !asks && !deallocate) {
         report_changes();
         return;
     }
-    // How a text is read depends on encoding and quoting rules: those are established before it is sent.
+    // Encoding and quoting rules decide how the server reads the other settings, so they go first, in their own Query.
     const std::string reading = settings_difference(*server_->settings(), *settings_.now(), SettingsPart::reading);
     std::string sql = settings_difference(*server_->settings(), *settings_.now(), SettingsPart::others);
     if (deallocate) {
         server_->forget_statements();
-        sql.insert(0, "DEALLOCATE ALL;\n"); // first: it holds even if a setting is refused
+        sql.insert(0, "DEALLOCATE ALL;\n"); // first, so that it takes effect even if a setting is refused
     }
     if (asks && sql.empty()) {
         sql = "SELECT";

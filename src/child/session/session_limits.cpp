@@ -1,4 +1,4 @@
-// session_limits.cpp: Session and time: how long a client may be silent, or be kept waiting.
+// session_limits.cpp: time limits: how long a client may be silent, and how long a session may wait.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -13,14 +13,14 @@ namespace pgbalancer {
 namespace {
 
 constexpr std::chrono::milliseconds kFlushAfter{500};
-// Drivers send a batch in one piece. Whoever lets this pass amid one waits for an answer, or thinks.
+// An incomplete batch is handled after this time. Drivers send a batch in one piece, so this client may await a reply.
 constexpr std::chrono::milliseconds kBatchIsCutAfter{100};
-// A statement under way for so long may be nobody's any more.
+// When a statement has run this long without traffic, the session checks whether the client is still connected.
 constexpr std::chrono::milliseconds kMissedAfter{500};
-// Who does not take its last message in that time gets none.
+// A closing session waits this long for the client to read the remaining output.
 constexpr std::chrono::milliseconds kLastMessageAwaited{10000};
 
-// A limit of 0 is none.
+// Whether `limit` has passed since `since_ms`. A limit of 0 means no limit.
 bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) {
     return limit.count() > 0 && now_ms - since_ms >= limit.count();
 }
@@ -38,8 +38,7 @@ bool Session::waits_in_vain() const {
     return is_kept_waiting() && worker_.pools().stays_away(server_ != nullptr ? server_->node() : wanted_node());
 }
 
-// Nothing is under way that would end without the client: it is silent amid a message, a COPY, a batch, or between
-// them.
+// True if the client is silent within a message, within a COPY, or after all its requests were answered.
 bool Session::awaits_client() const {
     if (!intake_.may_go_on()) {
         return false;
@@ -57,9 +56,9 @@ void Session::check_limits(int64_t now_ms) {
         if (is_over(now_ms, login_->came_ms(), config.authentication_timeout)) {
             log_at(LogLevel::info, "session %u: client %s did not authenticate in time", index_,
                    client_address().c_str());
-            close(); // as PostgreSQL: no message
+            close(); // like PostgreSQL, without an error message
         } else if (intake_.waits_for(Wait::exchange) && has_hung_up()) {
-            close(); // what it waits for is for nobody
+            close(); // the client has disconnected, so the awaited answer is not needed
         }
         break;
     case Phase::refused:
@@ -101,10 +100,10 @@ bool Session::has_hung_up() const {
     return poll(&state, 1, 0) > 0;
 }
 
-// For a server connection, or for its own while nothing may begin there.
+// Enforces the limits on waiting for a server connection, or for a hold on the session's own connection to end.
 void Session::limit_waiting(int64_t now_ms) {
     if (server_ == nullptr && has_hung_up()) {
-        close(); // hung up: its place goes to the next
+        close(); // the client has disconnected, so free its place in the queue
         return;
     }
     const Config &config = worker_.config();
@@ -129,7 +128,7 @@ void Session::limit_waiting(int64_t now_ms) {
     }
 }
 
-// Nothing has come from the client, nor been said to it.
+// Acts on a session that has had no traffic with its client for some time.
 void Session::limit_silence(int64_t now_ms) {
     const auto lasts = [&](std::chrono::milliseconds limit) { return is_over(now_ms, activity_ms_, limit); };
     if (awaits_rest_of_batch() && lasts(kBatchIsCutAfter)) {

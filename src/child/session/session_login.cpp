@@ -1,4 +1,4 @@
-// session_login.cpp: Session from the first packet to the first ReadyForQuery.
+// session_login.cpp: a client's login, from the first packet to the first ReadyForQuery.
 #include "child/pool/pool.h"
 #include "child/protocol/client_encoding.h"
 #include "child/server/server_connection.h"
@@ -45,7 +45,7 @@ ParameterSet::Entries settings_of(const StartupMessage &startup) {
 
 size_t Session::process_login(std::string_view data) {
     if (phase_ == Phase::login || phase_ == Phase::refused) {
-        return 0; // what the client has sent already waits
+        return 0; // further input stays in the buffer for now
     }
     size_t taken = 0;
     std::string out;
@@ -101,14 +101,15 @@ void Session::refuse_login(const Login::Refusal &why) {
         end_with({});
         return;
     }
-    // Whoever else was asked for a password has found it wrong.
+    // A refusal by an external check (LDAP or PAM) also counts as a wrong password.
     const bool is_guess = why.sqlstate == "28P01" || login_->password_for_others() != nullptr;
     if (!is_guess || !postpone_refusal()) {
         tell_refusal();
     }
 }
 
-// Nothing is read meanwhile, so that its place stays taken if it hangs up.
+// Delays the error for a wrong password, or returns false if no delay is due. The socket is not read meanwhile, so the
+// client still counts against the limits if it disconnects.
 bool Session::postpone_refusal() {
     bump(worker_.counters().login_failures);
     const int64_t delay_ms = note_failed_login(worker_.shared(), login_->address(), worker_.now_ms(),
@@ -136,7 +137,7 @@ void Session::begin_authentication() {
     }
     const Pools &pools = worker_.pools();
     if ((pools.isolated() && login_->startup().replication) || (pools.cut_off() && !worker_.topology().any_standby())) {
-        end(worker_.pools().why_away()); // drivers that know of several hosts try the next
+        end(worker_.pools().why_away()); // a driver with several hosts then tries the next host
         return;
     }
     if (!take_place()) {
@@ -164,7 +165,7 @@ void Session::on_fetched(const FetchedSecret &answer) {
         return;
     }
     if (answer.no_server) {
-        end(worker_.pools().why_away()); // drivers that know of several hosts try the next
+        end(worker_.pools().why_away()); // a driver with several hosts then tries the next host
         return;
     }
     std::string out;
@@ -218,11 +219,11 @@ void Session::go_on_after_lookup(Login::Outcome outcome, std::string_view answer
     }
 }
 
-// From the startup packet on, so that cancel requests pass even when all are taken.
+// Counts the client against max_client_conn. This follows the startup packet, so cancel requests pass at the limit.
 bool Session::take_place() {
     registration_.show();
     const auto most = static_cast<uint32_t>(worker_.config().max_client_conn);
-    // Those that only begin to log in keep nobody out.
+    // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
     if (!registration_.take_place(kAllClients, most) &&
         !(worker_.relieve_door(true) && registration_.take_place(kAllClients, most))) {
         end(too_many_clients());
@@ -231,7 +232,7 @@ bool Session::take_place() {
     return true;
 }
 
-// Those that its user and its database have limits for.
+// Counts the client against the limits of its user and database. Ends the session and returns false at a limit.
 bool Session::take_own_places() {
     const Config &config = worker_.config();
     const StartupMessage &startup = login_->startup();
@@ -254,7 +255,7 @@ bool Session::take_own_places() {
         }
         const int slot = registration_.take_named_place(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
         if (slot < 0) {
-            registration_.give_places_back(); // not when the client has read why
+            registration_.give_places_back(); // at once, not only after the client has read the error
             if (slot == SharedState::kLimitReached) {
                 end({"53300", limit.message + ("\"" + limit.name + "\""), limit.detail});
             } else {
@@ -268,17 +269,17 @@ bool Session::take_own_places() {
     return true;
 }
 
-// For its server connections.
+// Remembers an externally checked password, which the pool needs to open server connections.
 void Session::note_password() {
     const StartupMessage &startup = login_->startup();
     if (const SecretText *password = login_->password_for_others()) {
         worker_.proven().learn(startup.database, startup.user, PlainSecret{*password});
     } else if (login_->is_known_to_server()) {
-        worker_.proven().forget(startup.database, startup.user); // the rules have changed
+        worker_.proven().forget(startup.database, startup.user); // auth_query applies to this user now
     }
 }
 
-// With a server connection of its own, to which its startup packet goes as it is.
+// Opens a dedicated server connection for a replication client, with the client's own startup parameters.
 void Session::start_replication(const std::string &server_user) {
     const StartupMessage &startup = login_->startup();
     pins_ = kPinnedByReplication;
@@ -304,7 +305,7 @@ void Session::start_replication(const std::string &server_user) {
     waiting_since_ms_ = worker_.now_ms();
 }
 
-// From here on the client is who it says it is; names may be counted and shown.
+// Called when the client has authenticated. Only now may its user and database names be counted and shown.
 void Session::authenticated() {
     login_->leave_door();
     const Config &config = worker_.config();
@@ -358,9 +359,9 @@ ParameterSetRef Session::startup_settings() {
     return worker_.parameters().intern(std::move(settings));
 }
 
-// The parameters to report are the server's. For a pool and startup settings seen before they are known; otherwise
-// a server connection is brought in line with the settings, which also tells whether they are valid. Before
-// either, the servers must have accepted a login of the pool lately (login_check.h).
+// Gets the server's parameters to report to the client. They are cached for a pool and startup settings seen before.
+// Otherwise the session applies its settings on a server connection, which also validates them. In both cases, a server
+// must recently have accepted a login for this pool (login_check.h).
 void Session::login_with_server() {
     const ParameterSetRef told = pins_ == kNotPinned ? told_to_others() : ParameterSetRef();
     if (!asks_again_) {
@@ -386,7 +387,8 @@ void Session::login_with_server() {
     }
 }
 
-// With application_name_add_host no two begin alike, but for the rest of their settings.
+// Returns the parameters cached from an earlier login with the same startup settings, or null. With
+// application_name_add_host, each client has a different application_name, so the lookup ignores that setting.
 ParameterSetRef Session::told_to_others() const {
     const ParameterSetRef &start = settings_.at_start();
     return worker_.config().application_name_add_host
@@ -400,10 +402,10 @@ void Session::tell_others() {
                          settings_.told());
 }
 
-// For other workers, which find it when it has a cancel key.
+// Publishes the client in shared memory. Other workers can find the entry once the session has a cancel key.
 void Session::publish_client(int64_t active_us) {
     ClientInfo info;
-    // The REST API's sessions are a pool, too: between requests they must not keep a database from being dropped.
+    // The REST API pools its sessions. They are not counted for a database, so that they do not block DROP DATABASE.
     const std::string *application = application_name();
     const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
     info.database = is_replication() || of_api ? 0 : SharedState::name_key(pool_->database());
@@ -416,7 +418,7 @@ void Session::publish_client(int64_t active_us) {
 void Session::complete_login() {
     if (server_ != nullptr) {
         settings_.note_told(server_->reported());
-        if (!is_replication() && !server_->stale()) { // else it may have begun with other defaults than the next
+        if (!is_replication() && !server_->stale()) { // a stale connection's defaults may be outdated: do not cache
             tell_others();
         }
     }
@@ -431,7 +433,7 @@ void Session::complete_login() {
     const uint32_t pid = server_ != nullptr && pins_ != kNotPinned
                              ? server_->server_pid()
                              : static_cast<uint32_t>(random >> 34) + kLowestOwnPid;
-    const uint32_t secret = std::max(static_cast<uint32_t>(random), uint32_t{1}); // a key of 0 is none
+    const uint32_t secret = std::max(static_cast<uint32_t>(random), uint32_t{1}); // a key of 0 means no key
     publish_client(monotonic_now_us());
     registration_.set_cancel_key(uint64_t{pid} << 32 | secret);
     MessageWriter w(out);

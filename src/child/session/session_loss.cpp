@@ -1,9 +1,9 @@
-// session_loss.cpp: Session when its server connection is lost: what the client is told, and how it goes on.
+// session_loss.cpp: a lost server connection: which replies the client gets, and how the session continues.
 //
-// decide_loss() (loss_policy.h) says what the loss means. The client then gets every reply that is owed to it, as
-// PostgreSQL would give it: one error per batch or Query, one ReadyForQuery for each Query and Sync. A client that
-// waits for nothing cannot be told anything; it hears of it with its next statement (VirtualTransaction::State::lost).
-// What has not been sent yet waits in the buffer and is handled as if nothing had happened.
+// decide_loss() (loss_policy.h) decides what the loss means. The client then gets every reply that it is owed, as
+// PostgreSQL would send it: one error per batch or Query, and one ReadyForQuery per Query or Sync. A client that awaits
+// no reply gets the error with its next statement (VirtualTransaction::State::lost). Messages that were not sent yet
+// stay in the buffer and are handled normally.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -18,7 +18,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A reply that says nothing but that all is well.
+// Appends the success reply, without rows, for one expected reply.
 void append_success(std::string &out, Reply reply, std::string_view tag) {
     switch (reply) {
     case Reply::parse: MessageWriter(out).begin('1').end(); break;
@@ -35,14 +35,14 @@ void append_success(std::string &out, Reply reply, std::string_view tag) {
 
 } // namespace
 
-// What the client waits for.
+// A summary of the replies that the lost server still owed.
 struct Session::Owed {
     bool any = false;
-    bool single = false; // of one statement only
-    bool one = false;    // of one Query, or one batch with its Sync
-    bool work = false;   // more than to hear that all is over
+    bool single = false; // as `one`, and with only one statement
+    bool one = false;    // the replies belong to one Query, or to one batch with its Sync
+    bool work = false;   // some reply is for a message other than Sync or Close
     bool probing = false;
-    bool failing = false; // a transaction that the client knows to have failed was being made one on the server
+    bool failing = false; // fail_on_server() was opening a failed transaction on the server
 
     explicit Owed(const ExpectationQueue &expected) {
         int statements = 0;
@@ -63,28 +63,28 @@ struct Session::Owed {
     }
 };
 
-// What had become of the client's transaction by then, as far as that can be told.
+// State of the client's transaction when the server connection was lost, as far as it is known.
 struct Session::Interrupted {
     Loss loss;
     bool in_block;
-    bool failed;     // the block, and the client knows
-    bool ends_block; // the client waits to hear that it is over
+    bool failed;     // the transaction block had failed, and the client knows that
+    bool ends_block; // the client awaits the reply to the command that ends the block
     bool rolls_back;
-    bool several; // transactions, one behind the other
+    bool several; // several pipelined transactions were in progress
 };
 
 Session::Interrupted Session::interrupted(const ServerConnection &server, const Owed &owed) const {
     const Footprint &footprint = lease_.footprint;
-    // The end of a transaction was told, and no ReadyForQuery since; ROLLBACK TO has the same tag as ROLLBACK.
+    // Whether a COMMIT or ROLLBACK tag proves that the transaction ended. ROLLBACK TO has the same tag as ROLLBACK.
     using ToldEnd = ServerConnection::ToldEnd;
     const bool over_by_tag = footprint.has_sent(kSentEnds) && !footprint.may(kChain) &&
                              !footprint.has_sent(sent_kind(StatementKind::savepoint));
-    // It is over: the server was lost before ReadyForQuery (COMMIT is answered when it is done, synchronous standbys
-    // included), or pgbalancer had something to set right.
+    // The transaction is over if only ReadyForQuery was missing, or if pgbalancer was holding ReadyForQuery back. The
+    // server sends the COMMIT tag only when the commit is complete, synchronous standbys included.
     const bool ended = over_by_tag && server.told_end() == ToldEnd::last && !owed.work;
     const bool holds_ready = lease_.exchange.held_ready() != 0;
     const bool over = ended || (holds_ready && server.transaction_status() == 'I');
-    // What ran behind it, up to Sync, was a transaction of its own.
+    // Statements that ran after the transaction's end, up to Sync, were a separate transaction.
     const bool another = over_by_tag && server.told_end() == ToldEnd::before;
 
     Interrupted was;
@@ -92,12 +92,12 @@ Session::Interrupted Session::interrupted(const ServerConnection &server, const 
         owed.failing ||
         (!another && (server.transaction_status() != 'I' || footprint.has_sent(sent_kind(StatementKind::begin))));
     was.failed = owed.failing || (!another && server.transaction_status() == 'E');
-    // In a pipeline; nothing stands behind it, or several transactions would be under way.
+    // An unanswered end command ends the block. It is the last statement; otherwise `several` would apply.
     constexpr SentKinds kPlainEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
                                      sent_kind(StatementKind::prepare_transaction);
     was.ends_block = owed.any && footprint.has_sent(kPlainEnds) && !footprint.may(kChain);
     was.rolls_back = was.failed || footprint.has_sent(sent_kind(StatementKind::rollback));
-    // Where all was answered but for the end of a batch, that tells which transaction it was.
+    // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
     was.several = footprint.has_sent(kSentSeveral) && owed.any && (owed.work || server.told_end() == ToldEnd::no);
     // A Query is committed when the last of its statements is answered.
     const bool completed =
@@ -120,14 +120,14 @@ Session::Interrupted Session::interrupted(const ServerConnection &server, const 
     return was;
 }
 
-// A server that goes down takes nobody with it who has no more there than a transaction.
+// Whether the session survives the loss of its server. A session that is not pinned loses at most a transaction.
 bool Session::outlives_server() const { return phase_ == Phase::ready && pins_ == kNotPinned; }
 
 void Session::on_server_lost(const ServerConnection &server) {
     if (const InputCopy *unread = server.unread_input()) {
         forget_server();
         virtual_ = unread->transaction();
-        intake_.stream(0, false); // a message that was passing through begins again
+        intake_.stream(0, false); // a message that was being streamed is handled again from its start
         intake_.put_back(unread->bytes());
         try_elsewhere();
         return;
@@ -148,7 +148,7 @@ void Session::on_server_lost(const ServerConnection &server) {
     }
     if (was.loss == Loss::unknown) {
         note_write(destination_.memory(), monotonic_now_us(),
-                   was.in_block); // who looks whether it was committed must see it
+                   was.in_block); // a later read must see the possible commit
     }
     const Lease lost = forget_server();
     if (was.loss == Loss::unnoticed) {
@@ -167,7 +167,7 @@ void Session::on_server_lost(const ServerConnection &server) {
     go_on();
 }
 
-// `several`: transactions were under way, and nobody can say what became of which.
+// Ends the session after a loss. `several` means that several transactions were in progress, with unknown outcomes.
 void Session::end_with_server(bool several) {
     constexpr const char *kMessage = "terminating connection because the server connection was lost";
     if (several) {
@@ -180,9 +180,9 @@ void Session::end_with_server(bool several) {
          "Reconnect. If a transaction was in progress, check whether it was committed."});
 }
 
-// What the client's transaction is from now on.
+// Sets the state of the client's transaction after the loss: ended or failed.
 void Session::lose_transaction(const Interrupted &was) {
-    if (!virtual_.none()) { // it has only read, on standbys
+    if (!virtual_.none()) { // the transaction is deferred: it has only read, on standbys
         virtual_.note_failure();
     } else if (was.loss == Loss::finished || was.loss == Loss::unknown || !was.in_block || was.ends_block) {
         end_transaction(was.loss == Loss::finished && !was.rolls_back);
@@ -191,7 +191,7 @@ void Session::lose_transaction(const Interrupted &was) {
     }
 }
 
-// The client waits for nothing: its next statement is told.
+// Records the loss for a client that awaits no reply. The client's next statement gets the error.
 void Session::remember_loss(const Interrupted &was) {
     switch (was.loss) {
     case Loss::unknown: virtual_.lose(VirtualTransaction::State::doubtful_batch); break;
@@ -213,7 +213,8 @@ void Session::on_server_ending() {
     update_interest();
 }
 
-// A read, outside a transaction, of which the client has heard nothing. Once, if it may be what the server died of.
+// Repeats a read outside a transaction, of which the client has received nothing. Unless `anywhere` is set, the read
+// may have crashed the server, so it is repeated only once, on the primary.
 void Session::run_again(const std::string &batch, bool anywhere) {
     forget_server();
     if (!anywhere && !worker_.pools().isolated()) {
@@ -223,7 +224,7 @@ void Session::run_again(const std::string &batch, bool anywhere) {
     go_on();
 }
 
-// Nothing of the client's was under way: what it wants is still to be handled.
+// Continues on another server connection. The lost one had run nothing for the client, so the client notices nothing.
 void Session::try_elsewhere() {
     const int64_t limit = worker_.config().connect_timeout.count();
     const bool wants = phase_ == Phase::login || !intake_.empty();
@@ -241,7 +242,7 @@ void Session::try_elsewhere() {
     asks_again_ = false;
 }
 
-// Nothing of the client's waits for it any more. Returns what was known of the lease.
+// Clears all state and waits that belong to the lost server connection. Returns the state of the ended lease.
 Lease Session::forget_server() {
     intake_.forget_server();
     destination_.end();
@@ -267,11 +268,11 @@ void Session::append_loss(std::string &out, Loss loss) {
     }
 }
 
-// The replies owed, in their order.
+// Sends the client the replies that the lost server owed, in their order.
 void Session::answer_for(const ServerConnection &server, const Lease &lost, const Interrupted &was) {
     Loss loss = was.loss;
     const char status = virtual_.status();
-    bool told = lost.footprint.failed() || server.skipping(); // the first batch had its error already
+    bool told = lost.footprint.failed() || server.skipping(); // the first batch has already had its error
     const ExpectationQueue &expected = server.expected();
     std::string out;
     const auto fail = [&] {
@@ -282,12 +283,12 @@ void Session::answer_for(const ServerConnection &server, const Lease &lost, cons
             } else {
                 append_loss(out, loss);
             }
-            loss = status == 'E' ? Loss::aborted : loss; // what follows in the block
+            loss = status == 'E' ? Loss::aborted : loss; // later statements of the failed block get 25P02
         }
     };
     const bool done = loss == Loss::finished;
-    // A batch without its Sync. Of the first one every statement may have been answered: a server that is shut down
-    // sends what it has by then, though it may not have committed. Without an error that would pass for a success.
+    // `open` means that the next Sync needs an error first. A server that shuts down may answer every statement of the
+    // first batch without committing. A ReadyForQuery alone would then look like a success.
     const bool in_vain = may_have_written(lost.footprint.sent(), lost.footprint.effects()) || status == 'E';
     bool open = loss == Loss::unknown || ((loss == Loss::rolled_back || loss == Loss::terminated) && in_vain);
     for (size_t i = 0; i < expected.size(); i++) {

@@ -1,6 +1,6 @@
-// session_messages.cpp: Session taking what its client sends. A message is either understood, and then it is whole in
-// one span, or it is streamed. Nothing is consumed as long as the session must wait for something; the same message
-// comes again then.
+// session_messages.cpp: dispatching a client's messages, and handling those outside the extended protocol. A message is
+// either buffered whole and examined, or streamed. While the session must wait, it consumes nothing, and it handles the
+// same message again later.
 #include "child/console/pooler_commands.h"
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
@@ -62,7 +62,7 @@ size_t Session::handle(MessageHeader header, std::string_view data) {
     return header.total();
 }
 
-// `data` begins with the message.
+// Handles a complete message. `data` begins with `message`, and includes what the client has sent after it.
 inline bool Session::handle_whole(std::string_view message, std::string_view data) {
     switch (message[0]) {
     case 'Q': return on_query(message);
@@ -72,19 +72,19 @@ inline bool Session::handle_whole(std::string_view message, std::string_view dat
     case 'C': return on_close(message);
     case 'S': return on_sync(message);
     case 'H': return on_flush(message);
-    default: return on_copy_end(message); // 'c', 'f'
+    default: return on_copy_end(message); // CopyDone or CopyFail
     }
 }
 
 void Session::on_terminate() {
     if (must_finish_first()) {
-        intake_.await(Wait::ready); // what was sent before it is answered before it
+        intake_.await(Wait::ready); // answer the earlier requests before closing
     } else {
         gone();
     }
 }
 
-// pgbalancer has refused what came before, or must refuse this. Nothing: it is handled as usual.
+// Handles a message that follows an error or a lost transaction. Returns nullopt if the message is handled as usual.
 std::optional<size_t> Session::handle_behind_error(MessageHeader header, std::string_view data) {
     if (discarding_ && header.type != 'S') {
         return refused_ && !look_at_refused(header, data) ? 0 : start_streaming(header, data, false);
@@ -109,8 +109,8 @@ void Session::refuse_header(MessageHeader header, FrontendCheck check) {
                        std::to_string(static_cast<int>(static_cast<unsigned char>(header.type))));
 }
 
-// The transaction failed before a server heard of it: only its end is accepted, unless it can become a failed one of a
-// server's. Nothing: it is handled as usual.
+// Refuses a message in a failed transaction that no server has, unless the message ends the transaction. If possible,
+// the failed transaction is opened on a server instead. Returns nullopt if the message is handled as usual.
 std::optional<size_t> Session::refuse_in_failed_transaction(MessageHeader header, std::string_view data) {
     switch (header.type) {
     case 'P':
@@ -124,7 +124,7 @@ std::optional<size_t> Session::refuse_in_failed_transaction(MessageHeader header
         break;
     case 'Q':
         if (header.total() <= kMaxUnderstoodBytes) {
-            return {}; // on_virtual_query
+            return {}; // on_virtual_query() handles the Query
         }
         break;
     case 'D':
@@ -155,15 +155,15 @@ bool Session::must_wait(char type) {
     return must_be_held(type);
 }
 
-// A client that sends its next statement before the last is answered would keep the server connection for ever: as long
-// as others wait, one statement or batch is under way at a time.
+// Whether the message must wait for the previous answer. While other sessions wait, a session runs one statement or
+// batch at a time. Otherwise a pipelining client could keep its server connection forever.
 bool Session::must_give_way(char type) const {
     return server_ != nullptr && worker_.pools().waiting() > 0 && pins_ == kNotPinned && type != 'd' && type != 'c' &&
            type != 'f' && type != 'S' && type != 'H' && server_->ends_by_itself() &&
            worker_.pools().is_wanted(*server_);
 }
 
-// A pinned session keeps its server connection, but begins nothing there while that is held.
+// Makes the message wait during a hold. A pinned session keeps its server connection, but starts nothing new on it.
 bool Session::must_be_held(char type) {
     if (server_ == nullptr || !worker_.pools().bars(server_->node()) || server_->busy() || server_->mid_reply() ||
         type == 'S' || type == 'H' || type == 'd' || type == 'c' || type == 'f') {
@@ -174,7 +174,7 @@ bool Session::must_be_held(char type) {
     return true;
 }
 
-// Passes the message on (or drops it) as its bytes come.
+// Forwards the message, or drops it, piece by piece as its bytes arrive.
 size_t Session::start_streaming(MessageHeader header, std::string_view data, bool forward, Intake::Then then) {
     const size_t n = std::min(data.size(), header.total());
     if (forward) {
@@ -185,7 +185,7 @@ size_t Session::start_streaming(MessageHeader header, std::string_view data, boo
     return n;
 }
 
-// What had to wait for the end of the message passing through.
+// Runs the actions that had to wait for the end of a streamed message.
 void Session::on_streamed() {
     if (intake_.rest() > 0 || server_ == nullptr) {
         return;
@@ -216,7 +216,8 @@ void Session::barrier() {
     }
 }
 
-// Within it the server would not forget a sequence without taking a snapshot, which SET TRANSACTION must come before.
+// Whether the statement may begin a transaction. Sequence values must then be discarded first: inside the transaction,
+// discarding them would take a snapshot, and a later SET TRANSACTION would fail.
 bool Session::begins_transaction(uint32_t effects) const {
     return virtual_.deferred() || (effects & kTransactionControl) != 0;
 }
@@ -227,7 +228,7 @@ bool Session::on_query(std::string_view message) {
         return true;
     }
     if (server_ != nullptr && server_->skipping()) {
-        server_->send(message); // ignored there, as it would be without us
+        server_->send(message); // the server ignores the Query until Sync, as on a direct connection
         return true;
     }
     StatementRef statement = std::move(waiting_statement_);
@@ -249,7 +250,7 @@ bool Session::on_query(std::string_view message) {
     return step != Step::wait;
 }
 
-// As far as no server needs to hear of it.
+// Answers a Query without a server if possible. Returns Step::next if a server must run the Query.
 inline Session::Step Session::answer_query(const StatementRef &statement, std::string_view text) {
     if (statement->what().pooler_setting && !virtual_.refuses() && concerns_own(*statement, text)) {
         if (const Step step = on_own_query(text); step != Step::next) {
@@ -267,7 +268,7 @@ inline Session::Step Session::answer_query(const StatementRef &statement, std::s
     return Step::next;
 }
 
-// One that may run the statement, and has the session's settings and sequences.
+// Gets a server connection that may run the Query, and that has the session's settings and sequence values.
 [[gnu::always_inline]] inline Session::Step Session::reach_server_for_query(const StatementRef &statement,
                                                                             uint32_t effects, std::string_view text,
                                                                             std::string_view message) {
@@ -282,11 +283,11 @@ inline Session::Step Session::answer_query(const StatementRef &statement, std::s
     const Birth birth = birth_for(statement, effects, text);
     if (birth == Birth::wrong) {
         if (awaits_answers()) {
-            return Step::wait; // if one is an error the server skips this Query, and a Sync of ours would end that
+            return Step::wait; // after an earlier error, the server must skip this Query; our Sync would end that
         }
         statements_.remove({});
         refuse_reset();
-        server_->send_sync(); // its ReadyForQuery is the Query's
+        server_->send_sync(); // the Sync supplies the ReadyForQuery for this Query
         server_->expect(Reply::sync);
         return Step::done;
     }
@@ -299,15 +300,15 @@ inline Session::Step Session::answer_query(const StatementRef &statement, std::s
 
 [[gnu::always_inline]] inline void Session::send_query(const StatementRef &statement, uint32_t effects,
                                                        std::string_view text, std::string_view message) {
-    // Should our BEGIN fail, the server skips what is there.
+    // Send nothing after this Query yet: if the deferred BEGIN fails, the server skips everything up to a Sync.
     lease_.barrier = lease_.barrier || (virtual_.deferred() && !destination_.is_read());
     open_deferred_transaction();
     const bool first = server_->quiet() && server_->transaction_status() == 'I';
     const std::string with_numbers = may_be_answered(effects) ? answered(statement, text) : std::string();
     note_effects(statement, effects, text);
     if (first && (effects & kTransactionControl) != 0 && !server_->quiet()) {
-        // Statements are being prepared under the client's names. The snapshots that takes must not be those of a
-        // transaction which the Query begins.
+        // note_effects() has prepared statements under the client's names, which takes a snapshot. Send Sync, so that
+        // the snapshot does not belong to the transaction that the Query begins.
         server_->send_sync();
         server_->expect(Reply::sync, Purpose::reading);
     }
@@ -327,7 +328,7 @@ inline Session::Step Session::answer_query(const StatementRef &statement, std::s
     barrier();
 }
 
-// A message of the extended protocol gets an error: whatever follows it up to Sync is skipped.
+// Fails a message of the extended protocol with an error. The following messages are skipped up to Sync.
 void Session::refuse(std::string_view sqlstate, std::string_view message) {
     if (server_ != nullptr) {
         force_error(*server_, sqlstate, message);
@@ -344,7 +345,7 @@ void Session::refuse(std::string_view sqlstate, std::string_view message) {
 bool Session::on_sync(std::string_view message) {
     if (server_ == nullptr) {
         if (message.size() != kHeaderBytes) {
-            refuse_message(kInvalidFormat); // it ends the batch all the same
+            refuse_message(kInvalidFormat); // a malformed Sync still ends the batch
         }
         if (own_ && virtual_.none()) {
             end_own_transaction(!discarding_);
@@ -365,7 +366,7 @@ bool Session::on_sync(std::string_view message) {
         }
         server_->stop_skipping();
         server_->expect(Reply::sync);
-        note_tied(); // the next batch
+        note_tied(); // the next batch stays on this connection
         barrier();
     }
     return true;
@@ -386,7 +387,7 @@ bool Session::on_flush(std::string_view message) {
 }
 
 size_t Session::on_copy_data(MessageHeader header, std::string_view data) {
-    // Outside of a copy it is ignored, as PostgreSQL ignores it.
+    // Outside of a COPY, CopyData is ignored, as in PostgreSQL.
     return start_streaming(header, data, server_ != nullptr && !server_->quiet());
 }
 
@@ -399,7 +400,7 @@ bool Session::on_copy_end(std::string_view message) {
 }
 
 size_t Session::on_function_call(MessageHeader header, std::string_view data) {
-    constexpr uint32_t kSetConfig = 2078; // its number in pg_proc.dat
+    constexpr uint32_t kSetConfig = 2078; // the OID of set_config() in pg_proc.dat
     if (data.size() < std::min(header.total(), kHeaderBytes + 4) || !ensure_server()) {
         return 0;
     }
@@ -412,11 +413,11 @@ size_t Session::on_function_call(MessageHeader header, std::string_view data) {
             return 0;
         }
         const std::string answer = asks ? answered_call(data.substr(kHeaderBytes, header.body())) : std::string();
-        then = virtual_.deferred() ? Intake::Then::barrier : Intake::Then::nothing; // as in on_query()
+        then = virtual_.deferred() ? Intake::Then::barrier : Intake::Then::nothing; // as in send_query()
         open_deferred_transaction();
-        note_unknown_statement(sent_kind(StatementKind::write)); // it neither begins nor ends a transaction
+        note_unknown_statement(sent_kind(StatementKind::write)); // a FunctionCall neither begins nor ends a transaction
         if (function == kSetConfig) {
-            lease_.footprint.add(kPinSession); // of what is among the arguments, which are not read
+            lease_.footprint.add(kPinSession); // the arguments are not read, so the setting's name is unknown
         }
         note_tied();
         count_unread_sent();
@@ -429,22 +430,22 @@ size_t Session::on_function_call(MessageHeader header, std::string_view data) {
     return start_streaming(header, data, true, then);
 }
 
-// A Query or Parse too large to be buffered.
+// Handles a Query or Parse that is too large to be buffered.
 size_t Session::on_large(MessageHeader header, std::string_view data) {
     if (data.size() == kHeaderBytes || !ensure_server()) {
-        return 0; // a Parse begins with the statement's name
+        return 0; // wait; the first byte of a Parse's body shows whether the statement is named
     }
     if (server_->skipping()) {
         return start_streaming(header, data, true);
     }
     if (own_sequences(kPinSequence) == Sequences::wait) {
-        return 0; // as in on_function_call()
+        return 0; // the unread text may use sequences, like a FunctionCall
     }
-    const bool is_barrier = header.type == 'Q' && virtual_.deferred(); // as in on_query()
+    const bool is_barrier = header.type == 'Q' && virtual_.deferred(); // as in send_query()
     open_deferred_transaction();
     note_unknown_statement(sent_kind(StatementKind::unknown) | kSentHiddenEnd);
     if (header.type == 'P') {
-        // It cannot be prepared again elsewhere: the session stays where it is.
+        // Pin the session: no copy of the text is kept, so the statement cannot be prepared on another connection.
         lease_.footprint.add(kPinSession);
         uint32_t note = 0;
         if (data[kHeaderBytes] == '\0') {

@@ -1,4 +1,4 @@
-// session_proxied.cpp: Session and who it is with, where a proxy is in between.
+// session_proxied.cpp: finding the client's real address when the client connects through a proxy.
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
 
@@ -22,13 +22,13 @@ void Session::start_proxied() {
     io_.arm<&Session::on_proxy_header>(worker_.loop(), fd_.get(), EV_READ, this);
 }
 
-// What is behind the header may be for OpenSSL, so that no more than the header is taken from the socket.
+// Reads the proxy's header. Only the header is taken from the socket, because the bytes after it may be for OpenSSL.
 void Session::on_proxy_header(short) {
     char *scratch = worker_.client_scratch();
     const ssize_t n = recv(fd_.get(), scratch, kMaxProxyHeaderBytes, MSG_PEEK);
     if (n <= 0) {
         if (n == 0 || (errno != EAGAIN && errno != EINTR)) {
-            close(); // it has looked whether somebody is here
+            close(); // probably a health check that only connects
         }
         return;
     }

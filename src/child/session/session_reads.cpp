@@ -1,9 +1,8 @@
-// session_reads.cpp: Session with a read on a standby.
+// session_reads.cpp: running a read on a standby, and retrying it on the primary.
 //
-// A lease on a standby is for one Query, or for one batch up to Sync, that is nothing but reads
-// (Destination::is_read()). It ends with its ReadyForQuery, whatever the client believes its transaction to be, and
-// nothing is sent behind it before. What the standby cannot run is put back before the bytes not handled yet, and
-// handled again on the primary (run_on_primary).
+// A lease on a standby covers one Query, or one batch up to Sync, that only reads (Destination::is_read()). The lease
+// ends with ReadyForQuery, even if the client is in a transaction, and no later message is sent before that. If the
+// standby cannot run the read, its messages return to the front of the input, and run on the primary (run_on_primary).
 #include "child/pool/pool.h"
 #include "child/protocol/batch_reader.h"
 #include "child/server/server_connection.h"
@@ -19,13 +18,13 @@ namespace pgbalancer {
 
 namespace {
 
-// What a read may have been noted for that leaves nothing behind on its server connection.
+// The effects of a read that leave no state on its server connection.
 constexpr uint32_t kTraceless =
     kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks | kReadsSequenceState | kSignalsBackend;
 
 } // namespace
 
-// The message that is being handled defines, describes or closes this statement of the client's.
+// Saves the client's statement `name` before the current message defines, describes or closes it. A retry restores it.
 void Session::keep_for_rerun(std::string_view name) {
     ReadGuard *guard = destination_.is_read() ? server_->read_guard() : nullptr;
     if (guard == nullptr) {
@@ -34,13 +33,13 @@ void Session::keep_for_rerun(std::string_view name) {
     guard->before().push_back({.at = guard->batch().size() - destination_.left(), .named = statements_.copy(name)});
 }
 
-// ReadyForQuery. Returns whether the server's own is to be passed on.
+// Ends a read at the standby's ReadyForQuery. Returns whether that ReadyForQuery is passed on to the client.
 bool Session::end_read() {
     destination_.end();
     note_read(*server_);
-    intake_.statement_ended(); // gone on with when the lease has ended
+    intake_.statement_ended(); // the next message is handled when the lease has ended
     if ((lease_.footprint.forget_effects() & ~kTraceless) != 0 || may_have_run_new_code()) {
-        server_->mark_stale(); // sent to a standby by a hint: whatever it left there goes with the connection
+        server_->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
     }
     lease_.ends = true;
     const bool failed = lease_.footprint.failed();
@@ -65,7 +64,7 @@ bool Session::end_read() {
     return false;
 }
 
-// What the standby has shown was written before now.
+// Records which standby the session read from, and when. The standby can only have shown data written before now.
 void Session::note_read(const ServerConnection &server) {
     destination_.memory().read_from = static_cast<int16_t>(server.node());
     if (worker_.topology().size() > 2) {
@@ -76,8 +75,8 @@ void Session::note_read(const ServerConnection &server) {
     }
 }
 
-// Parse and Describe, and a client that wants to know what came of them. Nothing has been run, so nobody will notice
-// that the batch ends here, and what is bound next may go elsewhere.
+// Handles Flush after Parse or Describe on a standby, by sending Sync instead. Nothing has run, so the client cannot
+// notice that the batch ends here. The later Bind may then go to another node.
 void Session::flush_read() {
     server_->send_sync();
     server_->stop_skipping();
@@ -90,13 +89,13 @@ void Session::on_read_refused() {
     lease_.ends = true;
 }
 
-// The standby was lost: nothing of its answer has been passed on, or nothing was sent to it yet.
+// Whether a lost standby's read can be retried: nothing was sent to the standby, or none of its answer was passed on.
 bool Session::read_can_go_elsewhere(ServerConnection &server) const {
     const ReadGuard *guard = server.read_guard();
     return destination_.is_read() ? guard != nullptr && guard->may_run_again() : destination_.is_chosen();
 }
 
-// It does not take the session's settings.
+// Moves the read to the primary, because the standby has refused the session's settings.
 void Session::leave_standby() {
     ServerConnection *server = detach();
     run_on_primary(*server);
@@ -107,12 +106,12 @@ void Session::leave_standby() {
 
 void Session::run_on_primary(ServerConnection &server) {
     intake_.forget_server();
-    waiting_statement_ = {}; // another message comes before it
+    waiting_statement_ = {}; // the retried messages come before the Query that waited
     const bool was_sent = destination_.is_read();
     const uint32_t left = destination_.retry();
     lease_ = {};
     if (!was_sent) {
-        return; // what it is about is still to be handled
+        return; // the read's messages are still in the input
     }
     ReadGuard &guard = *server.read_guard();
     const size_t answered = guard.answered_bytes();
@@ -128,7 +127,8 @@ void Session::run_on_primary(ServerConnection &server) {
     intake_.put_back(guard.rest(lex_rules(), settings_.speaks_utf8()), left);
 }
 
-// What has been answered is not in `batch`, so it was the first statement in it that was to run. A Query is one.
+// Remembers that standbys refuse a statement. `batch` holds only the unanswered messages, so the refused statement is
+// the first that it runs. A Query counts as one statement.
 void Session::learn_refusal(std::string_view batch) {
     const CatalogFacts &facts = pool_->known().facts;
     ParsedAhead parsed;

@@ -1,9 +1,9 @@
-// session_resets.cpp: Session where settings go back to what the client started with.
+// session_resets.cpp: making RESET restore the settings from the client's startup packet.
 //
-// A server connection logs in without settings, so RESET gives the server's default there. After a RESET of its own the
-// session sets the client's value again before the client hears that it is done. Where more follows within the same
-// text, function or batch, it would see the default: that needs a connection whose startup packet carried the session's
-// settings (ServerConnection::born_with), and from then on the session takes no other.
+// A server connection logs in without settings, so RESET restores the server's default there. After a lone RESET, the
+// session sets the client's startup value again before it passes on ReadyForQuery. Later statements in the same text,
+// function or batch would still see the default. They need a connection whose startup packet had the session's settings
+// (ServerConnection::born_with), and from then on the session uses only such connections.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -17,7 +17,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Further ahead nobody looks whether a RESET is alone in its batch.
+// How many bytes the session looks ahead to see whether a RESET is alone in its batch.
 constexpr size_t kMaxLookAhead = 8192;
 
 } // namespace
@@ -34,7 +34,7 @@ void Session::need_birth() {
 
 bool Session::resets_by_itself() const { return server_->born_with() == settings_.at_start(); }
 
-// What the server has set to its own defaults where PostgreSQL would have restored what the client started with.
+// Sets the client's startup values again for the settings in `names`, which the server has reset to its own defaults.
 void Session::restore_startup(const std::vector<std::string> &names, char status) {
     if (resets_by_itself()) {
         return;
@@ -50,11 +50,11 @@ void Session::restore_startup(const std::vector<std::string> &names, char status
     intake_.await(Wait::exchange);
 }
 
-// A tied session is not asked what its statements have set. But a setting that it started with and that falls back to
-// the server's own value looks as if a function had reset it.
+// Whether a ParameterStatus suggests that a function has reset a startup setting: the value is the server's default
+// again. This matters for a pinned session, whose settings are not probed.
 bool Session::may_be_hidden_reset(std::string_view name, std::string_view value) const {
     if (pins_ == kNotPinned || (pins_ & kPinnedBySetting) != 0 || resets_by_itself()) {
-        return false; // under another role not all can be asked for, nor set
+        return false; // under another role (kPinnedBySetting), some settings cannot be read or set
     }
     const std::string *own = server_->reported_at_login(name);
     if (own == nullptr || *own != value) {
@@ -65,7 +65,7 @@ bool Session::may_be_hidden_reset(std::string_view name, std::string_view value)
     return !only_set && settings_.started_with(name);
 }
 
-// Whether a statement resets what the client started with, as far as its text and the catalog say.
+// Whether a statement resets one of the client's startup settings, as far as its text and the catalog show.
 bool Session::resets_startup(const Classification &what, std::string_view text) const {
     const CatalogFacts &facts = pool_->known().facts;
     const bool unread = what.kind == StatementKind::do_block || what.kind == StatementKind::multiple ||
@@ -78,7 +78,7 @@ bool Session::resets_startup(const Classification &what, std::string_view text) 
            settings_.started_with_one_of(settings_reset_in(what, text));
 }
 
-// Before a statement runs, and before a connection is leased for it.
+// Checks whether a statement needs a connection opened with the session's startup settings. Call before leasing one.
 Session::Birth Session::birth_for(const StatementRef &statement, uint32_t effects, std::string_view text) {
     if ((effects & kResetsInside) == 0 || settings_.at_start()->empty() || (server_ != nullptr && resets_by_itself()) ||
         !resets_startup(statement->what(), text)) {
@@ -89,14 +89,14 @@ Session::Birth Session::birth_for(const StatementRef &statement, uint32_t effect
         return Birth::right;
     }
     if (!server_->quiet() && server_->ends_by_itself()) {
-        intake_.await(Wait::ready); // perhaps the lease ends with it
+        intake_.await(Wait::ready); // the lease may end with the running statement
         return Birth::wait;
     }
     return server_->transaction_status() == 'E' ? Birth::right : Birth::wrong;
 }
 
-// The same in the extended protocol, where a RESET cannot be told from its text to be the last: `data` is what the
-// client has sent, and the statement's Parse or Bind ends at `end`.
+// birth_for() for the extended protocol, where only the rest of the batch shows whether a RESET is the last statement.
+// `data` is the client's input, and the statement's Parse or Bind ends at offset `end`.
 Session::Birth Session::birth_in_batch(const StatementRef &statement, uint32_t effects, std::string_view text,
                                        std::string_view data, size_t end) {
     if ((effects & kResets) != 0 && !settings_.at_start()->empty() && !(server_ != nullptr && resets_by_itself())) {
@@ -113,7 +113,7 @@ Session::Birth Session::birth_in_batch(const StatementRef &statement, uint32_t e
     return birth_for(statement, effects, text);
 }
 
-// Whether all from `pos` up to Sync is about one statement.
+// Finds out whether all messages from `pos` up to Sync belong to one statement.
 Session::Rest Session::rest_of_batch(std::string_view data, size_t pos) {
     bool bound = false;
     for (;;) {
@@ -138,13 +138,13 @@ Session::Rest Session::rest_of_batch(std::string_view data, size_t pos) {
         case 'D':
         case 'E':
         case 'C': break;
-        default: return Rest::others; // also Flush: who sends it may wait for the answer before he goes on
+        default: return Rest::others; // includes Flush, after which the client may wait before it sends more
         }
         pos += header.total();
     }
 }
 
-// The server is made to fail in the statement's place.
+// Refuses a reset that this connection would get wrong. The server is made to fail, so that its transaction fails too.
 void Session::refuse_reset() {
     if (pins_ != kNotPinned) {
         force_error(*server_, "0A000", "cannot reset settings inside a statement while the session is pinned",

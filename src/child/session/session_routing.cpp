@@ -1,4 +1,4 @@
-// session_routing.cpp: Session choosing the node for what comes next, and what its choices depend on.
+// session_routing.cpp: choosing the node for a session's next Query or batch, and keeping the router's inputs current.
 #include "child/console/asker.h"
 #include "child/pool/pool.h"
 #include "child/protocol/batch_reader.h"
@@ -22,7 +22,7 @@ RoutingNeed unfit_batch() { return {.standby = false, .why = RouteReason::batch,
 
 } // namespace
 
-// -- Where to.
+// -- Choosing the node.
 
 bool Session::ensure_server() {
     if (server_ != nullptr) {
@@ -43,7 +43,7 @@ bool Session::ensure_server_for_query(const StatementRef &statement, std::string
                 need.merge(unfit_batch());
             }
             choose_node(need, message.size());
-            // Such a SHOW must not keep the reads that follow it from the standbys.
+            // Run such a SHOW outside the deferred transaction, so that later reads can still go to standbys.
             if (destination_.route().reason == RouteReason::not_shown && virtual_.deferred() &&
                 shows_no_transaction_state(statement->what()) && worker_.pools().primary() >= 0) {
                 destination_.choose_as_read(message.size());
@@ -55,7 +55,7 @@ bool Session::ensure_server_for_query(const StatementRef &statement, std::string
     return lease_chosen(message);
 }
 
-// Only the first message of a batch has anything to do here.
+// Returns at once for all messages of a batch except the first, which is routed.
 bool Session::ensure_server_for_batch(std::string_view data) {
     return (server_ != nullptr && !destination_.is_chosen() && !destination_.has_kept() && !server_->may_time_out()) ||
            route_batch(data);
@@ -104,7 +104,7 @@ void Session::choose_node(const RoutingNeed &need, size_t bytes) {
     if (destination_.is_retried()) {
         route = {.node = nodes.primary(), .reason = RouteReason::retried};
     } else if (statements_.real_names()) {
-        // Where its statements are prepared under the client's names only its own server connection knows.
+        // The session uses the client's own statement names, which exist only on its own server connection.
         route = {.node = nodes.primary(), .reason = RouteReason::session};
     } else {
         RouteSession &memory = remember_state();
@@ -123,7 +123,7 @@ void Session::choose_node(const RoutingNeed &need, size_t bytes) {
 
 void Session::choose_single() { destination_.go({.node = worker_.pools().primary(), .reason = RouteReason::single}); }
 
-// Something is about to be sent. Routes are counted once per Query or batch, and the time it takes begins now.
+// Counts the route and starts timing, once per Query or batch. Call before sending. Returns the node's counters.
 NodeCountersShm &Session::count_route() {
     NodeCountersShm &counters = worker_.shared().node_counters(worker_.index(), server_->node());
     if (destination_.note_sent()) {
@@ -146,7 +146,7 @@ void Session::count_statement_sent(const StatementRef &statement, std::string_vi
     }
 }
 
-// log_per_node_statement, notice_per_node_statement: in pgpool's words.
+// Implements log_per_node_statement and notice_per_node_statement, with pgpool's wording.
 void Session::tell_route(std::string_view text) {
     constexpr size_t kLongestShown = 1024;
     NodeSnapshot node;
@@ -158,7 +158,7 @@ void Session::tell_route(std::string_view text) {
         log_at(LogLevel::log, "%s backend pid: %u reason: %s statement: %s", where.c_str(), server_->server_pid(),
                reason.c_str(), masked_statement(text, kLongestShown).c_str());
     }
-    // In the middle of a reply there is no place for it.
+    // A notice cannot be inserted in the middle of a server message.
     if (worker_.config().notice_per_node_statement && !server_->mid_reply()) {
         std::string out;
         append_notice(out, "NOTICE", "00000", where + " reason: " + reason + " statement: " + what);
@@ -168,7 +168,7 @@ void Session::tell_route(std::string_view text) {
 
 std::string Session::route_reason() const { return describe_reason(destination_.route(), pool_->known().facts); }
 
-// What comes next stays on the server connection.
+// Sets the route of the next Query or batch, which stays on the current server connection.
 void Session::note_tied() {
     if (server_ == nullptr || destination_.is_read() || !destination_.was_sent()) {
         return;
@@ -206,8 +206,8 @@ Asker Session::asker() {
             .reported = *settings_.told()};
 }
 
-// The router is to know what the client has now: which settings, which ticket, and what its transaction is, or the next
-// one would be, as far as no server knows of it.
+// Updates and returns what the router knows of the session: its settings, its ticket, and the isolation level of its
+// deferred or next transaction.
 RouteSession &Session::remember_state() {
     RouteSession &memory = destination_.memory();
     memory.defaults_us = pool_->defaults_us();
@@ -220,7 +220,7 @@ RouteSession &Session::remember_state() {
     case TransactionIsolation::read_uncommitted:
     case TransactionIsolation::read_committed: memory.isolation = DefaultIsolation::read_committed; break;
     case TransactionIsolation::repeatable_read: memory.isolation = DefaultIsolation::repeatable_read; break;
-    default: memory.isolation = DefaultIsolation::serializable; break; // or not known yet
+    default: memory.isolation = DefaultIsolation::serializable; break; // also if the level is not known yet
     }
     memory.announced = virtual_.deferred() ? announced_by(virtual_.begun_with()->statement()->what(), memory.isolation)
                                            : Announced::no_transaction;
@@ -228,19 +228,19 @@ RouteSession &Session::remember_state() {
 }
 
 RoutingNeed Session::need_of(const PreparedStatementRef &statement) {
-    (void)effects_of(statement->statement()); // the facts may have to be forgotten first
+    (void)effects_of(statement->statement()); // drops outdated catalog facts first
     return worker_.need_of(*statement->statement(), pool_->known().facts, statement->text(), *settings_.now());
 }
 
-// -- The batch as a whole.
+// -- Routing a batch as a whole.
 
-// What all of it needs, up to Sync, or to a Flush with which nothing has been bound; `bytes` is its size. As soon as
-// something in it is the primary's, no more is looked at; nor if nothing more comes. False: the rest must come first.
+// Merges into `need` what the batch needs, up to Sync or to a Flush before any Bind; `bytes` gets the size examined.
+// Stops early if the batch needs the primary, or if the client has stalled. Returns false to wait for the rest.
 bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes) {
     ParsedAhead parsed;
     BatchReader reader(data);
     bool bound = false;
-    bool portal = false; // bound and not executed yet
+    bool portal = false; // a portal is bound and not executed yet
     bool executed = false;
     while (need.standby || (need.hintable && need.hint != RoutingHint::none)) {
         const BatchReader::Step step = reader.next();
@@ -256,7 +256,7 @@ bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes
             if (!bound && reader.body().empty()) {
                 return true;
             }
-            fits = false; // who sends it wants answers before it goes on
+            fits = false; // after Flush, the client waits for answers before it sends the rest
             break;
         case 'P': {
             const std::string_view name = fields.string();
@@ -269,7 +269,7 @@ bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes
             break;
         }
         case 'B': {
-            // A named portal, and one that is not read to its end, outlives Sync in a transaction.
+            // Only the unnamed portal fits. In a transaction, a named or partly read portal outlives Sync.
             const bool unnamed = fields.string().empty();
             bound = portal = true;
             fits = unnamed && merge_need_of(fields.string(), parsed, need);
@@ -297,10 +297,10 @@ bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes
     return true;
 }
 
-// False: no statement of this name is known, or it is prepared under the client's own name.
+// Adds the need of statement `name`. Returns false if the statement is unknown, or is prepared under the client's name.
 bool Session::merge_need_of(std::string_view name, const ParsedAhead &parsed, RoutingNeed &need) {
     if (parsed.find(name) != nullptr) {
-        return true; // merged with its Parse
+        return true; // the need was merged at the statement's Parse
     }
     const ClientStatement *named = statements_.find(name);
     if (named == nullptr || !named->statement || named->materialised) {
@@ -325,16 +325,16 @@ ServerConnection *Session::detach() {
     if (server != nullptr) {
         drop(worker_.counters().active_connections);
         worker_.topology().lease_ends(server->node());
-        if (lease_.changes) { // its outcome is not known: it may be done by now
+        if (lease_.changes) { // the outcome is unknown, so assume that the changes were committed
             const int64_t now_us = monotonic_now_us();
             worker_.shared().note_write(now_us);
             raise_marks(*server, now_us);
             end_changes(*server);
         }
-        if (lease_.footprint.may(kDdl)) { // likewise
+        if (lease_.footprint.may(kDdl)) { // the DDL may have been committed, too
             publish_ddl();
         }
-        publish_altered_defaults(); // likewise
+        publish_altered_defaults(); // changed defaults may have been committed, too
     }
     return server;
 }

@@ -1,6 +1,7 @@
-// session_sequences.cpp: Session and the sequences it has moved: currval() and lastval() answer for the server
-// connection. Where that was given to others, the session has been told the numbers (pool_sequences.cpp), and they are
-// put in the place of its questions.
+// session_sequences.cpp: keeping currval() and lastval() correct, although PostgreSQL keeps them per server connection.
+// Before another session gets the connection, the session receives its sequence values (pool_sequences.cpp). These
+// saved values replace its later calls of currval() and lastval(). To "draw" is to advance a sequence, and a
+// statement's "sources" are the tables and functions through which it may draw (sequence_sources.h).
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -19,12 +20,11 @@ constexpr int64_t kSequenceKeptMs = 1000;
 
 } // namespace
 
-// currval() and lastval() answer for the server connection. Unless it was this session that moved a sequence there, the
-// server is made to forget, so that it says what PostgreSQL says to a session that never did, and nobody sees another's
-// values.
+// Makes the server connection's sequence values right for this session. Another session's values are discarded, so they
+// stay hidden, and the server answers as it would in a session that never used the sequence.
 Session::Sequences Session::claim_sequences(uint32_t effects, const StatementRef &statement, std::string_view text) {
     const bool asks = (effects & kReadsSequenceState) != 0;
-    if (asks && !lease_.drew) { // a question in the transaction that has drawn needs no pin
+    if (asks && !lease_.drew) { // currval() in the same transaction as nextval() needs no pin
         pool_->known().sequence_askers.note_question(settings_.at_start());
     }
     const bool here = lease_.drew || server_->has_numbers_of(*this);
@@ -46,7 +46,7 @@ Session::Sequences Session::claim_sequences(uint32_t effects, const StatementRef
         }
         const Sequences caught_up =
             asks || asks_sequences() ? catch_up_on_numbers(asks, statement, text) : Sequences::own;
-        if (caught_up != Sequences::own || (asks && !statement)) { // see answered_call()
+        if (caught_up != Sequences::own || (asks && !statement)) { // a FunctionCall: answered_call() handles it
             return caught_up;
         }
         std::string unsearched;
@@ -61,13 +61,13 @@ Session::Sequences Session::claim_sequences(uint32_t effects, const StatementRef
     }
     if (!server_->quiet()) {
         if (!server_->ends_by_itself()) {
-            return asks ? Sequences::foreign : Sequences::own; // in the middle of a batch nothing of ours can be sent
+            return asks ? Sequences::foreign : Sequences::own; // no internal query can be sent within a batch
         }
         intake_.await(Wait::ready);
         return Sequences::wait;
     }
     if (server_->transaction_status() == 'E') {
-        return Sequences::own; // it will be refused
+        return Sequences::own; // the transaction has failed, so the server refuses the statement anyway
     }
     server_->drawn_here().forget();
     server_->drawn_here().note_writer(0);
@@ -78,8 +78,8 @@ Session::Sequences Session::claim_sequences(uint32_t effects, const StatementRef
     return Sequences::wait;
 }
 
-// It asks, or may ask behind this statement, and has been told of numbers elsewhere before: which of them count is
-// known when the server has told what it drew here, and from where the statement itself will draw.
+// Finds out which saved values are still valid, for a session that reads sequence values now or may do so later. For
+// that, the server reports what the session has drawn here, and from which sequences this statement will draw.
 Session::Sequences Session::catch_up_on_numbers(bool asks, const StatementRef &statement, std::string_view text) {
     const bool untold = drawn_->untold();
     std::string sources = (!asks || !untold) && statement ? unsearched_sources(statement, text) : std::string();
@@ -87,7 +87,7 @@ Session::Sequences Session::catch_up_on_numbers(bool asks, const StatementRef &s
         return Sequences::own;
     }
     if (untold && !add_sources(sources, drawn_->from)) {
-        return Sequences::own; // too many to ask for
+        return Sequences::own; // too many sources for one query
     }
     if (server_->quiet()) {
         worker_.pools().ask_for_numbers(*server_, *this, std::move(sources));
@@ -104,8 +104,8 @@ Session::Sequences Session::catch_up_on_numbers(bool asks, const StatementRef &s
     return Sequences::own;
 }
 
-// Where no number can take the place of a question, the server is to know them. `unsearched`: see
-// asked_out_of_sight().
+// Restores the saved values on the server, for calls that cannot be replaced in the statement's text. `unsearched` is
+// as in asked_out_of_sight().
 Session::Sequences Session::restore_numbers(Asked asked, std::string unsearched) {
     DrawnHere &there = server_->drawn_here();
     if ((unsearched.empty() && there.has_restored(asked)) || server_->transaction_status() == 'E' ||
@@ -114,14 +114,14 @@ Session::Sequences Session::restore_numbers(Asked asked, std::string unsearched)
     }
     if (!server_->quiet()) {
         if (!server_->ends_by_itself()) {
-            return Sequences::own; // as in claim_sequences()
+            return Sequences::own; // no internal query can be sent within a batch
         }
         intake_.await(Wait::ready);
         return Sequences::wait;
     }
     if (!unsearched.empty() || drawn_->untold()) {
         if (!add_sources(unsearched, drawn_->from)) {
-            return Sequences::own; // too many to ask for
+            return Sequences::own; // too many sources for one query
         }
         worker_.pools().ask_for_numbers(*server_, *this, std::move(unsearched));
     } else {
@@ -131,8 +131,8 @@ Session::Sequences Session::restore_numbers(Asked asked, std::string unsearched)
     return Sequences::wait;
 }
 
-// In the middle of a batch it cannot be told them: a driver sends BEGIN and the first statement together. False: the
-// message comes again.
+// Restores the sequence values that the `rest` of the batch needs, which is impossible in the middle of a batch.
+// Drivers send BEGIN and the first statement together. Returns false if the message must wait.
 bool Session::has_numbers_for_batch(Sequences sequences, std::string_view rest) {
     if (sequences != Sequences::ahead) {
         return sequences != Sequences::wait;
@@ -145,7 +145,7 @@ bool Session::has_numbers_for_batch(Sequences sequences, std::string_view rest) 
             break;
         }
         FieldReader fields(rest.substr(kHeaderBytes, header.body()));
-        (void)fields.string(); // of Parse the statement's name, of Bind the portal's
+        (void)fields.string(); // skip the statement name of a Parse, or the portal name of a Bind
         const std::string_view second = fields.string();
         if (header.type == 'P' && fields.ok()) {
             const StatementRef statement = worker_.statements().classify(second, lex_rules());
@@ -163,8 +163,8 @@ bool Session::has_numbers_for_batch(Sequences sequences, std::string_view rest) 
            restore_numbers(asked, std::move(unsearched)) != Sequences::wait;
 }
 
-// What a statement may ask in functions, views, defaults and blocks, or where its text is kept. Null: nobody has read
-// it. `unsearched`: for what it names, the catalog is to be searched first.
+// Returns which sequence values a statement may read indirectly: in functions, views, defaults, DO blocks or stored
+// text. `statement` is null for an unread text. `unsearched` gets sources to look up in the catalog first.
 Asked Session::asked_out_of_sight(const StatementRef &statement, std::string_view text, std::string &unsearched) const {
     if (!statement) {
         return asks_sequences() ? Asked::any : Asked::nothing;
@@ -180,7 +180,7 @@ Asked Session::asked_out_of_sight(const StatementRef &statement, std::string_vie
     }
     constexpr uint32_t kExecutes = kNamesPrepared | kOpaque;
     if ((what.effects & kExecutes) == kExecutes && asks_sequences()) {
-        return Asked::any; // in what was prepared
+        return Asked::any; // an EXECUTE, whose prepared statement may read any value
     }
     const bool is_unread = what.kind == StatementKind::do_block || what.kind == StatementKind::unknown;
     const bool keeps_question = (what.effects & kReadsSequenceState) != 0 && !what.runs_query;
@@ -201,7 +201,7 @@ Asked Session::asked_out_of_sight(const StatementRef &statement, std::string_vie
     return std::max(asked, known->asked);
 }
 
-// To an error that the server gives because another server connection knows the number.
+// Returns a hint for a currval() or lastval() error that arises because the value came from another server connection.
 std::string_view Session::hint_on(const ServerReport &report) const {
     if (report.sqlstate != "55000" || (report.routine != "currval_oid" && report.routine != "lastval") || !drawn_ ||
         drawn_->told.empty()) {
@@ -212,7 +212,8 @@ std::string_view Session::hint_on(const ServerReport &report) const {
            "another open transaction uses the sequence.";
 }
 
-// Of what it was told, what it has certainly not drawn anew since: better none than former ones.
+// Returns the saved values whose sequences the session has certainly not advanced since. A doubtful value is dropped,
+// because an error is better than an outdated value.
 SequenceNumbers Session::still_told() const {
     SequenceNumbers left;
     if (!drawn_->untold()) {
@@ -226,7 +227,7 @@ SequenceNumbers Session::still_told() const {
     return left;
 }
 
-// Those of the first statement that draws from where nobody has searched yet.
+// Returns the sources of the first statement in `text` whose sources have not been looked up in the catalog yet.
 std::string Session::unsearched_sources(const StatementRef &statement, std::string_view text) {
     if (statement->what().kind == StatementKind::multiple) {
         for (const std::string_view part : split_statements(text, lex_rules())) {
@@ -249,7 +250,7 @@ void Session::await_numbers() {
 
 bool Session::asks_sequences() const { return pool_->known().asks_sequences(settings_.at_start()); }
 
-// By way of a function, a view or a default, for which another server connection may not be told the numbers.
+// Whether a function, view or default may read sequence values, and restoring them on a server is not known to work.
 bool Session::asks_out_of_sight() const {
     return pool_->known().facts.asks_sequences() && pool_->restores_numbers() != Pool::Restores::yes;
 }
@@ -280,8 +281,8 @@ void Session::lose_numbers() {
     take_numbers({});
 }
 
-// Of kMayMoveSequences, and with them kRunsCode. As long as the catalog is not known, any cast might be opaque: what is
-// named counts then.
+// Returns the statement's effects among kMayMoveSequences, and with those also kRunsCode. While the catalog is unknown,
+// any cast might be opaque, so only the tables and functions that the statement names count.
 uint32_t Session::moves_in(const StatementRef &statement) const {
     const Classification &what = statement->what();
     const CatalogFacts &facts = pool_->known().facts;
@@ -294,12 +295,13 @@ uint32_t Session::moves_in(const StatementRef &statement) const {
            (what.functions.empty() ? kNoEffect : kOpaque);
 }
 
-// Whether something in it may draw that it does not name.
+// Whether the statement may advance a sequence through something that it does not name.
 bool Session::hides_draws(const Classification &what) const {
     return ((what.effects & kOpaque) != 0 && !what.only_place_hidden) || pool_->known().facts.hides_draws(what);
 }
 
-// From where the statement will draw, to be asked for should another session need the server connection.
+// Records the sources from which the statement will draw. Their values are fetched if another session needs the server
+// connection.
 void Session::note_draw(const Classification &what, uint32_t effects, std::string_view text) {
     if (what.kind == StatementKind::discard) {
         server_->drawn_here().forget_restored();
@@ -329,14 +331,14 @@ void Session::note_draw(const Classification &what, uint32_t effects, std::strin
     lease_.drew = true;
 }
 
-// A table that is dropped at commit takes its sequences with it. `effects`: of the transaction that has ended. Returns
-// them without kSerialInsert if nothing else has drawn.
+// Forgets draws for ON COMMIT DROP tables, whose sequences are dropped with them. `effects` are those of the ended
+// transaction. Returns them without kSerialInsert if nothing else has drawn.
 uint32_t Session::forget_transient_draws(uint32_t effects) {
     if (!lease_.unsettled || lease_.unsettled->transient_tables.empty()) {
         return effects;
     }
     const std::vector<std::string> tables = std::exchange(lease_.unsettled->transient_tables, {});
-    // Otherwise a table of that name may have been altered, or may be another one.
+    // After DDL or opaque code, a table of that name may have been altered or replaced, so keep the draws.
     if (!lease_.drew || !drawn_ || pins_ != kNotPinned || (effects & (kDdl | kOpaque | kPinTempObject)) != 0) {
         return effects;
     }
@@ -357,7 +359,7 @@ void Session::note_hidden_draw() {
     lease_.drew = true;
 }
 
-// Of the numbers that are known, leaves those that the statement itself will not draw anew.
+// Removes from `known` the values of the sequences that the statement itself may advance.
 void Session::drop_drawn(SequenceNumbers &known, const StatementRef &statement, std::string_view text) const {
     const uint32_t effects = moves_in(statement);
     if (effects == 0) {
@@ -372,7 +374,7 @@ void Session::drop_drawn(SequenceNumbers &known, const StatementRef &statement, 
     }
 }
 
-// The statement with the numbers that the session was told in the place of questions; empty: it may stay as it is.
+// Returns the text with saved values in place of currval() and lastval(), or an empty string if nothing is replaced.
 std::string Session::answered(const StatementRef &statement, std::string_view text) const {
     if (drawn_->told.empty() || server_->drawn_here().knows_all()) {
         return {};
@@ -397,9 +399,10 @@ std::string Session::answered(const StatementRef &statement, std::string_view te
     return any ? all : std::string();
 }
 
-// A call of currval() or lastval() by FunctionCall, as one of int8up() with the number: it gives back what it is given.
+// Turns a FunctionCall of currval() or lastval() into a call of int8up(), which returns its argument, the saved value.
+// Returns an empty string if no value is known.
 std::string Session::answered_call(std::string_view body) const {
-    constexpr uint32_t kInt8Up = 1910; // its number in pg_proc.dat
+    constexpr uint32_t kInt8Up = 1910; // the OID of int8up() in pg_proc.dat
     if (!drawn_ || drawn_->untold()) {
         return {};
     }
@@ -425,8 +428,9 @@ std::string Session::answered_call(std::string_view body) const {
     return call;
 }
 
-// The client does not need it just now. Where questions cannot be answered without it, it has been silent for so long
-// that it will hardly ask for the number of what it has just written, or somebody has waited for so long (`urgent`).
+// Whether the session is idle, is pinned only by sequence values, and can give up its connection. If saved values may
+// not be enough (asks_out_of_sight()), the session must also have been silent for kSequenceKeptMs, which makes a
+// currval() unlikely. `urgent` skips that delay, because another session has waited too long.
 bool Session::keeps_only_sequences(bool urgent) const {
     return pins_ == kPinnedBySequence && phase_ == Phase::ready && intake_.may_go_on() && server_->quiet() &&
            server_->transaction_status() == 'I' && lease_.footprint.effects() == 0 && intake_.empty() &&
@@ -434,7 +438,7 @@ bool Session::keeps_only_sequences(bool urgent) const {
            (urgent || !asks_out_of_sight() || worker_.now_ms() - activity_ms_ >= kSequenceKeptMs);
 }
 
-// While it was tied for good, nobody has asked what else it left.
+// Ends a pin by sequence values. No probe ran during the pin, so other possible state is probed before the lease ends.
 void Session::part_from_sequences() {
     set_pins(kNotPinned);
     if ((lease_.footprint.traces() & kProbedEffects) == 0) {
@@ -458,8 +462,8 @@ void Session::note_sequence_moves(const StatementRef &statement, uint32_t effect
     }
 }
 
-// The catalog may be known by now. If it proves that no sequence was moved, nothing ties the session for that any more,
-// and what was not asked for meanwhile is to be asked for now. Returns the effects to be settled.
+// Re-examines statements that ran while the catalog was unknown. If the catalog now proves that they advanced no
+// sequence, the sequence pin ends, and the probes skipped meanwhile are due. Returns the effects to settle.
 uint32_t Session::release_doubted(uint32_t effects) {
     if (!lease_.unsettled || lease_.unsettled->doubted.empty() || !catalog().loaded()) {
         return effects;

@@ -1,5 +1,5 @@
-// session_served.cpp: where what server connections and pools tell a session (lessee.h, waiter.h) arrives. They lie
-// below it and do not know it.
+// session_served.cpp: forwards the calls of server connections and pools (lessee.h, waiter.h) to Session. Those lower
+// layers may not include session.h.
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
 

@@ -1,8 +1,8 @@
-// session_settings.cpp: Session with the settings that are pgbalancer's own, and the ticket of its last commit.
+// session_settings.cpp: the pgbalancer.* settings ("own" settings), and the ticket of the session's last commit.
 //
-// SET, RESET and SHOW of them are answered here, message by message, and no server hears of them. What the client has
-// sent before is answered first. For the ticket the primary is asked how far it has written, unless the session has
-// changed nothing since it was asked last.
+// The session answers SET, RESET and SHOW of these settings itself, after all earlier messages are answered. A ticket
+// is a position in the primary's WAL. The session asks the primary for it, unless the session has changed nothing since
+// it last asked.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -29,8 +29,8 @@ using Does = SettingCommand::Does;
 constexpr std::string_view kPoolTicket = "pool_ticket";
 constexpr std::string_view kTicket = "pgbalancer.ticket";
 
-// For the end of all that the primary has written, whether it is on disk yet or not, so that a commit that did not wait
-// for that is covered, too. The identifier is read from a file there, unless it is known.
+// Builds the query for the primary's WAL insert position, which also covers commits that did not wait for the disk. The
+// server reads the system identifier from a file, so the query asks for it only if it is unknown (0).
 std::string position_question(uint64_t system_identifier) {
     const std::string identifier = system_identifier != 0
                                        ? std::to_string(system_identifier)
@@ -41,7 +41,7 @@ std::string position_question(uint64_t system_identifier) {
            identifier + " FROM pg_catalog.pg_current_wal_insert_lsn() l";
 }
 
-// No ticket, if that is no answer to the question.
+// Parses the answer to position_question(). Returns an empty ticket if the answer is invalid.
 LogTicket ticket_in(std::string_view answer) {
     std::array<std::string_view, 5> columns;
     for (std::string_view &column : columns) {
@@ -103,13 +103,13 @@ void Session::take_wishes(const ClientWishes &wishes) {
 
 // -- The ticket.
 
-// It covers all that the session has committed, as far as that can be told without asking.
+// Whether the stored ticket is known to cover all of the session's commits, so that the primary need not be asked.
 bool Session::knows_ticket() const {
     const RouteSession &memory = destination_.memory();
     return !memory.unnoted && (own_ ? own_->ticket.covers(memory.mark_us) : memory.mark_us == 0);
 }
 
-// The newer one of what the session has to see and what it has committed itself.
+// Returns the newer of two tickets: the one that the client has set, and the one of the session's own commits.
 const LogTicket &Session::present_ticket() { return own().ticket.newest(own().settings.now().ticket); }
 
 void Session::ask_for_ticket() {
@@ -119,11 +119,11 @@ void Session::ask_for_ticket() {
     intake_.await(Wait::exchange);
 }
 
-// Null: it could not be had, as `error` says.
+// Called with the primary's answer to ask_for_ticket(). `answer` is null if the query failed with `error`.
 void Session::on_ticket(const std::string *answer, const Error &error) {
     intake_.over(Wait::exchange);
     LogTicket told = answer != nullptr ? ticket_in(*answer) : LogTicket{};
-    if (lease_.exchange.held_ready() != 0) { // of a commit
+    if (lease_.exchange.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
         if (!told) {
             log_at(LogLevel::warning, "session %u: could not get the ticket of a commit: %s", index_,
                    error.message.c_str());
@@ -134,7 +134,7 @@ void Session::on_ticket(const std::string *answer, const Error &error) {
         deliver_cancel();
         return;
     }
-    (void)lease_.exchange.take_cancel(); // it came too late
+    (void)lease_.exchange.take_cancel(); // a cancel request comes too late now, so drop it
     if (told) {
         note_ticket(told);
     } else {
@@ -155,7 +155,7 @@ void Session::note_ticket(const LogTicket &ticket) {
 
 // -- Commands.
 
-// What a command does and answers. `simple`: with the description of its result, as to a Query.
+// Runs SET, RESET or SHOW and appends the reply to `out`. `simple` means a Query, whose reply includes RowDescription.
 Session::OwnOutcome Session::run_own_command(std::string_view text, bool simple, std::string &out, Error &error) {
     const auto command = read_setting_command(text);
     if (!command) {
@@ -206,7 +206,7 @@ Session::OwnOutcome Session::change_own_setting(const SettingCommand &command, b
     }
     const bool in_block = !virtual_.none() || (server_ != nullptr && server_->transaction_status() != 'I');
     if (in_block || !simple) {
-        settings.begin(); // a batch is a transaction, too
+        settings.begin(); // an extended-protocol batch is a transaction, too
     }
     if (command.local && !in_block) {
         append_notice(out, "WARNING", "25P01", "SET LOCAL can only be used in transaction blocks");
@@ -218,7 +218,7 @@ Session::OwnOutcome Session::change_own_setting(const SettingCommand &command, b
     return OwnOutcome::done;
 }
 
-// A transaction or a batch has ended.
+// Commits or rolls back changes to the pgbalancer.* settings at the end of a transaction or batch.
 void Session::end_own_transaction(bool committed) {
     own_->bound = {};
     if (own_->settings.open()) {
@@ -227,7 +227,7 @@ void Session::end_own_transaction(bool committed) {
     }
 }
 
-// A server is about to run RESET ALL or DISCARD ALL.
+// Resets the pgbalancer.* settings, because a server is about to run RESET ALL or DISCARD ALL.
 void Session::reset_own_settings() {
     if (own_) {
         own_->settings.begin();
@@ -236,9 +236,9 @@ void Session::reset_own_settings() {
     }
 }
 
-// -- As messages. What was sent before is answered first.
+// -- The messages that carry these commands. Each waits until all earlier messages are answered.
 
-// With a COPY under way, or in a transaction that has failed, it has something to say.
+// Whether the server must get the message instead: during a COPY, after an error in a batch, or in a failed block.
 bool Session::server_answers_own() const {
     return server_ != nullptr && (server_->copying_in() || server_->skipping() || server_->transaction_status() == 'E');
 }
@@ -260,7 +260,7 @@ Session::Step Session::on_own_query(std::string_view text) {
     if (outcome == OwnOutcome::failed) {
         if (server_ != nullptr && server_->transaction_status() == 'T') {
             force_error(*server_, error.sqlstate, error.message);
-            server_->send_sync(); // its ReadyForQuery is the Query's
+            server_->send_sync(); // the Sync supplies the ReadyForQuery for this Query
             server_->expect(Reply::sync);
             return Step::done;
         }
@@ -284,7 +284,7 @@ Session::Step Session::on_own_parse(std::string_view name, const PreparedStateme
         refuse("42P05", "prepared statement \"" + std::string(name) + "\" already exists");
         return Step::done;
     }
-    (void)own(); // from here on its statements and portals are looked for
+    (void)own(); // creates own_, so that Bind, Describe and Execute look for such commands from now on
     statements_.define({name, statement});
     reply({kParseComplete, sizeof kParseComplete});
     return Step::done;
@@ -297,7 +297,7 @@ Session::Step Session::on_own_bind(std::string_view portal, std::string_view nam
     }
     if (!command || server_answers_own()) {
         if (own_->portal == portal) {
-            own_->bound = {}; // it is bound to something else now
+            own_->bound = {}; // this Bind replaces the command's portal
         }
         return Step::next;
     }
@@ -307,7 +307,7 @@ Session::Step Session::on_own_bind(std::string_view portal, std::string_view nam
     return Step::done;
 }
 
-// The command that a portal or statement of the client's stands for; null: it is something else.
+// Returns the pgbalancer.* command in the client's portal ('P') or statement ('S'), or null if it holds something else.
 PreparedStatementRef Session::own_command(char kind, std::string_view name) {
     if (kind == 'P') {
         return own_->portal == name ? own_->bound : PreparedStatementRef();

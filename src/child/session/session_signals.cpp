@@ -1,8 +1,8 @@
-// session_signals.cpp: Session with pg_cancel_backend() or pg_terminate_backend() of a process id that pgbalancer has
-// made up for a client.
+// session_signals.cpp: pg_cancel_backend() and pg_terminate_backend() with a process id that pgbalancer has made up for
+// a client.
 //
-// No server process has that id. The server is asked whether the session may signal the client's role; then the signal
-// takes the way of a cancel request. The statement is answered when the signal has arrived.
+// No server process has that id. The session asks the server whether its user may signal the target's role. The signal
+// is then routed like a cancel request, and the statement is answered when the signal has arrived.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/lone_statement.h"
@@ -16,16 +16,16 @@ namespace {
 
 using Signal = Interception::Signal;
 
-// How long a signal to the session's own role waits for a server connection.
+// How long check_signal() waits for a server connection when the role may signal the target anyway.
 constexpr std::chrono::milliseconds kLongestWaitToCheck{1000};
 
 // Answers to signal_question().
 constexpr std::string_view kAllowed = "tt";
 constexpr std::string_view kRoleDenied = "tf";
 
-// Whether the session may call the function, and may signal the role (manual: Server Signaling Functions).
+// Builds the query for whether the user may call the function and signal `role` (manual: Server Signaling Functions).
 std::string signal_question(bool terminates, std::string_view role) {
-    const std::string function = terminates ? "2096" : "2171"; // their numbers in pg_proc.dat
+    const std::string function = terminates ? "2096" : "2171"; // function OIDs from pg_proc.dat
     return "SELECT pg_catalog.has_function_privilege(" + function + R"sql(::pg_catalog.oid, 'EXECUTE'),
   EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) CURRENT_USER AND rolsuper)
   OR EXISTS (SELECT FROM pg_catalog.pg_roles WHERE NOT rolsuper
@@ -50,7 +50,7 @@ Session::Step Session::intercept_signal(const LoneStatement &lone, const Backend
     }
     const auto target = worker_.shared().find_client(*pid);
     if (!target) {
-        // The second time the server answers that there is no such process.
+        // The target may be moving between workers, so look again. If it is still missing, the server answers.
         return std::exchange(state.looked_twice, true) ? Step::next : pause(kHandoverTime);
     }
     if (!state.checked) {
@@ -63,7 +63,7 @@ Session::Step Session::intercept_signal(const LoneStatement &lone, const Backend
         return answer_lone(lone, signal.column, &denied);
     }
     if (*state.checked != kAllowed) {
-        return Step::next; // the server refuses the call
+        return Step::next; // the user may not call the function; the server reports that error
     }
     if (target->cancel_key == registration_.cancel_key() && !signal.terminates) {
         const Error cancelled{"canceling statement due to user request", "57014"};
@@ -71,14 +71,14 @@ Session::Step Session::intercept_signal(const LoneStatement &lone, const Backend
     }
     state.cancel_key = target->cancel_key;
     state.terminates = signal.terminates;
-    // Not from here: the signal makes another session of this worker go on, or ends this one.
+    // Send the signal from a timer, because it may resume another session of this worker, or end this session.
     state.timer.arm<&Session::send_signal>(worker_.loop(), std::chrono::microseconds(0), this);
     intake_.await(Wait::exchange);
     return Step::wait;
 }
 
-// An application cancels its statements when they are slow, and then they may hold all server connections. A role may
-// always signal itself, and a superuser any role, so the check is left out where it would have to wait for them.
+// Checks the privilege on the server. Applications cancel slow statements, which may hold all server connections. A
+// role may always signal itself, and a superuser any role, so these skip the check if it would have to wait.
 Session::Step Session::check_signal(const BackendSignal &signal, std::string_view role) {
     const bool may_anyway = role == pool_->user() || settings_.was_told("is_superuser", "on");
     if (server_ == nullptr && may_anyway && !settings_.has_role()) {

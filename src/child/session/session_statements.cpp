@@ -1,5 +1,5 @@
-// session_statements.cpp: a client's prepared statements, which exist nowhere but in its session: finding them by name,
-// preparing them on the server connection that needs them, and what became of them there.
+// session_statements.cpp: interning a client's prepared statements and finding them by name. The client's names exist
+// only in the session.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -21,7 +21,7 @@ PreparedStatementRef Session::intern(std::string_view text, std::string_view typ
     return worker_.prepared().intern(text, types, context, worker_.statements());
 }
 
-// Something that ends statements by SQL is under way: which there are is known once all so far is answered.
+// Makes the session wait, and returns true, while an unanswered SQL command may still remove prepared statements.
 bool Session::deallocation_under_way() {
     return (lease_.footprint.may(kDeallocatesAll) || lease_.statements.deallocating) && awaits_answers();
 }
@@ -39,7 +39,7 @@ bool Session::awaits_answers() {
     return true;
 }
 
-// The client's statement of this name; null if there is none. `wait`: that depends on what has not been answered yet.
+// Returns the client's statement of this name, or null. Sets `wait` if the result depends on outstanding replies.
 ClientStatement *Session::statement_named(std::string_view name, bool &wait) {
     if (deallocation_under_way()) {
         wait = true;

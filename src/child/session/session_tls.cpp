@@ -1,4 +1,4 @@
-// session_tls.cpp: Session and TLS: up to the client's first encrypted byte.
+// session_tls.cpp: starting TLS with a client, up to the end of the handshake.
 #include "child/session/serving_worker.h"
 #include "child/session/session.h"
 #include "common/log.h"
@@ -11,11 +11,11 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr char kTlsHandshakeRecord = 0x16; // no packet of the protocol is long enough to begin like that
+constexpr char kTlsHandshakeRecord = 0x16; // a startup packet's length never begins with this byte
 
 } // namespace
 
-// A client may ask for TLS, or begin with it. That first byte is for OpenSSL to read.
+// Waits to peek at the first byte. A client may start TLS without asking first, and then OpenSSL must read that byte.
 void Session::await_first_byte() { io_.arm<&Session::on_first_byte>(worker_.loop(), fd_.get(), EV_READ, this); }
 
 void Session::on_first_byte(short) {
@@ -33,7 +33,7 @@ void Session::on_first_byte(short) {
     on_io(EV_READ);
 }
 
-// From here on nothing is read but by OpenSSL, in this worker or in another.
+// Stops reading, and queues the session for TLS. From now on only OpenSSL reads the socket, in this or another worker.
 void Session::want_tls() {
     io_.disarm();
     phase_ = Phase::handshake;
@@ -102,7 +102,7 @@ void Session::on_tls() {
     wait_for(EV_READ);
 }
 
-// It may not be able to read a message of ours; TLS has told it by an alert.
+// Ends the session without an ErrorResponse, which the client may be unable to read. TLS has sent its own alert.
 void Session::fail_handshake(const std::string &why) {
     bump(worker_.counters().tls_failures);
     log_at(why.empty() ? LogLevel::info : LogLevel::notice, "client %s: could not accept SSL connection: %s",
@@ -110,7 +110,7 @@ void Session::fail_handshake(const std::string &why) {
     end_with({});
 }
 
-// Nobody is left to answer what the client has said within TLS, but it can be told so.
+// Ends the session after a TLS error on input. The client's requests stay unanswered, but an error can still be sent.
 void Session::end_encryption(const std::string &why) {
     log_at(LogLevel::notice, "session %u: disconnecting client %s after an SSL error: %s", index_,
            client_address().c_str(), why.c_str());

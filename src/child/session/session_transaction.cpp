@@ -1,4 +1,4 @@
-// session_transaction.cpp: Session at the boundaries of transactions: what the statements have left behind.
+// session_transaction.cpp: handling a server's replies, and the state that a transaction leaves on its connection.
 #include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
@@ -34,13 +34,13 @@ bool Session::on_ready(char status) {
     return now;
 }
 
-// What a server's ReadyForQuery means. Returns whether it may be passed on at once.
+// Acts on a server's ReadyForQuery. Returns whether the message may be passed on to the client at once.
 bool Session::conclude(char status) {
-    activity_ms_ = worker_.now_ms(); // from here on the client may be idle
+    activity_ms_ = worker_.now_ms(); // the client's idle time starts now
     if (destination_.is_read()) {
         return end_read();
     }
-    if (lease_.settings_ahead && !lease_.footprint.may(kResets)) { // a reset is reported when it is settled
+    if (lease_.settings_ahead && !lease_.footprint.may(kResets)) { // after a RESET, changes are reported later
         lease_.settings_ahead = false;
         report_changes();
     }
@@ -52,21 +52,21 @@ bool Session::conclude(char status) {
         lease_.footprint.end_batch();
         PendingSetting *setting = lease_.setting();
         if (setting != nullptr) {
-            setting->alone = false; // what comes behind it may fail by itself: the probe will tell
+            setting->alone = false; // a later statement may fail on its own, so the probe must read the value
         }
         if (setting == nullptr || setting->resets.empty()) {
-            report_changes(); // else when the startup values are back
+            report_changes(); // after a RESET, the report waits until the startup values are restored
         }
-        return true; // more is under way
+        return true; // more pipelined requests are in progress
     }
     if (mid_message()) {
-        // CopyData of a copy that has failed. The server must have all of it before anything of ours.
+        // CopyData of a failed COPY is still streaming. The server must get all of it before any internal query.
         intake_.postpone(Intake::Then::ready);
         lease_.exchange.hold(status);
         return false;
     }
     lease_.footprint.note_ready(status == 'I');
-    const bool barred = intake_.statement_ended(); // gone on with after the reply, or when the exchange is over
+    const bool barred = intake_.statement_ended(); // the next message follows after the reply or the internal query
     if (status == 'I') {
         bump(worker_.counters().transactions);
         if (lease_.footprint.effects() == 0 && pins_ == kNotPinned) {
@@ -78,19 +78,20 @@ bool Session::conclude(char status) {
     }
     lease_.footprint.end_batch();
     if (PendingSetting *setting = lease_.setting(); setting != nullptr && status == 'E') {
-        lease_.unsettled->setting.reset(); // all of it will be rolled back
+        lease_.unsettled->setting.reset(); // the transaction has failed, so the SET will be rolled back
     } else if (setting != nullptr && !setting->resets.empty()) {
         setting->alone = false;
         restore_startup(std::exchange(setting->resets, {}), status);
     }
     if (lease_.exchange.held_ready() == 0) {
-        report_changes(); // else when the startup values are back
+        report_changes(); // otherwise the report follows when the startup values are restored
     }
     lease_.go_on_after_ready = barred && lease_.exchange.held_ready() == 0;
     return lease_.exchange.held_ready() == 0;
 }
 
-// Somebody may ask for what was drawn, and no number could be put in the place of the question.
+// Whether to pin a session that has advanced a sequence. Its application must read sequence values, and either saved
+// values may not be enough, or no other session waits for the connection.
 bool Session::sequences_tie() const {
     return worker_.config().sequence_pin && asks_sequences() &&
            (asks_out_of_sight() || !worker_.pools().anyone_waits_for(*server_));
@@ -102,23 +103,24 @@ void Session::publish_altered_defaults() {
             worker_.shared().renew(Renewal::role, whose);
             if (whose == SharedState::kEverybody) { // pg_reload_conf() is among these statements
                 worker_.shared().note_server_reload();
-                worker_.topology().note_server_reload(); // the client may have sent its next read already
+                // At once, since the client's next read may have arrived already.
+                worker_.topology().note_server_reload();
             }
         }
     }
 }
 
-// The server says that no transaction is open: what did the statements since the last time leave behind? Returns
+// Called when no transaction is open any more. Handles the state that statements have left since the last call. Returns
 // whether ReadyForQuery may be passed on at once.
 bool Session::settle() {
     if (std::exchange(lease_.statements.deallocating, nullptr)) {
-        lease_.footprint.add(kPinSession); // it was skipped: the client's name is on the server now
+        lease_.footprint.add(kPinSession); // DEALLOCATE was skipped, so the client's name stays on the server
     }
     if (may_have_run_new_code()) {
         lease_.footprint.add(kOpaque);
     }
     const Footprint::Passed passed = lease_.footprint.pass_boundary();
-    // Behind its own DDL, a statement may have run a function or trigger that the catalog facts do not know.
+    // After the session's own DDL, a statement may have run a function or trigger that the catalog facts do not know.
     const bool new_code = lease_.unsettled && lease_.unsettled->defines_function && (passed.effects & kDdl) != 0;
     const uint32_t effects = forget_transient_draws(release_doubted(passed.effects)) | (new_code ? kOpaque : kNoEffect);
     const std::unique_ptr<PendingSetting> pending = lease_.unsettled ? std::move(lease_.unsettled->setting) : nullptr;
@@ -173,14 +175,15 @@ bool Session::settle() {
     default: break;
     }
     if ((effects & kResets) != 0) {
-        report_changes(); // what on_parameter_status() did not pass on
+        report_changes(); // report the values that on_parameter_status() held back
     }
     lease_.ends = pins_ == kNotPinned;
     lease_.go_on_after_ready = !lease_.ends;
     return true;
 }
 
-// What others must know of it: workers, and who leases the connection next.
+// Publishes DDL and changed defaults to all workers, and records that the connection has this session's sequence
+// values.
 void Session::note_left_behind(uint32_t effects) {
     if ((effects & kDdl) != 0) {
         publish_ddl();
@@ -244,7 +247,7 @@ void Session::send_probe() {
     intake_.await(Wait::exchange);
 }
 
-// True: functions have changed, so the probe that came with the answer may have asked for too little.
+// Stores the function check's answer. Returns true if functions have changed, so the probe may have missed some state.
 bool Session::take_function_answer(FunctionAnswer answer) {
     const FunctionQuestion &question = server_->inspection().question;
     const bool changed = answer.digest != question.known_digest;
@@ -256,7 +259,7 @@ bool Session::take_function_answer(FunctionAnswer answer) {
     return changed;
 }
 
-// Ends the record of what has run since the last probe. Pins if some of that leaves state which no probe finds.
+// Clears the record of code run since the last probe. Returns a pin if that code leaves state which no probe finds.
 uint16_t Session::pins_for_code(const FunctionAnswer &details) {
     lease_.unsettled->unread_code = false;
     return details.keep_state.is_run_by(std::exchange(lease_.unsettled->opaque_names, {})) ? kPinnedByUnknown
@@ -300,10 +303,10 @@ void Session::apply_probe() {
     if (!found.digest.empty()) {
         server_->note_digest(std::move(found.digest));
     }
-    if (!found.watched.empty() && (found.reasons & kPinnedBySetting) == 0) { // under another role, less may be seen
+    if (!found.watched.empty() && (found.reasons & kPinnedBySetting) == 0) { // another role may see fewer settings
         pool_->watched_settings() = std::move(found.watched);
     }
-    bring_in_line(); // where something was reset behind our back to less than the client started with
+    bring_in_line(); // restores any startup settings that hidden code has reset
 }
 
 void Session::set_pins(uint16_t pins) {
@@ -324,15 +327,15 @@ void Session::on_exchange_done(Purpose purpose, const Error *error, std::string_
         return;
     }
     if (purpose == Purpose::fail) {
-        (void)lease_.exchange.take_cancel(); // the statement it was meant for has failed
+        (void)lease_.exchange.take_cancel(); // drop a postponed cancel: its statement fails anyway
         resume(Wait::exchange);
         return;
     }
     if (purpose == Purpose::reading && error == nullptr) {
-        return; // the other settings follow
+        return; // encoding and quoting are set; wait for the answer to the other settings
     }
     if (error != nullptr && purpose == Purpose::probe) {
-        // 42501: the session's present role may not read one of the watched settings.
+        // Error 42501 means that the session's current role may not read one of the watched settings.
         const bool denied = error->sqlstate == "42501" && !pool_->watched_settings().empty();
         if (denied || lease_.exchange.settings() == ProbedSettings::digest) {
             pool_->watched_settings().clear();
@@ -352,14 +355,14 @@ void Session::on_exchange_done(Purpose purpose, const Error *error, std::string_
             return;
         }
         if (phase_ == Phase::login || purpose != Purpose::probe) {
-            // At login the client asked for a setting that the server refuses. Later it is one that was accepted
-            // before: going on without it would be worse than ending.
+            // At login, the client asked for a setting that the server refuses. Later, the refused setting is one that
+            // was accepted before. Ending the session is safer than continuing without the setting.
             std::string out;
             append_error_as(out, "FATAL", report_body);
             end_with(out);
             return;
         }
-        set_pins(pins_ | kPinnedByUnknown); // nothing is known: the safe side
+        set_pins(pins_ | kPinnedByUnknown); // the probe failed, so pin the session to be safe
     } else if (purpose == Purpose::probe) {
         intake_.over(Wait::exchange);
         apply_probe();
@@ -381,8 +384,8 @@ void Session::on_exchange_done(Purpose purpose, const Error *error, std::string_
     deliver_cancel();
 }
 
-// One that came while pgbalancer itself talked to the server. As long as it still does, the statement that it is meant
-// for has not been sent.
+// Forwards a cancel request that arrived during an internal query. The request waits until no internal query runs,
+// because the client's statement is not sent before that.
 void Session::deliver_cancel() {
     if (!intake_.waits_for(Wait::exchange) && lease_.exchange.take_cancel() && server_ != nullptr &&
         !server_->quiet()) {
@@ -390,7 +393,7 @@ void Session::deliver_cancel() {
     }
 }
 
-// What was held back while pgbalancer talked to the server.
+// Sends the ReadyForQuery that was held back during an internal query, and resumes the session.
 void Session::release_ready() {
     if (lease_.exchange.held_ready() != 0 && news() != nullptr && news()->ticket_due() && !knows_ticket() &&
         server_->transaction_status() == 'I') {
@@ -424,12 +427,12 @@ void Session::on_command_complete(std::string_view tag) {
     }
     if (lease_.footprint.complete(tag)) {
         note_catalog_change();
-        server_->changed_tables().all_databases = true; // it may have been about a role
+        server_->changed_tables().all_databases = true; // the DDL may have changed a role
     }
     if (tag == "PREPARE TRANSACTION" && lease_.footprint.ever_may(kDdl)) {
         worker_.shared().ddl_prepared().store(true, std::memory_order_relaxed);
     }
-    if (tag == "COMMIT" && lease_.changes && worker_.notes_changes()) { // a client need not wait for ReadyForQuery
+    if (tag == "COMMIT" && lease_.changes && worker_.notes_changes()) { // a client may act before ReadyForQuery
         raise_marks(*server_, monotonic_now_us());
     }
     if (lease_.footprint.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
@@ -447,10 +450,10 @@ void Session::on_error(const ServerReport &report) {
     bump(worker_.shared().node_counters(worker_.index(), server_->node()).errors);
     if (report.sqlstate == "26000" && report.message.find(kServerStatementPrefix) != std::string_view::npos &&
         report.message.find(kNoStatement) == std::string_view::npos) {
-        server_->mark_stale(); // something removed our statements behind our back
+        server_->mark_stale(); // pgbalancer's prepared statements were removed unnoticed
     }
     if (report.routine == "GetUserNameFromId") {
-        // "invalid role OID": it was dropped, and another may have its name. Pooled connections still have the old one.
+        // "invalid role OID": the role was dropped, and perhaps created again. Pooled connections have the old OID.
         worker_.shared().renew(Renewal::role, SharedState::name_key(pool_->user()));
     }
 }
@@ -464,39 +467,39 @@ bool Session::may_send_sync() {
 }
 
 void Session::on_skipping() {
-    if (intake_.over(Wait::ready)) { // what was to end first will not be run
+    if (intake_.over(Wait::ready)) { // stop waiting: the server skips the awaited statement
         lease_.go_on_after_ready = true;
     }
 }
 
 void Session::on_copy_in() {
-    if (intake_.over(Wait::ready)) { // it will not end by itself
+    if (intake_.over(Wait::ready)) { // stop waiting: COPY cannot end without the client's data
         lease_.go_on_after_ready = true;
     }
 }
 
 bool Session::on_parameter_status(std::string_view name, std::string_view value) {
     if (phase_ != Phase::ready) {
-        return false; // reported with the rest when the login is complete
+        return false; // complete_login() reports all parameters
     }
     if (settings_.was_told(name, value)) {
         return false;
     }
     if (lease_.footprint.may(kOpaque | kRunsCode)) {
-        lease_.statements.mean_something_else(); // a function has set it
+        lease_.statements.mean_something_else(); // a function may have changed a setting that affects parsing
     }
     if ((lease_.footprint.may(kResets) && !resets_by_itself()) || lease_.exchange.aims_at(Exchange::Aim::restore)) {
-        return false; // what the client started with is about to be restored: report_changes() tells the outcome
+        return false; // the startup value is about to be restored; report_changes() reports the final value
     }
     if (may_be_hidden_reset(name, value)) {
         lease_.hidden_reset = true;
-        return false; // likewise
+        return false; // report_changes() reports the final value here, too
     }
     settings_.note_told(name, value);
     return true;
 }
 
-// The server connection reports other values than the last one did.
+// Sends the client a ParameterStatus for each value that the server connection has and the client does not know yet.
 void Session::report_changes() {
     if (phase_ != Phase::ready || settings_.told() == server_->reported()) {
         return;

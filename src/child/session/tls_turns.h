@@ -1,9 +1,9 @@
-// tls_turns.h: what TLS clients have to do that no socket calls for.
+// tls_turns.h: a queue for TLS work that runs outside of socket events.
 //
-// - The next step of a handshake. Many clients may want one at the same time, and a step can take as long as a hundred
-//   queries: there is one in each turn of the event loop, so that all other sockets are looked at in between.
-// - Reading what OpenSSL has read ahead.
-// One per worker. Sessions may go while they are queued.
+// - Handshake steps. One step can take as long as a hundred queries, and many clients may need one at once. So only one
+//   step runs per turn of the event loop, and all other sockets are served in between.
+// - Reading data that OpenSSL has already taken from the socket.
+// Each worker has one TlsTurns. A session may close while it is queued.
 #pragma once
 
 #include "common/event_loop.h"
@@ -36,7 +36,7 @@ class TlsTurns {
     ServingWorker &worker_;
     std::deque<Place> handshakes_;
     std::vector<Place> readers_;
-    TimerEvent turn_; // at once, that is after the next look at the sockets
+    TimerEvent turn_; // a zero timeout, so it fires after the next poll of the sockets
 };
 
 } // namespace pgbalancer
