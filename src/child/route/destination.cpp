@@ -4,7 +4,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kMaxKeptBytes = 4096; // a larger one is not worth it
+constexpr size_t kMaxKeptBytes = 4096; // a larger read on the primary is not worth copying for a retry
 
 } // namespace
 
@@ -19,7 +19,7 @@ void Destination::choose(const Route &route, int primary, size_t bytes, bool rep
     if (route.node != primary) {
         left_ = static_cast<uint32_t>(bytes);
         state_ = State::chosen;
-    } else if (repeatable && bytes <= kMaxKeptBytes && !is_retried()) { // once: the primary may have died of it
+    } else if (repeatable && bytes <= kMaxKeptBytes && !is_retried()) { // retry once: the read may crash servers
         kept_ = static_cast<uint16_t>(bytes);
     }
 }

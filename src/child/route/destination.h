@@ -1,8 +1,8 @@
-// destination.h: where one client's next Query or batch goes, and whether it may still go elsewhere.
+// destination.h: the node for a client's next Query or batch (the "request"), and whether that can still change.
 //
-// Chosen before a server connection is leased for it. The primary keeps what follows until the lease ends; a standby
-// gets nothing but reads, and one Query or batch of them at a time. What it refuses, or is lost with, the primary runs
-// in its place (read_guard.h). Belongs to the session. Single-threaded, no I/O.
+// The node is chosen before a server connection is leased. On the primary, later requests stay there until the lease
+// ends. A standby gets only reads, one request at a time. If the standby refuses a request or is lost, the primary runs
+// the request instead (read_guard.h). Owned by the session. Single-threaded, no I/O.
 #pragma once
 
 #include "child/route/router.h"
@@ -16,49 +16,49 @@ namespace pgbalancer {
 
 class Destination {
   public:
-    // What decide_route() goes by, and is to remember.
+    // The session's state that decide_route() uses and note_route() updates.
     RouteSession &memory() { return memory_; }
     const RouteSession &memory() const { return memory_; }
-    // Of the Query or batch under way, or of the next one.
+    // The route of the current request, or of the next one.
     const Route &route() const { return route_; }
-    // Something of it is about to be sent. True: for the first time.
+    // Call before sending any part of the request. Returns true for the first part.
     bool note_sent() { return !std::exchange(sent_, true); }
     bool was_sent() const { return sent_; }
 
     // -- The choice.
-    // It stays where the last one went, or goes to the primary for a reason that is known without looking at it.
+    // Sets a route that needs no look at the request: the same node as before, or the primary.
     void go(const Route &route);
-    // `bytes`: its size. `repeatable`: should the primary be lost, it is run again there.
+    // Sets the router's choice for a request of `bytes` bytes. A `repeatable` request is rerun if the primary is lost.
     void choose(const Route &route, int primary, size_t bytes, bool repeatable);
-    // The primary was chosen, and is to run it as a standby would: outside the transaction that is deferred.
+    // Makes the primary run the request as a standby would: outside the deferred transaction.
     void choose_as_read(size_t bytes);
-    // Whatever was chosen, more has to be seen of it.
+    // Drops a choice that has not been acted on, so that the request is routed again.
     void reconsider();
 
-    // -- What has become of it.
-    // It is for a standby, which has got nothing of it yet.
+    // -- The state of the request.
+    // A standby was chosen, but nothing has been sent to it yet.
     bool is_chosen() const { return state_ == State::chosen; }
-    // A standby has it, or a part of it.
+    // The request, or a part of it, has been sent to a standby.
     bool is_read() const { return state_ == State::sent || state_ == State::refused; }
-    // All of it has been sent there.
+    // The whole request has been sent to the standby.
     bool is_under_way() const { return is_read() && left_ == 0; }
     bool is_refused() const { return state_ == State::refused; }
-    // Whatever comes next is for the primary: it is run again there.
+    // The request is being retried, so it must go to the primary.
     bool is_retried() const { return state_ == State::retried; }
-    // Bytes of it that have not been handled.
+    // The bytes of the request that the session has not handled yet.
     uint32_t left() const { return left_; }
 
     void begin_read() { state_ = State::sent; }
     void handled(size_t bytes) { left_ -= static_cast<uint32_t>(std::min<size_t>(bytes, left_)); }
-    void refuse() { state_ = State::refused; } // as soon as the lease has ended it is run again
-    // Returns how much of it is still to be handled: that comes again, too.
+    void refuse() { state_ = State::refused; } // the standby refused; the request is retried when the lease ends
+    // Marks the request for a retry. Returns the number of its unhandled bytes, which the retry replaces too.
     uint32_t retry();
-    // It has been answered, or was lost.
+    // Call when the request has been answered or lost.
     void end() {
         left_ = 0;
         state_ = State::none;
     }
-    // How much of it is to be kept, for the primary. Once.
+    // Returns how many bytes of a read on the primary to keep for a retry. Later calls return 0.
     size_t take_kept() { return std::exchange(kept_, uint16_t{0}); }
     bool has_kept() const { return kept_ != 0; }
 
@@ -67,7 +67,7 @@ class Destination {
 
     RouteSession memory_;
     Route route_;
-    uint32_t left_ = 0; // of a read for a standby
+    uint32_t left_ = 0; // unhandled bytes of a read for a standby
     uint16_t kept_ = 0;
     State state_ = State::none;
     bool sent_ = true;

@@ -26,7 +26,7 @@ RedirectPreferences::RedirectPreferences(const Config &config)
 std::vector<RedirectPreferences::Entry> RedirectPreferences::compiled(const std::vector<RedirectEntry> &list) {
     std::vector<Entry> entries;
     for (const RedirectEntry &each : list) {
-        if (auto pattern = Pattern::compile(each.pattern, Pattern::Case::matters)) { // src/config has refused others
+        if (auto pattern = Pattern::compile(each.pattern, Pattern::Case::matters)) { // src/config refuses bad patterns
             entries.push_back({.pattern = std::move(*pattern),
                                .target = {.kind = kind_of(each.kind),
                                           .node_id = each.node_id,

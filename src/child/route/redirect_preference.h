@@ -1,6 +1,6 @@
 // redirect_preference.h: where the redirect preference lists send a session's reads.
 //
-// Made from a Config (again at each reload), owned by the worker; asked once per session, at login. Pure; allocates.
+// The worker builds this from its Config at each reload, and asks it once per session, at login. Pure; allocates.
 #pragma once
 
 #include "child/route/router.h"
@@ -16,8 +16,8 @@ class RedirectPreferences {
   public:
     explicit RedirectPreferences(const Config &config);
 
-    // app_name beats database beats user; in each list the first pattern that matches the whole name counts.
-    // `app_name` is that of the startup packet.
+    // The app_name list has priority over the database list, and that over the user list. In each list, the first
+    // pattern that matches the whole name wins. `app_name` is the value from the startup packet.
     [[nodiscard]] RedirectTarget target_for(std::string_view user, std::string_view database,
                                             std::string_view app_name) const;
 

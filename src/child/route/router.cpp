@@ -9,9 +9,9 @@ namespace {
 
 using Kind = RedirectTarget::Kind;
 
-constexpr double kRandoms = 4294967296.0; // 32 bits' worth
+constexpr double kRandoms = 4294967296.0; // 2^32, the number of 32-bit random values
 
-// One decision among the nodes.
+// Chooses the node for one Query or batch that a standby may run.
 class Choice {
   public:
     Choice(const RoutingNeed &need, const RouteSession &session, const Topology &nodes, const LoadBalancing &how,
@@ -23,10 +23,10 @@ class Choice {
           shown_lsn_(std::max(session.shown_lsn, need.shown_lsn)), random_(random) {}
 
     Route make();
-    // Of the standbys alone, whatever is configured: a hint.
+    // Chooses among the standbys only, for a hint. The load balancing settings do not apply.
     Route standby();
 
-    // The standby is known to show what the session must see.
+    // Whether the standby is known to have replayed everything that the session must see.
     bool shows_enough(int index) const {
         const RoutingNode &node = nodes_[index];
         if (node.shown_lsn < shown_lsn_ || node.settings_unknown) {
@@ -47,12 +47,12 @@ class Choice {
     }
 
   private:
-    // Which nodes a draw is made among.
+    // The nodes that draw() may pick.
     struct Among {
         bool primary = true;
         bool standbys = true;
         bool fresh_only = false;
-        bool unweighted = false; // weights of 0 do not exclude
+        bool unweighted = false; // ignore weights, so that a node with weight 0 is eligible too
         int only = -1;
         int but = -1;
         bool but_standbys = false;
@@ -70,7 +70,7 @@ class Choice {
     Among preferred() const;
     Route resolve(int chosen, RouteReason reason) const;
     Route to_primary(RouteReason reason) const { return {.node = nodes_.primary(), .reason = reason}; }
-    // No standby shows what must be seen.
+    // Routes to the primary because no standby is fresh enough, and finds the reason to report.
     Route to_primary() const {
         bool any = shown_lsn_ == 0;
         bool lacks_table = false;
@@ -107,7 +107,7 @@ bool Choice::eligible(int index, const Among &among) const {
            (node.weight > 0 || among.unweighted);
 }
 
-// By weight, or by weight among those with the fewest connections in use for their weights. -1 = nobody is eligible.
+// Picks a node by weight; with least_connections, only among those with the lowest load per weight. Returns -1 if none.
 int Choice::draw(const Among &among, uint32_t random) const {
     const auto load = [&](int i) { return nodes_[i].active / weight(i, among); };
     double most = std::numeric_limits<double>::infinity();
@@ -145,7 +145,7 @@ Choice::Among Choice::preferred() const {
     return {};
 }
 
-// A node for the session, the transaction or the statement, wherever that has got to; -1 = none.
+// Chooses a node for the session, transaction or statement, regardless of lag. Returns -1 if no node is eligible.
 int Choice::choose(RouteReason &reason) const {
     const RedirectTarget &redirect = session_.redirect;
     const Among all{};
@@ -156,7 +156,7 @@ int Choice::choose(RouteReason &reason) const {
     if (static_cast<double>(random_ >> 32) < threshold) {
         Among target = preferred();
         int node = draw(target, low_bits());
-        if (node < 0) { // all weights may be 0
+        if (node < 0) { // the preferred nodes may all have weight 0
             target.unweighted = true;
             node = draw(target, low_bits());
         }
@@ -166,7 +166,7 @@ int Choice::choose(RouteReason &reason) const {
         }
         return draw(all, low_bits());
     }
-    // The rest goes to the others.
+    // The choices outside the preference's ratio go to the other nodes.
     Among others{};
     switch (redirect.kind) {
     case Kind::primary: others.primary = false; break;
@@ -178,7 +178,7 @@ int Choice::choose(RouteReason &reason) const {
     return node >= 0 ? node : draw(all, low_bits());
 }
 
-// From the chosen node to the one that serves this statement.
+// Returns the route for this statement: the chosen node, or another node if the chosen standby is stale or lags.
 Route Choice::resolve(int chosen, RouteReason reason) const {
     if (!nodes_[chosen].standby) {
         return to_primary(reason);
@@ -309,8 +309,8 @@ Route decide_route(const RoutingNeed &need, const RouteSession &session, const T
     if (!need.standby && !(to_standby && need.hintable)) {
         return to_primary(need.why);
     }
-    // Of several statements the later ones may come to be run on the primary: they must not need the same snapshot or
-    // the same time.
+    // Several statements that need the same snapshot or the same now() go to the primary, because a retry could split
+    // them between two nodes.
     if (session.announced == Announced::isolated || session.isolation == DefaultIsolation::serializable ||
         (need.several && session.isolation != DefaultIsolation::read_committed)) {
         return to_primary(RouteReason::isolation);

@@ -1,13 +1,12 @@
 // router.h: to which node a statement or batch goes, and why.
 //
-// Pure: a function of what the statement needs, what the session is, what the nodes are, the configuration and a random
-// number. No clock, no shared memory, no allocation. Any process; in practice each worker, once per Query or batch.
+// Pure: the result depends on the statement's needs, the session, the nodes, the configuration and a random number. No
+// clock, no shared memory, no allocation. Any process may call it; workers do so once per Query or batch.
 //
-// The rule everything rests on: no transaction is ever open on a standby. A read before a transaction's first other
-// statement, or outside any, runs on a standby as an implicit transaction of its own, while the client's BEGIN stays
-// deferred. The first statement that is no plain read opens the transaction on the primary, and from then on the
-// session is tied to that server connection until the transaction ends. What is tied need not be routed: RouteSession
-// says so (Tie), only for the sake of counters and EXPLAIN ROUTE.
+// The basic rule is that no transaction is ever open on a standby. A read runs on a standby as its own implicit
+// transaction, while the client's BEGIN, if any, stays deferred. The first statement that is not a plain read opens the
+// transaction on the primary. The session then stays on that server connection until the transaction ends, and needs no
+// routing. RouteSession records this (Tie) only for the counters and for EXPLAIN ROUTE.
 #pragma once
 
 #include "child/route/topology.h"
@@ -24,37 +23,37 @@ namespace pgbalancer {
 
 inline constexpr TableKey kNoTable = kAllDatabases; // no table has that key
 
-// What a statement, or a batch of them, asks of a node. Made by RoutingRules (routing_need.h).
+// What a statement or batch requires of a node. Made by RoutingRules (routing_need.h).
 struct RoutingNeed {
-    bool standby = true;                     // a standby may run it, as far as the statement goes
-    RouteReason why = RouteReason::balanced; // if not: why
-    bool changes = false;                    // not proven a read: its completion moves the session's mark
-    bool shows_now = false;                  // in a transaction of several statements it belongs to that
+    bool standby = true;                     // the statement itself allows a standby to run it
+    RouteReason why = RouteReason::balanced; // the reason if `standby` is false
+    bool changes = false;                    // not proven to be a read, so its completion advances the session's mark
+    bool shows_now = false;                  // uses now() or the like, which must be the same throughout a transaction
     bool several = false;                    // more than one statement
-    bool queries = false;                    // takes a snapshot: not SHOW, nor nothing at all
-    bool hintable = true;                    // a hint may send it to a standby even if !standby
+    bool queries = false;                    // takes a snapshot: neither SHOW nor an empty query
+    bool hintable = true;                    // a hint may send the statement to a standby even if !standby
     RoutingHint hint = RoutingHint::none;
     uint16_t hint_node = 0;
-    bool ticket = false;    // a hint names one: who knows the text says what that means
-    uint64_t shown_lsn = 0; // a standby must show the primary's log up to here; see RouteSession
-    // With read_your_writes = table: the newest mark of the tables that it reads, and the table that has that mark.
+    bool ticket = false;    // a hint names a ticket; the caller reads it from the text and sets shown_lsn
+    uint64_t shown_lsn = 0; // a standby must have replayed the WAL up to here; see RouteSession
+    // With read_your_writes = table: the newest mark (time of a write) among the tables read, and its table.
     int64_t table_mark_us = 0;
     TableKey table = kNoTable;
 
-    // A batch is one implicit transaction: it needs what any statement of it needs.
+    // Adds another statement's need. A batch is one implicit transaction, so it needs what any of its statements needs.
     void merge(const RoutingNeed &other);
     bool operator==(const RoutingNeed &) const = default;
 };
 
-// What ties a session to the server connection it has.
+// Why a session must stay on its current server connection.
 enum class Tie : uint8_t { none, pinned, session_mode, transaction };
 
-// The transaction the client believes to be in, of one that no server knows of yet. Isolation levels above READ
-// COMMITTED need one snapshot for all statements; READ WRITE announces a write.
+// The kind of the client's deferred transaction, which no server knows of yet. Isolation levels above READ COMMITTED
+// need one snapshot for all statements; READ WRITE announces a write.
 enum class Announced : uint8_t {
     no_transaction,
     plain,    // BEGIN, also READ ONLY, at READ COMMITTED (or UNCOMMITTED)
-    isolated, // REPEATABLE READ, SERIALIZABLE, READ WRITE: by its BEGIN, SET TRANSACTION or a default of the session
+    isolated, // REPEATABLE READ, SERIALIZABLE or READ WRITE, from BEGIN, SET TRANSACTION or the session's default
 };
 
 // Where the redirect preference lists send a session's reads. Made once, at login (redirect_preference.h).
@@ -62,10 +61,10 @@ struct RedirectTarget {
     enum class Kind : uint8_t { none, primary, standby, node };
     Kind kind = Kind::none;
     uint16_t node_id = 0; // N of backend_*N
-    float ratio = 1;      // of the choices; the others are made as without
+    float ratio = 1;      // the share of choices that go to this target; the rest go to the other nodes
 };
 
-// What a session's transactions are by default: default_transaction_isolation.
+// A session's default_transaction_isolation.
 enum class DefaultIsolation : uint8_t {
     read_committed,
     repeatable_read, // a transaction block needs the primary
@@ -74,33 +73,33 @@ enum class DefaultIsolation : uint8_t {
 
 // What the router keeps in a session. Times are microseconds of the monotonic clock.
 struct RouteSession {
-    // The latest completion, as relayed, of anything that was not proven a read; 0 = none.
+    // The session's mark: when its latest possible write completed, or 0 if it has not written.
     int64_t mark_us = 0;
-    // Standbys that are fresh until earlier are behind one that the session has read from.
+    // The highest fresh_until_us of the standbys that the session has read from. A less fresh standby is not used.
     int64_t seen_us = 0;
-    // The standby the session has read from last, index; -1 = none. What it showed may be newer than what is known of
-    // it, up to this time: another standby has to be fresh until then, unless nothing has been changed since it was.
+    // When the session last read from a standby, whose index is `read_from` (-1 if none). That standby may have shown
+    // data up to this time. So another standby must be fresh until then, or until `changed_us` if that is earlier.
     int64_t read_us = 0;
-    // Standbys must show the primary's log up to here: pgbalancer.ticket. 0 = any; the largest: none is known to.
+    // A standby must have replayed the WAL up to here (pgbalancer.ticket). 0 allows any standby, and the maximum none.
     uint64_t shown_lsn = 0;
-    // When data may last have been changed through this pgbalancer; the largest: just now, or not asked.
+    // When data may last have been changed through this pgbalancer. The maximum means just now, or not looked up.
     int64_t changed_us = std::numeric_limits<int64_t>::max();
-    // When what the session begins with was changed last: a standby that does not show that has the old settings.
+    // When the session's role or database defaults last changed. A standby that is less fresh has the old settings.
     int64_t defaults_us = 0;
     int16_t read_from = -1;
     RedirectTarget redirect;
-    uint32_t chosen_version = 0; // Topology::version() when the choice was made: it holds as long as that does
-    int16_t chosen = -1;         // the node chosen for the session, or for the transaction; index; -1 = none
+    uint32_t chosen_version = 0; // Topology::version() when `chosen` was set; the choice ends when the version changes
+    int16_t chosen = -1;         // index of the node chosen for the session or transaction, or -1
     Tie tie = Tie::none;
     Announced announced = Announced::no_transaction;
     DefaultIsolation isolation = DefaultIsolation::read_committed;
-    bool wrote = false;                // something not proven a read, since login
-    bool wrote_in_transaction = false; // likewise, in an explicit transaction
-    bool chosen_by_preference = false; // a redirect preference list decided
-    bool unnoted = false;              // since its last ticket nobody looked whether what was sent changes anything
+    bool wrote = false;                // the session may have written since its login
+    bool wrote_in_transaction = false; // the session may have written in an explicit transaction
+    bool chosen_by_preference = false; // a redirect preference list determined `chosen`
+    bool unnoted = false;              // since the last ticket, a statement was sent without a check for writes
 };
 
-// Random numbers for decide_route(): fast, and no secret.
+// Random numbers for decide_route(): fast, but not cryptographically secure.
 class RouteDice {
   public:
     explicit RouteDice(uint64_t seed) : state_(seed) {}
@@ -115,7 +114,7 @@ class RouteDice {
     uint64_t state_;
 };
 
-// The part of Config that routing goes by, in the units it is compared in.
+// The parameters of Config that routing uses, converted to the units in which they are compared.
 struct LoadBalancing {
     bool enabled = true;           // load_balance_mode
     bool per_statement = false;    // statement_level_load_balance
@@ -125,34 +124,34 @@ struct LoadBalancing {
     bool global = false;           // read_your_writes = global
     LoadBalancePolicy policy = LoadBalancePolicy::random;
     DisableOnWrite on_write = DisableOnWrite::transaction;
-    uint64_t max_lag_bytes = 0; // 0 = any
-    int64_t max_delay_us = 0;   // 0 = any
+    uint64_t max_lag_bytes = 0; // 0 means no limit
+    int64_t max_delay_us = 0;   // 0 means no limit
 
     static LoadBalancing of(const Config &config);
 };
 
 struct Route {
-    int node = -1; // index in the node table; -1: no primary has been known, wait for one
+    int node = -1; // index in the node table; -1 if no primary has been known yet, so the session must wait
     RouteReason reason = RouteReason::single;
-    // The node chosen for the session or transaction, which may be another one than that of this statement: it may be
-    // too far behind just now. -1: no choice was made that is to be kept. See note_route().
+    // The node to keep for the session or transaction, or -1 if there is none; see note_route(). It differs from `node`
+    // if the chosen standby lags too much at the moment.
     int16_t chosen = -1;
-    bool by_preference = false; // how it was chosen
+    bool by_preference = false; // a redirect preference list determined `chosen`
     TableKey table = kNoTable;  // the table that keeps the read on the primary
 };
 
-// `global_mark_us`: with read_your_writes = global the newest write acknowledged to any session, else 0. `random` is
-// used where there is a choice. The route's node is the primary, or a standby that is up.
+// Returns the route to the primary or to a standby that is up. With read_your_writes = global, `global_mark_us` is the
+// time of the newest write acknowledged to any session; otherwise it is 0. `random` picks among the eligible nodes.
 [[nodiscard]] Route decide_route(const RoutingNeed &need, const RouteSession &session, const Topology &nodes,
                                  const LoadBalancing &how, int64_t global_mark_us, uint64_t random);
 
-// After a statement has been sent where `route` says: what the session must not forget.
+// Records in the session the node that `route` has chosen, and how fresh the standby is that serves the statement.
 void note_route(RouteSession &session, const Route &route, const Topology &nodes);
-// A transaction has ended, on a server or virtually. With statement_level_load_balance the next choice is made anew.
+// Call when a real or deferred transaction ends. With statement_level_load_balance, this drops the chosen node.
 void note_transaction_end(RouteSession &session, const LoadBalancing &how);
-// Before the completion of something with RoutingNeed::changes, or of the transaction that held it, is relayed to the
-// client. `now_us` is read from the clock after the server's answer has come, not the worker's time of this turn: an
-// earlier time would call standbys fresh that have not seen the write.
+// Advances the session's mark. Call before the client learns that a write (RoutingNeed::changes) or its transaction has
+// completed. Read `now_us` from the clock after the server's answer; do not use the worker's cached time. With an
+// earlier time, a standby that lacks the write could count as fresh.
 inline void note_write(RouteSession &session, int64_t now_us, bool in_explicit_transaction) {
     session.mark_us = std::max(session.mark_us, now_us);
     session.wrote = true;

@@ -13,12 +13,12 @@ namespace pgbalancer {
 
 namespace {
 
-// A query with these effects is still a read; only where it may run depends on them.
+// A query with these effects is still a read; the effects only limit where it may run.
 constexpr uint32_t kReadEffects = kNow | kNodeBound | kShowsSetting;
-// A hint overrides these: whoever wrote it knows the function or wants to see that node.
+// A hint overrides these effects: its author knows the function, or wants that node's answer.
 constexpr uint32_t kHintableEffects = kReadEffects | kVolatile | kOpaque | kRunsCode | kSignalsBackend;
 
-// Why a query with these effects is the primary's.
+// Returns the reason why a query with these effects must run on the primary.
 RouteReason why_not(uint32_t effects, bool facts_loaded, uint32_t effects_of_text) {
     if ((effects & kLocks) != 0) {
         return RouteReason::locks;
@@ -40,7 +40,7 @@ RouteReason why_not(uint32_t effects, bool facts_loaded, uint32_t effects_of_tex
     return RouteReason::volatile_call;
 }
 
-// Of statements that are no queries.
+// Returns the reason why a statement that is not a query must run on the primary.
 RouteReason reason_of(StatementKind kind) {
     switch (kind) {
     case StatementKind::unknown: return RouteReason::unreadable;
@@ -67,7 +67,7 @@ RouteReason reason_of(StatementKind kind) {
     }
 }
 
-// Whether a statement that is no query can have changed what others read.
+// Whether a statement that is not a query can change what other sessions read.
 bool may_change(const Classification &what, uint32_t effects) {
     switch (what.kind) {
     case StatementKind::begin:
@@ -91,7 +91,7 @@ bool may_change(const Classification &what, uint32_t effects) {
     }
 }
 
-// 32 bits that are never 0.
+// Packs a need into 32 bits for the statement cache. The result is never 0, which means "not cached".
 uint32_t packed(const RoutingNeed &need) {
     return 1U << 31 | uint32_t{need.standby} << 30 | uint32_t{need.changes} << 29 | uint32_t{need.shows_now} << 28 |
            uint32_t{need.hintable} << 27 | uint32_t{need.several} << 26 | uint32_t{need.queries} << 25 |
@@ -113,7 +113,7 @@ RoutingNeed unpacked(uint32_t bits) {
 
 std::string_view without_schema(std::string_view name) { return name.substr(name.rfind('.') + 1); }
 
-// The text without space around it and semicolons behind: pgpool's patterns are written with the one that psql sends.
+// Strips surrounding space and final semicolons. pgpool's patterns may expect one semicolon, which the caller adds.
 std::string_view bare(std::string_view text) {
     constexpr std::string_view kSpace = " \t\r\n\f\v";
     const size_t first = text.find_first_not_of(kSpace);
@@ -131,7 +131,7 @@ RoutingNeed routing_need(const Classification &what, uint32_t effects, bool fact
     need.several = what.kind == StatementKind::multiple;
     need.queries = what.kind != StatementKind::show && what.kind != StatementKind::empty;
     if (what.kind == StatementKind::show) {
-        need.standby = false; // unless the setting is the same there: need_of()
+        need.standby = false; // need_of() allows a standby if the setting is equal on all nodes
         need.why = RouteReason::not_shown;
         return need;
     }
@@ -183,7 +183,7 @@ struct RoutingRules::Lists {
 
     bool any_functions() const { return !read_only_functions.empty() || !write_functions.empty(); }
 
-    // Functions that write, as the administrator says, are in neither list.
+    // Returns a query's need under the function lists. A call that the lists define as a write goes to the primary.
     RoutingNeed judge(const Classification &what, uint32_t effects, const CatalogFacts &facts) const;
 };
 
@@ -203,7 +203,7 @@ RoutingNeed RoutingRules::Lists::judge(const Classification &what, uint32_t effe
     if (read_only_functions.empty() || what.functions.empty()) {
         return routing_need(what, effects, facts.loaded());
     }
-    // What the list vouches for needs no facts; a user's function that it does not name counts as one that writes.
+    // A listed read-only function needs no catalog facts. Any user function that is not listed counts as a write.
     if (!std::ranges::all_of(what.functions,
                              [this](const std::string &name) { return read_only_functions.matches(name); })) {
         return listed;

@@ -1,9 +1,9 @@
-// routing_need.h: what a statement asks of a node, from its Classification, the catalog's facts and the lists in the
+// routing_need.h: what a statement requires of a node, from its Classification, the catalog facts and the lists in the
 // configuration.
 //
-// RoutingRules is made from a Config (again at each reload) and owned by the worker. need_of() is what the data path
-// calls: it costs a look into the CachedStatement unless primary_routing_query_pattern_list is set, which is matched
-// with the text itself. Pure otherwise; nothing blocks.
+// The worker owns a RoutingRules, and builds it from the Config at each reload. need_of() runs for every routed
+// statement, and usually costs one lookup in the CachedStatement. Only primary_routing_query_pattern_list, if set, is
+// matched against the text each time. Otherwise pure; nothing blocks.
 #pragma once
 
 #include "child/route/router.h"
@@ -18,11 +18,11 @@
 
 namespace pgbalancer {
 
-// Without any list: what the text and the facts say. `effects` is CachedStatement::effects().
+// Returns the need from the text and catalog facts, without the configured lists. `effects` is CachedStatement's.
 [[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded);
-// The transaction that a BEGIN announces to a session with that default.
+// Returns the kind of transaction that this BEGIN starts in a session with the default level `isolation`.
 [[nodiscard]] Announced announced_by(const Classification &begin, DefaultIsolation isolation);
-// Of a function-call message and of messages too large to be looked at: the primary.
+// Returns the need of a FunctionCall, or of a message too large to be examined. Both go to the primary.
 [[nodiscard]] RoutingNeed unreadable_need();
 
 // Sets the need's table_mark_us and table. A mark of the whole database, or of all, counts as unknown_change_key().
@@ -43,16 +43,16 @@ inline void add_table_marks(RoutingNeed &need, const TableSet &read, const Catal
 
 class RoutingRules {
   public:
-    // `number`: another one for each that a worker makes, so that statements know whose needs they remember.
+    // `number` must differ for each RoutingRules of a worker. It identifies the rules behind a statement's cached need.
     RoutingRules(const Config &config, uint32_t number);
     ~RoutingRules();
     RoutingRules(RoutingRules &&) noexcept;
     RoutingRules &operator=(RoutingRules &&) noexcept;
 
-    // `text`: the Query's or Parse's, without its terminating NUL. `settings`: the session's; null: not known.
+    // `text` is the SQL of the Query or Parse, without its NUL. `settings` are the session's, or null if unknown.
     [[nodiscard]] RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
                                       const ParameterSet *settings) const;
-    // A standby refused the statement: from now on it is the primary's, until the facts are read again.
+    // Records that a standby refused the statement. It goes to the primary until the catalog facts are read again.
     void refuse_standbys(CachedStatement &statement, const CatalogFacts &facts) const;
 
     const LoadBalancing &how() const { return how_; }

@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-// pg_reload_conf() only sends a signal. This is the time that the server's processes are given to follow it.
+// pg_reload_conf() only sends a signal. The server's processes get this much time to apply the new settings.
 constexpr int64_t kReloadTakesUs = 1'000'000;
 
 } // namespace
@@ -46,12 +46,13 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         RoutingNode &node = nodes_[static_cast<size_t>(i)];
         NodeSnapshot snapshot;
         if (!shared.read_node(i, snapshot)) {
-            node.up = false; // just being written: the generation will change again
+            node.up = false; // the entry is being written; the generation will change again
             node.standby = false;
             continue;
         }
-        node.id = snapshot.status == NodeStatus::removed ? -1 : snapshot.id; // its number may be another's
-        // One that a reload has just added may not be in this process's configuration yet.
+        // Another node may reuse a removed node's id.
+        node.id = snapshot.status == NodeStatus::removed ? -1 : snapshot.id;
+        // A node that a reload has just added may not be in this process's configuration yet.
         const auto place = static_cast<size_t>(i);
         const bool balanced = place >= config.backends.size() || !config.backends[place].tags.noloadbalance();
         node.weight = balanced ? snapshot.weight : 0;
@@ -60,13 +61,13 @@ void Topology::read_nodes(const SharedState &shared, const Config &config) {
         node.refuses_logins = snapshot.refuses_logins;
         node.standby = node.up && snapshot.role == NodeRole::standby && !snapshot.unconfirmed && i != primary_ &&
                        (!isolated_ || config.no_quorum_reads);
-        // What is under way at one that takes no new connections may end, as at one that an operator detaches.
+        // On a node that only refuses new connections, running work may finish, as on a draining node.
         const bool quarantined = snapshot.status == NodeStatus::quarantined;
         node.out = snapshot.status == NodeStatus::detached || (quarantined && !snapshot.refuses_logins) ||
                    snapshot.status == NodeStatus::removed;
         node.leaving = node.out || quarantined || snapshot.status == NodeStatus::draining;
         standbys_ += node.standby ? 1 : 0;
-        // While there is no primary, what is known of how much of the former one's writes the standbys show is true.
+        // Without a primary, the old epoch stays: the standbys' positions relative to the last primary remain valid.
         if (i == primary) {
             primary_epoch_ = snapshot.epoch;
         }

@@ -1,7 +1,7 @@
-// topology.h: the nodes as a worker routes by them: a copy of what is decided (NodeSnapshot) and measured
-// (NodePosition) in shared memory, taken when one of its generations has changed, at most once per turn of the loop.
+// topology.h: a worker's copy of the nodes' states (NodeSnapshot) and positions (NodePosition), used for routing. The
+// worker copies them from shared memory when a generation number there has changed.
 //
-// Owned by the worker. Reading it costs no more than any vector; nothing blocks. Times are microseconds of the
+// Owned by the worker. Reading the copy is as cheap as reading a vector; nothing blocks. Times are microseconds of the
 // monotonic clock.
 #pragma once
 
@@ -18,69 +18,69 @@ struct NodePosition;
 struct RoutingNode {
     int32_t id = 0; // N of backend_*N
     bool up = false;
-    bool standby = false;        // up, and a standby: may be given reads
-    bool leaving = false;        // taken out by an operator or for a reason: nothing new begins there
-    bool out = false;            // and what is under way there has to end now
-    bool silent = false;         // its machine does not answer, as far as this worker knows
-    bool refuses_logins = false; // it works for who is there, and lets nobody in: its connections are worth keeping
+    bool standby = false;        // the node is a standby that is up and may get reads
+    bool leaving = false;        // the node is being taken out of service, or is out; nothing new starts on it
+    bool out = false;            // as `leaving`, and running work on the node must end now
+    bool silent = false;         // the node's machine does not answer this worker
+    bool refuses_logins = false; // the node serves open connections but refuses new ones, so keep the open ones
     double weight = 0;           // 0 with the tag noloadbalance
-    // A standby: it shows everything written before; 0 = not known, or with another primary than the present one.
+    // A standby has replayed everything written before this time. 0 if unknown, or measured against another primary.
     int64_t fresh_until_us = 0;
-    // Likewise: everything up to here in the primary's log.
+    // A standby has replayed the primary's WAL up to this position. 0 if unknown.
     uint64_t shown_lsn = 0;
     bool lag_known = false;
     uint64_t lag_bytes = 0;
-    int64_t delay_us = -1; // -1 = not known
-    // A standby: a setting that changes answers differs from the primary's, so only a hint `node=N` leads there.
+    int64_t delay_us = -1; // replay delay; -1 if unknown
+    // The standby differs from the primary in a setting that affects results, so only a hint `node=N` selects it.
     bool settings_differ = false;
-    // A standby: its settings have not been compared with the primary's yet, or not since a client caused a reload.
+    // The standby's settings have not been compared with the primary's yet, or not since a client caused a reload.
     bool settings_unknown = false;
-    // Server connections of this worker that are leased there: kept up to date by leases, across read().
+    // This worker's leased server connections to the node. Leases update the count, and refresh() keeps it.
     uint32_t active = 0;
 };
 
 class Topology {
   public:
-    // Reads it all anew if something has changed; true if so. Call between two turns, and after a reload with `force`.
+    // Copies the nodes again if they have changed, and returns true if so. Use `force` after a reload.
     bool refresh(const SharedState &shared, const Config &config, bool force = false);
 
-    // From the next refresh() on: the primary is not to be read from, nor anything if Config::no_quorum_reads is off.
+    // While isolated, the primary gets no reads; from the next refresh(), standbys get them only with no_quorum_reads.
     void isolate(bool on) { isolated_ = on; }
     bool isolated() const { return isolated_; }
 
-    // The node that takes writes, or did so last; -1 = none has been known.
+    // The index of the current or last primary, or -1 if no primary has been known yet.
     int primary() const { return primary_; }
-    // It is known to be there.
+    // Whether the cluster has a primary now.
     bool has_primary() const { return has_primary_; }
-    // Some standby may be given reads. False: there is nothing to decide.
+    // Whether some standby may get reads. If not, there is no routing decision to make.
     bool any_standby() const { return standbys_ > 0; }
     int standbys() const { return standbys_; }
-    // Positions are asked for: a standby without one is not known to show anything.
+    // Whether replay positions are being measured. If so, a standby without a position is not considered fresh.
     bool positions_expected() const { return positions_expected_; }
-    // Grows when a node's role, state or weight has changed: choices made before are made again.
+    // Increases when a node's role, state or weight has changed. Sessions then choose their node again.
     uint32_t version() const { return version_; }
-    // SharedState::nodes_generation() as of then.
+    // The value of SharedState::nodes_generation() at the last refresh().
     uint64_t nodes_generation() const { return nodes_generation_; }
-    // That the primary writes, or wrote last; 0 = not known.
+    // The timeline of the current or last primary, or 0 if unknown.
     uint32_t timeline() const { return timeline_; }
     int size() const { return static_cast<int>(nodes_.size()); }
     const RoutingNode &operator[](int index) const { return nodes_[static_cast<size_t>(index)]; }
-    // Index of the node with this number; -1 = none.
+    // Returns the index of the node with this id, or -1 if there is none.
     int find_id(int id) const;
 
-    // Reads are given to others, as long as it is not known to be down.
+    // Records whether a node's machine has stopped answering. A silent node gets no reads, although it counts as up.
     void note_silent(int index, bool silent) {
         nodes_[static_cast<size_t>(index)].silent = silent;
         version_++;
     }
 
-    // Holds until the next refresh(), which finds SharedState::note_server_reload().
+    // Marks all nodes' settings as unknown at once. The next refresh() learns of the reload from shared memory.
     void note_server_reload();
 
     void lease_begins(int index) { nodes_[static_cast<size_t>(index)].active++; }
     void lease_ends(int index) { nodes_[static_cast<size_t>(index)].active--; }
 
-    // As given, for what does not look at shared memory.
+    // Builds a Topology from the given nodes, without shared memory. Used by tests.
     static Topology of(std::vector<RoutingNode> nodes, int primary, bool positions_expected, uint32_t version = 1);
 
   private:
@@ -97,7 +97,7 @@ class Topology {
     int primary_ = -1;
     int standbys_ = 0;
     bool has_primary_ = false;
-    bool isolated_ = false; // see WriteLease
+    bool isolated_ = false; // this pgbalancer does not hold the right to write; see WriteLease
     bool positions_expected_ = false;
 };
 
