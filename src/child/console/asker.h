@@ -1,4 +1,4 @@
-// asker.h: who asks what pgbalancer answers itself, as far as the answers depend on it.
+// asker.h: the state of the session that sends SHOW POOL_… or EXPLAIN ROUTE, as far as the answer depends on it.
 #pragma once
 
 #include "child/route/router.h"
@@ -15,13 +15,13 @@ class Worker;
 struct Asker {
     Worker &worker;
     std::string_view database;
-    const CatalogFacts &facts; // of its database
+    const CatalogFacts &facts; // the catalog facts of the session's database
     const ParameterSet &settings;
     const LexRules &lex_rules;
     std::string_view client_encoding;
-    RouteSession route;           // as decide_route() takes it, for a statement that would come now
-    int node;                     // to which it has a server connection; -1: it has none
-    const ParameterSet &reported; // by the server, in ParameterStatus messages
+    RouteSession route;           // the input that decide_route() would get for the next statement
+    int node;                     // the node of the session's server connection, or -1 if it has none
+    const ParameterSet &reported; // the values that the client got in ParameterStatus messages
 };
 
 } // namespace pgbalancer

@@ -33,7 +33,7 @@ constexpr PoolerCommand kCommands[] = {
 
 constexpr PoolerCommand kExplainRoute{"explain route", kExplainRouteReport};
 
-// The words of `text`, lower-cased, without a final semicolon; nothing if it is longer than any command.
+// Returns `text` in lower case, with single spaces and no final semicolon; empty if it is longer than any command.
 std::string normalised(std::string_view text) {
     if (text.size() > 64) {
         return {};
@@ -55,7 +55,7 @@ std::string normalised(std::string_view text) {
     return out;
 }
 
-// Takes white space and then the word off the front; the word must end there.
+// Removes leading white space and the given whole word from `text`. Returns false if `text` does not begin that way.
 bool take_word(std::string_view &text, std::string_view lower_case_word) {
     const size_t start = std::min(text.find_first_not_of(" \t\r\n"), text.size());
     const std::string_view rest = text.substr(start);
@@ -71,7 +71,7 @@ bool take_word(std::string_view &text, std::string_view lower_case_word) {
     return true;
 }
 
-// EXPLAIN ROUTE is no PostgreSQL command, so nothing is taken away from anybody.
+// EXPLAIN ROUTE is not valid in PostgreSQL, so answering it here hides no command of the server.
 bool is_explain_route(std::string_view text) { return take_word(text, "explain") && take_word(text, "route"); }
 
 const PoolerCommand *find_command(std::string_view text) {

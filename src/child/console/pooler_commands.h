@@ -1,5 +1,5 @@
-// pooler_commands.h: SHOW POOL_… and EXPLAIN ROUTE, statements that pgbalancer answers itself (pgpool manual, "SQL type
-// commands"; column names and their order are pgpool's, ours come after them). Any worker sees all workers.
+// pooler_commands.h: SHOW POOL_… and EXPLAIN ROUTE, which pgbalancer answers itself (pgpool manual, "SQL type
+// commands"). pgpool's columns come first, with the same names and order. Any worker can report on all workers.
 #pragma once
 
 #include "child/console/asker.h"
@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 struct PoolerCommand;
 
-// The answer to one command: a result of text columns. Made of what is in shared memory when the rows are asked for.
+// The answer to one command, with text columns. The rows are read from shared memory when append_rows() is called.
 class PoolerAnswer {
   public:
     PoolerAnswer(const PoolerCommand &command, const Asker &asker, std::string_view text)
@@ -28,13 +28,13 @@ class PoolerAnswer {
 };
 
 bool is_pooler_command(std::string_view text);
-// Cheap, for every statement is asked: false where is_pooler_command() would be false of any text that begins so.
+// A cheap pre-check for every statement. Returns false only if no text with this beginning is a pooler command.
 inline bool may_be_pooler_command(std::string_view text) {
     text = from_first_letter(text);
     return text.size() > 1 && (((text[0] | 0x20) == 's' && (text[1] | 0x20) == 'h') ||
                                ((text[0] | 0x20) == 'e' && (text[1] | 0x20) == 'x'));
 }
-// Of a text for which is_pooler_command() is true; `text` must outlive the answer.
+// Returns the answer to a text for which is_pooler_command() is true. `text` must outlive the answer.
 PoolerAnswer answer_pooler_command(std::string_view text, const Asker &asker);
 
 } // namespace pgbalancer

@@ -1,6 +1,6 @@
-// pooler_report.h: what the SHOW POOL_… commands tell, one function each, in the order of their columns.
+// pooler_report.h: the columns of each SHOW POOL_… command, and the function that produces its rows.
 //
-// Read from shared memory, this worker's configuration and the session that asks; nothing is kept.
+// The rows come from shared memory, this worker's configuration and the asking session. Nothing is cached.
 #pragma once
 
 #include "shm/layout.h"
@@ -16,12 +16,12 @@ namespace pgbalancer {
 
 struct Asker;
 
-using PoolerRow = std::vector<std::optional<std::string>>; // nothing is NULL
+using PoolerRow = std::vector<std::optional<std::string>>; // nullopt stands for SQL NULL
 using PoolerRows = std::vector<PoolerRow>;
 
 struct PoolerReport {
     std::span<const std::string_view> columns;
-    // `text`: the command, of EXPLAIN ROUTE the statement.
+    // `text` is the command; for EXPLAIN ROUTE it is the statement to explain.
     PoolerRows (*rows)(const Asker &asker, std::string_view text);
 };
 
@@ -38,7 +38,7 @@ extern const PoolerReport kProbesReport;
 extern const PoolerReport kBackendStatsReport;
 extern const PoolerReport kExplainRouteReport;
 
-// Wall clock; empty for 0.
+// Formats a wall-clock time in UTC. Returns an empty string for 0.
 std::string time_text(int64_t us);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// SHOW POOL_PROCESSES and POOL_POOLS: the workers and their server connections.
+// pooler_report_connections.cpp: SHOW POOL_PROCESSES and POOL_POOLS, which list the workers and server connections.
 #include "child/base/worker_state.h"
 #include "child/console/asker.h"
 #include "child/console/pooler_report.h"
@@ -21,7 +21,7 @@ struct WorkerText {
           clients(std::to_string(slot.counters.clients.load(std::memory_order_relaxed))) {}
 };
 
-// N of backend_*N.
+// Returns the node's id (the N of backend_*N) as text, or an empty string if the node is unknown.
 std::string node_id(const SharedState &shared, int32_t index) {
     NodeSnapshot node;
     const bool known = index >= 0 && index < shared.node_count() && shared.read_node(index, node);
@@ -93,11 +93,10 @@ constexpr std::string_view kPoolColumns[] = {"pool_pid",
                                              "pool_connected",
                                              "status"};
 
-// Where there are more slots than this, those that are not in use are left out: one statement must not keep a worker
-// busy for long.
+// With more slots than this, unused slots are left out, so that one statement does not keep a worker busy for long.
 constexpr uint64_t kMostUnusedSlots = 10000;
 
-// A row for every slot, so that they can be counted as pgpool's are.
+// Returns a row for every connection slot, even an unused one, so that slots can be counted as in pgpool.
 PoolerRows pool_rows(const Asker &asker, std::string_view) {
     SharedState &shared = asker.worker.shared();
     const uint32_t slots = shared.sizes().max_pool;
@@ -110,7 +109,7 @@ PoolerRows pool_rows(const Asker &asker, std::string_view) {
             ConnectionInfo info;
             ConnectionLease lease;
             if (shared.connection(w, static_cast<int>(c)).read(info, lease)) {
-                // What pgpool tells of a client's comings and goings is not known of a lease.
+                // pgpool's client disconnection time and idle duration are not known for a lease.
                 rows.push_back({process.pid, process.start_time, process.clients, slot, node_id(shared, info.node),
                                 std::string(info.database.view()), std::string(info.user.view()),
                                 time_text(info.create_time_us), time_text(lease.lease_time_us), "", "0", "3", "0",

@@ -1,4 +1,4 @@
-// SHOW POOL_NODES and POOL_HEALTH_CHECK_STATS: the servers.
+// pooler_report_nodes.cpp: SHOW POOL_NODES and POOL_HEALTH_CHECK_STATS, which list the nodes.
 #include "child/base/worker_state.h"
 #include "child/console/asker.h"
 #include "child/console/pooler_report.h"
@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// As the server itself was seen last, whatever it is used for.
+// Returns the server's status at the last health check, regardless of how pgbalancer uses the node.
 std::string seen_status_text(const NodeObservation &seen) {
     switch (seen.outcome) {
     case ProbeOutcome::none: return "unknown";
@@ -51,7 +51,7 @@ std::vector<KnownNode> read_nodes(const SharedState &shared) {
     std::vector<KnownNode> nodes(static_cast<size_t>(shared.node_count()));
     for (int i = 0; i < shared.node_count(); i++) {
         KnownNode &node = nodes[static_cast<size_t>(i)];
-        // What was never written yet, or is just being written, keeps saying that nothing is known.
+        // An entry that was never written, or is being written, keeps its defaults, which mean "unknown".
         (void)shared.read_node(i, node.snapshot);
         (void)shared.read_observation(i, node.seen);
         (void)shared.read_position(i, node.position);
@@ -62,7 +62,7 @@ std::vector<KnownNode> read_nodes(const SharedState &shared) {
 constexpr std::string_view kNodeColumns[] = {"node_id", "hostname", "port", "status", "pg_status", "lb_weight", "role",
                                              "pg_role", "select_cnt", "load_balance_node", "replication_delay",
                                              "replication_state", "replication_sync_state", "last_status_change",
-                                             // Ours
+                                             // pgbalancer's own columns
                                              "replication_delay_seconds", "staleness_seconds", "tags"};
 
 std::string seconds_text(int64_t us) { return decimal_text(static_cast<double>(us) / 1e6, 6); }
@@ -70,10 +70,10 @@ std::string seconds_text(int64_t us) { return decimal_text(static_cast<double>(u
 struct ReplicationText {
     std::optional<std::string> bytes;
     std::optional<std::string> seconds;
-    std::optional<std::string> staleness; // of what the node shows, at most
+    std::optional<std::string> staleness; // an upper bound for how far the node's data is out of date
 };
 
-// Nothing is NULL: it is not known.
+// Formats a standby's lag. An unknown value stays nullopt, and is shown as NULL.
 ReplicationText replication_text(const NodePosition &node, const NodePosition &primary) {
     ReplicationText text;
     if (node.epoch != primary.epoch || node.lsn == 0) {
@@ -92,7 +92,7 @@ ReplicationText replication_text(const NodePosition &node, const NodePosition &p
     return text;
 }
 
-// Of all workers.
+// Returns the number of SELECTs sent to the node, summed over all workers.
 uint64_t selects_of(const SharedState &shared, int node) {
     uint64_t count = 0;
     for (int worker = 0; worker < shared.worker_count(); worker++) {
@@ -111,7 +111,7 @@ PoolerRows node_rows(const Asker &asker, std::string_view) {
         primary_position = nodes[static_cast<size_t>(primary)].position;
         primary_position.epoch = nodes[static_cast<size_t>(primary)].snapshot.epoch;
     }
-    // As reads are shared out: a tag may take a node's weight.
+    // Show the weights that routing uses: the tag noloadbalance sets a node's weight to 0.
     const Topology &topology = worker.topology();
     const auto weight_of = [&](size_t i) {
         const bool there = i < static_cast<size_t>(topology.size()) && nodes[i].snapshot.status != NodeStatus::removed;
@@ -165,7 +165,7 @@ constexpr std::string_view kHealthCheckColumns[] = {"node_id",
                                                     "last_skip_health_check",
                                                     "last_failed_health_check"};
 
-// Durations are milliseconds, of checks that succeeded. No check is ever skipped.
+// Durations are in milliseconds, and cover successful checks only. No check is ever skipped.
 PoolerRows health_check_rows(const Asker &asker, std::string_view) {
     PoolerRows rows;
     for (const KnownNode &known : read_nodes(asker.worker.shared())) {

@@ -1,4 +1,4 @@
-// SHOW POOL_ROUTES, POOL_PROBES and POOL_BACKEND_STATS, EXPLAIN ROUTE: where statements went, and would go.
+// pooler_report_routes.cpp: SHOW POOL_ROUTES, POOL_PROBES and POOL_BACKEND_STATS, and EXPLAIN ROUTE.
 #include "child/base/worker_state.h"
 #include "child/console/asker.h"
 #include "child/console/pooler_report.h"
@@ -15,11 +15,11 @@ using Counter = CounterShm NodeCountersShm::*;
 
 NodeSnapshot snapshot_of(const SharedState &shared, int node) {
     NodeSnapshot snapshot;
-    (void)shared.read_node(node, snapshot); // just being written: nothing is known of it
+    (void)shared.read_node(node, snapshot); // an entry that is being written leaves the snapshot empty
     return snapshot;
 }
 
-// Of all workers.
+// Sums one of a node's counters over all workers.
 template <class Read> uint64_t sum(const SharedState &shared, int node, Read read) {
     uint64_t total = 0;
     for (int worker = 0; worker < shared.worker_count(); worker++) {
@@ -30,7 +30,7 @@ template <class Read> uint64_t sum(const SharedState &shared, int node, Read rea
 
 constexpr std::string_view kRouteColumns[] = {"node_id", "hostname", "port", "role", "reason", "count"};
 
-// A row for each reason that a node was chosen for so far.
+// Returns a row for each node and each reason for which the node has been chosen so far.
 PoolerRows route_rows(const Asker &asker, std::string_view) {
     const SharedState &shared = asker.worker.shared();
     PoolerRows rows;
@@ -52,7 +52,7 @@ PoolerRows route_rows(const Asker &asker, std::string_view) {
 
 constexpr std::string_view kProbeColumns[] = {"cause", "count"};
 
-// Only the session's own database is shown: the names of functions in others are not its user's to see.
+// Only the session's own database is shown, because its user must not see function names from other databases.
 PoolerRows probe_rows(const Asker &asker, std::string_view) {
     PoolerRows rows;
     for (NamedCount &probes : asker.worker.shared().counts(Counted::probes)) {
@@ -102,7 +102,7 @@ std::optional<std::string> explained_probe(const Asker &asker, CachedStatement &
     return cause;
 }
 
-// Where the statement would go if the session sent it now. Nothing is kept: where chance decides, it may go elsewhere.
+// Shows where the statement would go now. The choice is not kept, so a random choice may differ next time.
 PoolerRows explain_rows(const Asker &asker, std::string_view text) {
     Worker &worker = asker.worker;
     const LoadBalancing &how = worker.routing().how();

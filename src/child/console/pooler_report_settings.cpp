@@ -1,4 +1,4 @@
-// SHOW POOL_STATUS, POOL_MAINTENANCE and POOL_VERSION: what pgbalancer was told to do, and which pgbalancer it is.
+// pooler_report_settings.cpp: SHOW POOL_STATUS, POOL_MAINTENANCE and POOL_VERSION.
 #include "child/base/worker_state.h"
 #include "child/console/asker.h"
 #include "child/console/pooler_report.h"
@@ -32,7 +32,7 @@ PoolerRows maintenance_rows(const Asker &asker, std::string_view) {
 
 constexpr std::string_view kVersionColumns[] = {"pool_version"};
 
-// The number comes first, as pgpool's exporter wants it.
+// The version number comes first, because pgpool's metrics exporter expects it there.
 PoolerRows version_rows(const Asker &, std::string_view) { return {{PGBALANCER_VERSION " (pgbalancer)"}}; }
 
 } // namespace

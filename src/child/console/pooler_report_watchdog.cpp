@@ -1,4 +1,4 @@
-// SHOW POOL_WATCHDOG: the pgbalancers that agree, as this one sees them.
+// pooler_report_watchdog.cpp: SHOW POOL_WATCHDOG, which lists the watchdog's members as this pgbalancer sees them.
 #include "child/base/worker_state.h"
 #include "child/console/asker.h"
 #include "child/console/pooler_report.h"
@@ -15,7 +15,7 @@ constexpr std::string_view kWatchdogColumns[] = {"node_id", "hostname",       "p
 
 std::string yes_no(bool yes) { return yes ? "true" : "false"; }
 
-// `reason` is of all: why nobody leads. The last two are this one's.
+// `reason` says why there is no leader, and is equal in all rows. The last two columns are set for this member only.
 PoolerRows watchdog_rows(const Asker &asker, std::string_view) {
     Worker &worker = asker.worker;
     const WatchdogReport report = read_watchdog(worker.shared(), worker.config().use_watchdog);
@@ -30,7 +30,7 @@ PoolerRows watchdog_rows(const Asker &asker, std::string_view) {
                         std::string(peer.view.version.view()), report.reason, yes_no(self && report.cut_off()),
                         self ? since : std::nullopt});
     }
-    if (rows.empty()) { // nothing is known of others
+    if (rows.empty()) { // no members are known, so show only this pgbalancer
         rows.push_back({std::nullopt, std::nullopt, std::to_string(worker.config().port),
                         std::string(report.state_name), "true", "false", "false", "false", std::nullopt, report.reason,
                         yes_no(report.cut_off()), since});
