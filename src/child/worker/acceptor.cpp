@@ -22,7 +22,7 @@ Acceptor::Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &d
                    const std::vector<int> &listeners)
     : worker_(worker), handover_(handover), descriptors_(descriptors) {
     for (const int fd : listeners) {
-        // What it accepts inherits them. Neither means anything to a Unix-domain socket.
+        // Accepted sockets inherit both options. Neither has any effect on a Unix-domain socket.
         const int on = 1;
         (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
         (void)setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
@@ -66,7 +66,7 @@ void Acceptor::pause(std::chrono::microseconds time) {
     poll_listeners();
 }
 
-// If there are more, the next turn of the loop says so. To ask here would cost as much, and mostly there is only one.
+// Accepts one client per event. Usually only one is waiting, and another accept() would cost as much as the next poll.
 void Acceptor::Listener::on_ready(short) { acceptor->accept_one(fd); }
 
 void Acceptor::accept_one(int listener) {

@@ -1,7 +1,7 @@
-// acceptor.h: takes clients off the listeners that all workers share.
+// acceptor.h: accepts clients from the listening sockets that all workers share.
 //
-// A worker polls them only while it keeps the door (workload_policy.h), since the kernel wakes everybody who does. When
-// the process is short of descriptors it stops for a moment instead of spinning. Worker process.
+// The kernel wakes every process that polls a listener, so a worker polls only while keeps_door() (workload_policy.h)
+// selects it. A worker that is short of descriptors pauses for a moment instead of spinning. Runs in a worker.
 #pragma once
 
 #include "common/event_loop.h"
@@ -21,8 +21,8 @@ class Acceptor {
     Acceptor(ServingWorker &worker, Handover &handover, DescriptorWatch &descriptors,
              const std::vector<int> &listeners);
     void start();
-    void stop(); // for good
-    // Every tick.
+    void stop(); // stops accepting permanently
+    // Sets whether this worker polls the listeners. Called at every tick.
     void keep_door(bool keeps);
 
   private:

@@ -1,8 +1,8 @@
-// descriptor_watch.h: whether a worker is running out of file descriptors.
+// descriptor_watch.h: detects that a worker is running out of file descriptors.
 //
-// The supervisor makes sure of enough at the start, but a limit can be lowered later, and the system can run out. The
-// worker then says so in shared memory: other workers take the new clients, and health reports it. It says so while a
-// few descriptors are left, which its sessions need for server connections. Worker process.
+// The supervisor ensures enough descriptors at startup, but a limit can be lowered later, and the system can run out.
+// The worker then sets a flag in shared memory: other workers take the new clients, and the health report shows it. The
+// flag is set while a few descriptors remain, because sessions need them for server connections. Runs in a worker.
 #pragma once
 
 #include "common/log.h"
@@ -17,11 +17,11 @@ class DescriptorWatch {
     explicit DescriptorWatch(WorkloadShm &published) : published_(published) {}
 
     bool lacks() const { return published_.lacks_descriptors.load(std::memory_order_relaxed) != 0; }
-    // Every tick: tries to open a descriptor. Only this ends a shortage.
+    // Tries to open a descriptor; called at every tick. Only this function ends a shortage.
     void look();
-    // The kernel gives out the lowest free number, so a high one shows that few are left.
+    // Checks a new descriptor. The kernel assigns the lowest free number, so a high number shows that few are left.
     void note_opened(int fd);
-    // `error`: errno of a call that was to open a descriptor.
+    // Starts a shortage. `error` is the errno of a call that failed to open a descriptor.
     void note_failure(int error);
 
   private:

@@ -13,7 +13,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int64_t kRelievedMs = 10000;
-constexpr int64_t kFreshMs = 300; // three ticks: a worker that says nothing for longer does not run
+constexpr int64_t kFreshMs = 300; // three ticks; a worker that publishes nothing for longer counts as not running
 
 uint32_t thousandths(uint64_t part_ns, uint64_t whole_ns) {
     return whole_ns == 0 ? 0 : static_cast<uint32_t>(std::min<uint64_t>(part_ns * 1000 / whole_ns, 1000));
@@ -74,13 +74,13 @@ bool Handover::lacks_descriptors(int worker) const {
     return worker_.shared().worker(worker).workload.lacks_descriptors.load(std::memory_order_relaxed) != 0;
 }
 
-// A client is lost if it is sent to a worker that has no descriptor for it.
+// Whether a worker can take clients. A client is lost if it is sent to a worker that has no descriptor for it.
 bool Handover::serves(int worker) const {
     return !lacks_descriptors(worker) && worker_.shared().worker(worker).state.load(std::memory_order_acquire) ==
                                              static_cast<uint32_t>(WorkerState::serving);
 }
 
-// A worker that hangs says nothing.
+// Whether a worker serves and has published its load recently. A worker that hangs publishes nothing.
 bool Handover::runs(int worker) const {
     const int64_t said_ms = worker_.shared().worker(worker).workload.monotonic_ms.load(std::memory_order_relaxed);
     return serves(worker) && worker_.now_ms() - said_ms < kFreshMs;
@@ -104,7 +104,7 @@ bool Handover::shares_processors() const {
 
 void Handover::look_at_others() {
     SharedState &shared = worker_.shared();
-    // More would only wait for each other there.
+    // Local servers need two connections per processor; more would only wait for each other.
     const uint32_t enough = shares_processors() ? static_cast<uint32_t>(2 * processors_) : UINT32_MAX;
     std::vector<Workload> workers;
     for (int i = 0; i < shared.worker_count(); i++) {
@@ -132,7 +132,7 @@ void Handover::look_at_others() {
                            .relieved = read(worker.workload.relieved) != 0});
     }
     keeps_door_ = pgbalancer::keeps_door(workers, worker_.index());
-#ifdef PGBALANCER_ALWAYS_HAND_OVER // for tests: whoever may leave does so after each transaction
+#ifdef PGBALANCER_ALWAYS_HAND_OVER // for tests: every session that may move does so after each transaction
     for (int i = worker_.index() + 1; i < worker_.index() + shared.worker_count(); i++) {
         const int next = i % shared.worker_count();
         if (workers[static_cast<size_t>(next)].serves) {
@@ -163,10 +163,10 @@ void Handover::offer_waiting() {
 void Handover::send_offered() {
     for (const ServingWorker::Offer &offer : worker_.take_offers()) {
         Session *session = worker_.session(offer.index);
-        // Its client may have gone on, or gone away.
+        // Check the session again: since the offer, its client may have sent more or disconnected.
         if (wanted() && session != nullptr && session->identity() == offer.identity && session->may_leave() &&
             accounts_.can_serve(*session, outboxes_[static_cast<size_t>(plan_.to)]) && !send(*session)) {
-            follow({}); // its inbox is full, or it has gone: at the next tick, perhaps
+            follow({}); // the target's inbox is full, or the target has stopped; plan again at the next tick
         }
     }
 }
@@ -177,9 +177,9 @@ bool Handover::send(Session &session) {
     }
     const std::string state = session.state_to_take(ControlChannel::kMaxBodyBytes);
     if (state.empty()) {
-        return true; // too much: this one stays
+        return true; // the state is too large, so this session stays
     }
-    // It must count once, and only one worker may be found when somebody asks whose key this is.
+    // Unregister first, so that the client counts only once and its cancel key leads to only one worker.
     session.registration().hide();
     if (!outboxes_[static_cast<size_t>(plan_.to)].send(ControlType::session, std::as_bytes(std::span(state)),
                                                        session.descriptor())) {
@@ -192,14 +192,14 @@ bool Handover::send(Session &session) {
     return true;
 }
 
-// Counts as those it sends to others arrive, or there would be too many for one.
+// Chooses a worker for each client that wants TLS. Each choice is counted at once, so that no worker gets too many.
 void Handover::place_tls_clients() {
     const auto offers = worker_.take_tls_offers();
     if (offers.empty()) {
         return;
     }
     std::vector<uint64_t> clients = count(&WorkerCountersShm::tls_clients);
-    // Servers need more of a machine than workers.
+    // With local servers, prefer workers for only half of the processors, because the servers need more than workers.
     const int first = shares_processors() ? (processors_ + 1) / 2 : processors_;
     const RoomForEncrypted room{.processors = processors_,
                                 .first = first,
@@ -208,9 +208,9 @@ void Handover::place_tls_clients() {
     for (const ServingWorker::Offer &offer : offers) {
         Session *session = worker_.session(offer.index);
         if (session == nullptr || session->identity() != offer.identity) {
-            continue; // it has gone
+            continue; // the session has closed
         }
-        // Where there is no room, he came here since here somebody can go.
+        // At a connection limit, the client stays: it came to this worker because a slow login here can make room.
         int to = stopped_ || outboxes_.empty() || worker_.is_full()
                      ? worker_.index()
                      : choose_for_encrypted(clients, worker_.index(), room);
@@ -224,7 +224,7 @@ void Handover::place_tls_clients() {
     }
 }
 
-// Or a worker that is slow to take them, or hangs, would get them all.
+// Counts each worker's clients, including those in its inbox. Otherwise a slow or hung worker would get all new ones.
 std::vector<uint64_t> Handover::count_with_those_sent() {
     std::vector<uint64_t> clients = count(&WorkerCountersShm::sockets);
     for (size_t i = 0; i < clients.size(); i++) {
@@ -238,7 +238,7 @@ std::vector<uint64_t> Handover::count_with_those_sent() {
     return clients;
 }
 
-// A client may keep a server connection for itself: this worker has none left for more than `max_pool` of them.
+// Any client may pin a server connection. So from `max_pool` clients on, a smaller imbalance is enough to pass one on.
 bool Handover::pass_on(const UniqueFd &client) {
     const uint64_t clients = worker_.session_count();
     const uint64_t most = worker_.shared().sizes().max_pool;
@@ -273,8 +273,8 @@ bool Handover::send_unencrypted(Session &session, int to) {
     return true;
 }
 
-// epoll forgets a descriptor that is closed only if nobody else has it open (epoll(7)), and here somebody has. The
-// event loop takes it out at the beginning of its next turn.
+// Closes a sent socket after the event loop has removed it from epoll, at the start of the next turn. Closing alone
+// would not remove it, because the other worker has the socket open (epoll(7)).
 void Handover::close_later(UniqueFd sent) {
     sent_.push_back(std::move(sent));
     if (!close_sent_.pending()) {
@@ -289,7 +289,7 @@ void Handover::on_mail(short) { receive(); }
 void Handover::receive() {
     while (inbox_.fd() >= 0) {
         auto message = inbox_.receive();
-        if (!message) { // no end of file: this worker has a sender of its own inbox
+        if (!message) { // never end of file, because this worker holds a sending end of its own inbox
             log_at(LogLevel::error, "lost a client connection during handover from another worker: %s",
                    message.error().message.c_str());
             return;

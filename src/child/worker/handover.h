@@ -1,11 +1,11 @@
-// handover.h: clients on their way from one worker to another.
+// handover.h: moves clients from one worker to another.
 //
-// Each worker has an inbox, a socketpair that the supervisor keeps open over its replacements: what is in there when a
-// worker dies is for its successor. A message is a client's socket and what its session remembers
-// (session_handover.cpp). Only sessions between two transactions go, that nothing ties to a server connection; for
-// their clients nothing changes. Since a server may refuse whom it let in before, nobody goes to a worker that has no
-// connection for their database and user: it is asked to open one first. Who goes where is decided in
-// workload_policy.h, once a tick. Who has asked for TLS goes at once or never. In a worker.
+// Each worker has an inbox, a socketpair that the supervisor keeps open, so that a dead worker's successor gets the
+// unread messages. A message carries a client's socket and its session's state (session_handover.cpp). A session moves
+// only between transactions and if it is not pinned; the client notices nothing. A server may refuse a login that it
+// accepted before. So the target worker must have a connection for the session's database and user, and is asked to
+// open one first. workload_policy.h decides once per tick which worker gets clients. A client that asks for TLS is
+// placed at once, before its handshake. Runs in a worker.
 #pragma once
 
 #include "child/worker/processor_time.h"
@@ -28,40 +28,40 @@ class ServingWorker;
 
 class Handover {
   public:
-    // `inbox`: this worker's end to receive from; `outboxes`: by worker, its own unused. None: there is no other
-    // worker.
+    // `inbox` is this worker's receiving end. `outboxes` has the sending end for each worker, including an unused one
+    // for this worker. `outboxes` is empty if there is no other worker.
     Handover(ServingWorker &worker, DescriptorWatch &descriptors, int inbox, const std::vector<int> &outboxes);
     void start();
-    void stop(); // sends no more; still receives
+    void stop(); // stops sending clients, but still receives them
 
-    // Every tick: says how busy this worker is, and looks at what the others say. `passed`: processor time since the
-    // tick before, `wall_ns` ago.
+    // Publishes this worker's load and compares it with the other workers'; called at every tick. `passed` is the
+    // processor time used in the `wall_ns` since the last tick.
     void tick(const std::optional<ProcessorTime> &passed, uint64_t wall_ns, uint32_t active_clients);
 
-    // Between two turns of the loop: who has offered itself to go (ServingWorker::offer()).
+    // Moves the sessions that have offered themselves (ServingWorker::offer()). Call between two turns of the loop.
     void send_offered();
     void place_tls_clients();
     void receive();
     void share_secret(Pool &pool) { accounts_.share_secret(pool, outboxes_); }
 
-    // Who has just connected: true if it has gone to another worker, since there are too many here.
+    // Passes a new client to another worker if this worker has too many. Returns true if the client was passed on.
     [[nodiscard]] bool pass_on(const UniqueFd &client);
-    // Whether this worker is to take clients off the listeners.
+    // Whether this worker should accept clients from the listeners.
     bool keeps_door() const { return keeps_door_; }
 
   private:
-    // Sessions that have just come to the end of their transactions offer themselves as long as clients are to go. Who
-    // waits for a server connection is found here.
+    // Adopts a plan. While the plan wants clients moved, sessions offer themselves at the end of their transactions.
+    // Sessions that wait for a server connection are found by offer_waiting() instead.
     void follow(const HandoverPlan &plan);
     bool wanted() const { return plan_.clients > 0; }
     void publish(const std::optional<ProcessorTime> &passed, uint64_t wall_ns, uint32_t active_clients);
     bool lacks_descriptors(int worker) const;
     bool serves(int worker) const;
     bool runs(int worker) const;
-    // Of each worker; kNotServing for one that takes none.
+    // Returns the given counter of each worker, or kNotServing for a worker that takes no clients.
     std::vector<uint64_t> count(CounterShm WorkerCountersShm::*clients) const;
     std::vector<uint64_t> count_with_those_sent();
-    bool shares_processors() const; // with all servers
+    bool shares_processors() const; // whether all servers run on this machine
     void look_at_others();
     void offer_waiting();
     bool send(Session &session);
@@ -79,14 +79,14 @@ class Handover {
     const int processors_ = available_cpus();
     HandoverPlan plan_;
     std::vector<UniqueFd> sent_;
-    // Newcomers who have gone to a worker since it took anybody in.
+    // Counts the new clients sent to a worker since that worker last took a client in.
     struct OnTheirWay {
         uint64_t taken_in = 0;
         uint64_t sent = 0;
     };
     std::vector<OnTheirWay> newcomers_;
     TimerEvent close_sent_;
-    int64_t relieved_ms_ = 0; // when clients went because there were too many here; 0 = never
+    int64_t relieved_ms_ = 0; // when this worker last planned to shed clients for overload; 0 if never
     bool stopped_ = false;
     bool keeps_door_ = true;
 };

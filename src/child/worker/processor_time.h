@@ -1,6 +1,6 @@
-// processor_time.h: how much processor time a process has had, and how long it stood in the queue for it.
+// processor_time.h: how much processor time a process has used, and how long it waited for a processor.
 //
-// From /proc/self/schedstat, which kernels without CONFIG_SCHED_INFO lack. Of the main thread: workers have no other.
+// Read from /proc/self/schedstat, which needs CONFIG_SCHED_INFO. It covers the main thread, a worker's only thread.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -12,9 +12,9 @@
 namespace pgbalancer {
 
 struct ProcessorTime {
-    uint64_t run_ns = 0;  // on a processor
-    uint64_t wait_ns = 0; // ready to run, while others did
-    uint64_t turns = 0;   // times it was put on a processor
+    uint64_t run_ns = 0;  // time spent running on a processor
+    uint64_t wait_ns = 0; // time spent ready to run, while other processes had the processors
+    uint64_t turns = 0;   // how often the process was put on a processor
 };
 
 std::optional<ProcessorTime> read_schedstat(std::string_view text);
@@ -22,7 +22,7 @@ std::optional<ProcessorTime> read_schedstat(std::string_view text);
 class ProcessorClock {
   public:
     ProcessorClock();
-    // Since the last call, or the constructor. Nothing where the kernel does not tell.
+    // Returns the times since the last call or the constructor, or nullopt if the kernel does not provide them.
     std::optional<ProcessorTime> lap();
 
   private:

@@ -31,7 +31,7 @@ void take_secret(ServingWorker &worker, const std::string &database, const std::
         std::ranges::copy(body.client_key, key.bytes.begin());
         worker.keys().remember_client_key(*verifier, key);
     }
-    // Servers tell hashes. Whose password is known has proven it.
+    // auth_query returns only hashes, so a plain password is one that a client has proven at login.
     if (std::holds_alternative<PlainSecret>(*secret)) {
         worker.proven().learn(database, user, std::move(*secret));
     } else if (worker.auth_query().is_on() && worker.passwords().find(user) == nullptr) {
@@ -80,12 +80,12 @@ void ServedAccounts::share_secret(Pool &pool, std::vector<ControlChannel> &inbox
         return;
     }
     if (verifier != nullptr && worker_.keys().client_key(*verifier) == nullptr) {
-        (void)pool.note_secret(0); // the client has given no password; a later one may
+        (void)pool.note_secret(0); // no client key is known yet; a later login may provide it
         return;
     }
     for (size_t other = 0; other < inboxes.size(); other++) {
         if (static_cast<int>(other) != worker_.index()) {
-            // A worker whose inbox is full keeps the connections that it has.
+            // If a worker's inbox is full, that worker misses the secret, but keeps the connections that it has.
             (void)send({pool.database(), pool.user()}, true, inboxes[other]);
         }
     }
@@ -101,7 +101,7 @@ bool ServedAccounts::send(const Account &account, bool only_secret, ControlChann
     account.user.copy(body.user, account.user.size());
     const Secret *secret = worker_.secret_of(account.database, account.user);
     const auto *verifier = secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
-    // A verifier of pool_passwd goes along: the receiver may not have reloaded the file yet.
+    // Send a SCRAM verifier even if it is from pool_passwd, because the receiver may not have reloaded the file yet.
     if (verifier != nullptr || (secret != nullptr && worker_.passwords().find(account.user) == nullptr)) {
         const SecretText text = format_secret(*secret);
         if (text.view().size() >= sizeof body.secret) {

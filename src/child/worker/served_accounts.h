@@ -1,11 +1,11 @@
-// served_accounts.h: whose sessions another worker can serve, because it has a server connection for their database and
-// user; and asking it to open one.
+// served_accounts.h: checks that another worker has a server connection for a session's account (database and user),
+// and asks that worker to open one.
 //
-// A server may refuse whom it let in before: the password or the rules have changed, a limit is reached, or the worker
-// lacks the key for SCRAM. That must not become known by a client that is handed over. Part of Handover.
+// A server may refuse a login that it accepted before: the password or the rules have changed, a limit is reached, or
+// the worker lacks the key for SCRAM. A client must not run into such a refusal because it was moved. Part of Handover.
 //
-// After a change of a password, only the worker where a client logs in with the new one learns it. That worker tells
-// the others, whose open sessions need it for new server connections.
+// After a password change, only the worker where a client logs in with the new password learns it. That worker sends
+// the secret to the other workers, whose open sessions need it for new server connections.
 #pragma once
 
 #include <cstdint>
@@ -24,11 +24,11 @@ class ServedAccounts {
   public:
     explicit ServedAccounts(ServingWorker &worker) : worker_(worker) {}
 
-    // From now on that other worker is meant.
+    // Selects the worker that can_serve() refers to, and reads which accounts that worker has connections for.
     void look(int worker);
-    // If it has no connection for it yet, it is asked to open one, once in a while.
+    // Whether the selected worker has a connection for the session's account. If not, asks it now and then to open one.
     bool can_serve(const Session &session, ControlChannel &inbox);
-    // A client has logged in to that pool. `inboxes`: by worker.
+    // After a login to `pool`, sends a changed secret to the other workers. `inboxes` is indexed by worker.
     void share_secret(Pool &pool, std::vector<ControlChannel> &inboxes);
 
   private:
@@ -50,7 +50,7 @@ class ServedAccounts {
     std::vector<Question> asked_;
 };
 
-// What the other worker does when it is asked.
+// Handles another worker's message: stores the account's secret, and opens a server connection if asked to.
 void open_connection(ServingWorker &worker, const ControlMessage &message);
 
 } // namespace pgbalancer

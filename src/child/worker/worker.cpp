@@ -22,7 +22,7 @@ constexpr int kExitRestart = 1;
 constexpr int kExitHopeless = 2;
 
 constexpr std::chrono::milliseconds kTick{100};
-// How long a worker that ends tries to cancel what its clients have left behind.
+// How long an exiting worker tries to cancel the statements that its clients left running.
 constexpr int64_t kCancelTimeMs = 1000;
 constexpr const char *kOrdered = "terminating connection due to administrator command";
 
@@ -75,8 +75,8 @@ bool WorkerProcess::turn() {
         exit_code_ = kExitRestart;
         return false;
     }
-    // Who is alone in a turn has nobody to share a system call with. But where a primary may be none any more, what is
-    // to go there is looked at first: see send_all().
+    // If only one socket is ready, batching gains nothing, so send at once. The exception is a watched write lease,
+    // which send_all() must check before anything goes to the primary.
     turn_sends().send_at_once(turn_receives().one_waits() && turn_sends().empty() && !write_lease().watched());
     turn_receives().deliver();
     between_turns();
@@ -84,7 +84,7 @@ bool WorkerProcess::turn() {
     return exit_code_ < 0;
 }
 
-// What must not happen inside a callback, and what is looked at once per turn.
+// Does the work that must not happen inside a callback, and the checks that run once per turn.
 void WorkerProcess::between_turns() {
     send_all();
     handover_.send_offered();
@@ -96,7 +96,7 @@ void WorkerProcess::between_turns() {
         return;
     }
     catch_up();
-    // After that: everybody waits for the last worker to comply with a hold, and its next turn may be far off.
+    // Acknowledge a hold right after catch_up(): a hold waits for every worker, and the next turn may be far off.
     pools().settle_hold();
     forget_closed_sessions();
     if (const uint64_t renewals = shared().renewals(); renewals_ != renewals) {
@@ -110,12 +110,12 @@ void WorkerProcess::between_turns() {
     send_all();
 }
 
-// Before the loop waits, and before anybody is handed to another worker.
+// Sends all queued output. Runs before the loop waits, and before any client moves to another worker.
 void WorkerProcess::send_all() {
     to_servers().flush();
     to_clients().flush();
     if (write_lease().watched() && !turn_sends().empty()) {
-        write_lease().look(); // what was to go to a primary that may be none any more stays here
+        write_lease().look(); // if the write lease has expired, this holds back the output for the primary
     }
     turn_sends().deliver();
 }
@@ -152,7 +152,7 @@ void WorkerProcess::on_tick() {
 }
 
 void WorkerProcess::publish_statistics() {
-    // What is new since the last time: a predecessor's are in there, too.
+    // Add only the increase since the last call, because the shared counters include the counts of earlier workers.
     const StatementCache::Counters &now = statements().counters();
     const StatementCache::Counters before = std::exchange(published_, now);
     bump(counters().statement_hits, now.hits - before.hits);
@@ -163,13 +163,13 @@ void WorkerProcess::share_processors(const ProcessorTime &passed, uint64_t wall_
     const bool waits = courtesy_.decide(passed, wall_ns, now_ms());
     if (waits != waits_for_turn_ && may_wait_for_turn_) {
         const sched_param normal{.sched_priority = 0};
-        // Where that is forbidden nothing is lost but the saving.
+        // If the call is forbidden, only the saving of processor time is lost.
         (void)sched_setscheduler(0, waits ? SCHED_BATCH : SCHED_OTHER, &normal);
         waits_for_turn_ = waits;
     }
 }
 
-// -- The supervisor.
+// -- Messages from the supervisor.
 
 void WorkerProcess::on_control(short) {
     for (;;) {
@@ -198,7 +198,7 @@ void WorkerProcess::handle(const ControlMessage &message) {
             return;
         }
         break;
-    case ControlType::look: return; // which happens between two turns
+    case ControlType::look: return; // only wakes the worker; between_turns() reads the changes
     case ControlType::reload: reload(message.fd); return;
     case ControlType::reopen_logs:
         if (!log_reopen()) {
@@ -236,7 +236,7 @@ void WorkerProcess::reload(const UniqueFd &text) {
     if (!log_configure(log)) {
         log_at(LogLevel::error, "reload: could not open the log destination");
     }
-    (void)load_credentials(); // has said what is wrong
+    (void)load_credentials(); // logs its own errors
     choose_way_to_transfer();
     look_at_nodes();
     (void)control().send(ControlType::reload_done);
@@ -250,7 +250,7 @@ void WorkerProcess::choose_way_to_transfer() {
         way = made ? "on, so sends and receives are batched" : made.error().message;
         ring = made ? std::move(*made) : nullptr;
     }
-    // All are refused alike: one says so.
+    // All workers get the same result, so only the first worker logs it.
     if (index() == 0 && way != way_told_) {
         log_at(LogLevel::notice, "io_uring: %s%s", way.c_str(),
                ring == nullptr ? "; each send and receive uses a separate system call" : "");
@@ -263,7 +263,7 @@ void WorkerProcess::choose_way_to_transfer() {
 void WorkerProcess::shut_down(ShutDownMode mode) {
     acceptor_.stop();
     handover_.stop();
-    handover_.receive(); // who is on the way here is told, too
+    handover_.receive(); // take the clients that are moving here, so that they get the shutdown error too
     drain_from_now();
     if (mode == ShutDownMode::smart) {
         drain();
@@ -274,7 +274,7 @@ void WorkerProcess::shut_down(ShutDownMode mode) {
     leaves_by_ms_ = now_ms() + (mode == ShutDownMode::fast ? kCancelTimeMs : 0);
 }
 
-// Smart shutdown: sessions go as they come to the end of their transactions, or if the next one cannot begin.
+// Smart shutdown: ends each session that is between transactions, or whose next transaction cannot begin.
 void WorkerProcess::drain() {
     handover_.receive();
     for_each_session([](Session &session) {

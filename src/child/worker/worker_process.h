@@ -1,5 +1,5 @@
-// worker_process.h: the whole of a worker process: it accepts clients, hands some over to other workers, does what the
-// supervisor says, and turns its loop until it has come to its end.
+// worker_process.h: the top level of a worker process. It accepts clients, moves some to other workers, handles the
+// supervisor's messages, and runs the event loop until the worker exits.
 #pragma once
 
 #include "child/session/serving_worker.h"
@@ -21,10 +21,10 @@ class WorkerProcess final : public ServingWorker {
   public:
     explicit WorkerProcess(WorkerContext context);
 
-    // start(), and turn() until it is false; returns the exit code.
+    // Calls start(), then turn() until turn() returns false. Returns the exit code.
     int run();
     void start();
-    // Waits for events and handles them. False: the worker has come to its end.
+    // Waits for events and handles them. Returns false when the worker should exit.
     bool turn();
 
     void share_secret(Pool &pool) override { handover_.share_secret(pool); }
@@ -44,17 +44,17 @@ class WorkerProcess final : public ServingWorker {
 
     IoEvent control_event_;
     IntervalEvent tick_;
-    uint64_t renewals_ = 0; // of SharedState, as taken up
+    uint64_t renewals_ = 0; // SharedState::renewals() when the renewals were last applied
     uint64_t room_wanted_ = 0;
-    int64_t leaves_by_ms_ = 0; // set: as soon as what the servers still work on is cancelled, or then
-    int exit_code_ = -1;       // set: leave the loop
-    std::string way_told_;     // to transfer
+    int64_t leaves_by_ms_ = 0; // if not 0: exit when all cancel requests are sent, or at this time at the latest
+    int exit_code_ = -1;       // a value of 0 or more ends the loop
+    std::string way_told_;     // the io_uring status that was last logged
     StatementCache::Counters published_;
     ProcessorClock processor_;
-    int64_t measured_ns_ = 0; // the processor clock's last lap
+    int64_t measured_ns_ = 0; // when processor_.lap() was last called
     Courtesy courtesy_;
-    const bool may_wait_for_turn_ = sched_getscheduler(0) == SCHED_OTHER; // else somebody has chosen another policy
-    bool waits_for_turn_ = false;                                         // SCHED_BATCH
+    const bool may_wait_for_turn_ = sched_getscheduler(0) == SCHED_OTHER; // keep any other policy that was set
+    bool waits_for_turn_ = false;                                         // the worker currently uses SCHED_BATCH
     int64_t last_tick_ms_ = 0;
     DescriptorWatch descriptors_;
     Handover handover_;

@@ -7,26 +7,26 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint32_t kLongWaitMs = 500;
-constexpr uint32_t kMomentMs = 20; // clocks may be exact to 10
+constexpr uint32_t kMomentMs = 20; // a wait below this is negligible; clocks may have a resolution of 10 ms
 constexpr uint32_t kOverloaded = 800;
 constexpr uint32_t kClearlyLess = 300;
 constexpr uint32_t kProcessorsTaken = 100;
 constexpr uint32_t kWorthMoving = 30;
-constexpr uint32_t kEnoughForOne = 600; // well below kOverloaded, or clients would go to and fro
-constexpr uint32_t kWantsHelp = 700;    // at the door
+constexpr uint32_t kEnoughForOne = 600; // well below kOverloaded, or clients would move back and forth
+constexpr uint32_t kWantsHelp = 700;    // from this load on, the next worker also accepts clients
 
-// So many that both have the same number of active clients.
+// Returns how many clients must move so that both workers have the same number of active clients.
 uint32_t half_the_difference(const Workload &mine, const Workload &other) {
     return mine.active_clients > other.active_clients ? (mine.active_clients - other.active_clients) / 2 : 0;
 }
 
-// All processors are taken, and would be with fewer connections, too.
+// Whether the processors are the bottleneck: all are taken, and the worker has enough connections to keep them busy.
 bool is_held_up_by_processors(const Workload &worker, uint32_t queued) {
     return queued >= kProcessorsTaken && worker.connections >= worker.enough_connections;
 }
 
 bool is_crowded(const Workload &worker) {
-    return worker.waiting_clients > 0 && worker.free_connections == 0 && // else they wait for one that is being opened
+    return worker.waiting_clients > 0 && worker.free_connections == 0 && // else a connection is being opened
            !(worker.wait_ms < kMomentMs && is_held_up_by_processors(worker, worker.queued));
 }
 bool is_overloaded(const Workload &worker) { return worker.busy >= kOverloaded && worker.active_clients >= 2; }
@@ -34,13 +34,13 @@ bool has_room(const Workload &worker) {
     return worker.serves && worker.waiting_clients == 0 && worker.free_connections > 0;
 }
 
-// Servers may have none left for it. So it gets as many at a time as it has connections already.
+// Limits a move to as many clients as the target has open connections, because the servers may refuse further ones.
 uint32_t at_a_time(const Workload &worker, uint32_t clients) {
     return std::min(clients, std::max(worker.open_connections, 1U));
 }
 
-// All who are in need decide at the same time, perhaps for the same worker. So each hands over no more than its part of
-// what one alone would, which is `clients`.
+// Plans this worker's share of a move. All workers in need decide at the same time, perhaps for the same target. So
+// each moves only its part of `clients`, the number that a single worker in need would move.
 HandoverPlan relieve(int to, uint32_t clients, std::span<const Workload> workers, int self,
                      bool (*in_need)(const Workload &)) {
     if (to < 0) {
@@ -86,7 +86,7 @@ HandoverPlan relieve_processor(std::span<const Workload> workers, int self) {
     uint32_t least = mine.busy - kClearlyLess;
     for (int i = 0; i < static_cast<int>(workers.size()); i++) {
         const Workload &other = workers[static_cast<size_t>(i)];
-        // Who has been relieved lately may have got rid of the very client that makes this one busy.
+        // Skip a worker that shed clients recently: it may have sent the very client that makes this worker busy.
         if (i != self && has_room(other) && !other.relieved && other.busy <= least) {
             to = i;
             least = other.busy;
@@ -105,7 +105,7 @@ HandoverPlan join_forces(std::span<const Workload> workers, int self) {
     uint32_t most = 0;
     for (int i = 0; i < static_cast<int>(workers.size()); i++) {
         const Workload &other = workers[static_cast<size_t>(i)];
-        // Who has more keeps them; of two that have the same, the first.
+        // The worker with more active clients takes the other's. In a tie, the worker with the lower index does.
         const bool takes =
             other.active_clients > mine.active_clients || (other.active_clients == mine.active_clients && i < self);
         const uint32_t queued = mine.queued + other.queued;
