@@ -8,11 +8,11 @@
 
 namespace pgbalancer {
 
-using AlteredValue = std::optional<std::string>; // nothing: the file has no entry
+using AlteredValue = std::optional<std::string>; // nullopt if the file has no entry for the setting
 
 Result<AlteredValue> altered_value(Workbench &bench, int node, const std::string &name);
 
-// Writes or removes the entry. The server is not reloaded.
+// Writes the entry, or removes it if `value` is nullopt. Does not reload the server.
 Status alter_setting(Workbench &bench, int node, const std::string &name, const AlteredValue &value);
 
 Status reload_server(Workbench &bench, int node);

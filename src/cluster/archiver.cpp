@@ -15,23 +15,23 @@ using namespace std::chrono_literals;
 constexpr auto kArchiverLook = 20ms;
 constexpr auto kQuickArchiver = 1000ms;
 constexpr auto kArchiverReloadTime = 200ms;
-constexpr uint64_t kArchiverAttempts = 3; // PostgreSQL gives a segment up after as many
+constexpr uint64_t kArchiverAttempts = 3; // PostgreSQL gives up on a segment after this many failures
 
 struct Archiving {
     bool by_command = false;
     bool by_standby_too = false; // archive_mode = always
-    std::string newest;          // the status file of the last segment that waits; empty = none
+    std::string newest;          // status file of the newest segment that awaits archiving; empty if none does
 };
 
 struct ArchiverState {
-    uint64_t waiting = 0; // segments up to Archiving::newest
+    uint64_t waiting = 0; // unarchived segments, up to and including Archiving::newest
     uint64_t archived = 0;
     uint64_t failed = 0;
     bool idle = false;
 };
 
-// Finishes the present segment, so that the archiver has to show whether it works. Nothing: the server archives
-// nothing, or does not tell.
+// Switches to a new WAL segment, so that the archiver has to show whether it works. Returns nullopt if the server does
+// not archive, or if its archiving state cannot be read.
 std::optional<Archiving> start_archiving(Workbench &bench, int primary) {
     const auto settings = bench.ask_row(primary,
                                         "SELECT current_setting('archive_mode'), current_setting('archive_command'), "
@@ -50,7 +50,7 @@ std::optional<Archiving> start_archiving(Workbench &bench, int primary) {
         .by_command = (*settings)[2].empty(), .by_standby_too = (*settings)[0] == "always", .newest = newest->front()};
 }
 
-// PostgreSQL 13 does not list the archiver in pg_stat_activity. There, one that has failed last counts as idle.
+// PostgreSQL 13 omits the archiver from pg_stat_activity. There it counts as idle if its last attempt failed.
 Result<ArchiverState> ask_archiver(Workbench &bench, int primary, const Archiving &archiving) {
     const auto row = bench.ask_row(
         primary,
@@ -73,7 +73,7 @@ Error archiver_error(const Workbench &bench, int primary, const std::string &wha
     return {.message = "the WAL archiver of " + bench.name(primary) + " " + what, .sqlstate = {}};
 }
 
-// Waits for as long as the archiver makes progress.
+// Waits until the pending segments are archived. Fails as soon as the archiver stops making progress.
 Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) {
     Result<ArchiverState> now = ask_archiver(bench, primary, archiving);
     while (now && now->waiting > 0) {
@@ -98,7 +98,7 @@ Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) 
     return now ? Status(Ok{}) : now.error();
 }
 
-// The archiver reads its configuration between two commands.
+// Waits for the running archive_command to end, because the archiver rereads its settings only between commands.
 Status await_present_command(Workbench &bench, int primary, const Archiving &archiving) {
     const Result<ArchiverState> before = ask_archiver(bench, primary, archiving);
     if (!before) {
@@ -123,8 +123,8 @@ Status await_archiver(Workbench &bench, int primary) {
     return !archiving || archiving->by_standby_too ? Status(Ok{}) : await_backlog(bench, primary, *archiving);
 }
 
-// The file is put back before the restart, without a reload. So the pause ends with this run of the server, whatever
-// becomes of the operation.
+// postgresql.auto.conf is restored before the restart, without a reload. So the pause ends when the server restarts,
+// even if the operation fails.
 Status pause_slow_archiver(Workbench &bench, int primary) {
     const std::optional<Archiving> archiving = start_archiving(bench, primary);
     const auto through = [&] {
@@ -137,7 +137,7 @@ Status pause_slow_archiver(Workbench &bench, int primary) {
     const std::string name = "archive_command";
     const Result<AlteredValue> original = altered_value(bench, primary, name);
     if (!archiving->by_command || !original || !alter_setting(bench, primary, name, "")) {
-        (void)await_backlog(bench, primary, *archiving); // the shutdown has less to wait for then
+        (void)await_backlog(bench, primary, *archiving); // leaves fewer segments for the shutdown to wait for
         return Ok{};
     }
     log_at(LogLevel::notice,

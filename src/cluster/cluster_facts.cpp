@@ -12,7 +12,7 @@ NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
     const BackendConfig &backend = config.backends[static_cast<size_t>(node)];
     NodeSnapshot snapshot;
     while (!shared.read_node(node, snapshot)) {
-        std::this_thread::yield(); // the supervisor is writing it
+        std::this_thread::yield(); // the supervisor is updating the node's entry
     }
     return {.node = node,
             .id = backend.id,

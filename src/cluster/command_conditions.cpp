@@ -13,7 +13,7 @@ bool needs_directory(const std::string &command) {
 
 std::string_view without_last_slashes(std::string_view path) { return path.substr(0, path.find_last_not_of('/') + 1); }
 
-// An answer about a path that has been changed since says nothing.
+// Returns true if `answer` reports `finding` for the path that is configured now, not for an earlier path.
 bool has_found(std::string_view answer, const std::string &finding, const BackendConfig &server) {
     return answer == finding + "\n" + server.data_directory;
 }
@@ -33,8 +33,8 @@ std::string wrong_directory_for(const Subject &subject, const std::string &param
     if (own.empty() || own == without_last_slashes(server.data_directory) || has_found(answer, "own", server)) {
         return {};
     }
-    // A path where the server finds no data may mean something to a user's command, as outside a container. A path
-    // that the server could not be asked about is left to pgbalancer-server, which checks it.
+    // A path where the server finds no data may still be right for a user's command, for example outside a container. A
+    // path that the server could not be asked about is accepted only for pgbalancer-server, which checks it itself.
     const bool finds_none = has_found(answer, "none", server);
     const bool wrong = has_found(answer, "other", server) || finds_none == names_server_command(command);
     return wrong ? parameter + " would use the wrong directory \"" + server.data_directory + "\" (" + name + ")" +

@@ -11,20 +11,20 @@
 
 namespace pgbalancer {
 
-// What the server finds at backend_data_directoryN, then a line break and that path: "own", "other" (another data
-// directory) or "none". Comparing postmaster.pid sees through symbolic links. The question fails where the server may
-// not read the path, so its row is marked costly: health's other answers are not lost with it.
+// SQL for what the server finds at backend_data_directoryN: "own", "other" (another data directory) or "none", then a
+// line break and that path. Comparing postmaster.pid also works through symbolic links. The query fails if the server
+// may not read the path. So its row is marked costly: the health process's frequent queries omit it and still succeed.
 inline constexpr std::string_view kConfiguredDirectoryQuestion =
     "CASE WHEN configured.directory = '' THEN 'none' "
     "WHEN pg_stat_file(configured.directory || '/PG_VERSION', true)::text IS NULL THEN 'none' "
     "WHEN pg_read_binary_file(configured.directory || '/postmaster.pid', 0, 4096, true) = "
     "pg_read_binary_file('postmaster.pid') THEN 'own' ELSE 'other' END || chr(10) || configured.directory";
 
-// The first mistake that would keep the server from starting.
+// SQL that returns the first configuration error that would keep the server from starting.
 //
-// pg_file_settings says "could not be applied" both of an invalid value and of one that waits for a restart. Reading
-// that view sets pending_restart for the second kind in this session, so pg_settings is read after it. Texts that a
-// session may set are left out, because a session checks them against the catalog and a start does not.
+// pg_file_settings reports "could not be applied" both for an invalid value and for a value that needs a restart.
+// Reading that view sets pending_restart for the second kind in this session, so pg_settings is read afterwards. String
+// settings that a session may set are skipped: a session checks them against the catalog, but a start does not.
 inline constexpr std::string_view kStartMistakeQuestion =
     "WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings), "
     "coming AS MATERIALIZED (SELECT name, CASE WHEN source = 'command line' THEN setting ELSE coalesce("
@@ -49,12 +49,12 @@ inline constexpr std::string_view kStartMistakeQuestion =
     "library ~ '^[[:alnum:]_-]+$' AND (SELECT value FROM coming WHERE name = 'dynamic_library_path') = '$libdir' "
     "THEN pg_stat_file(folder.setting || '/' || library || '.so', true)::text IS NULL END))";
 
-// Each is empty unless that command needs the node's data directory.
+// Each returns a message if its command needs the node's data directory and that is unset or wrong; else an empty text.
 std::string wrong_directory_for_recovery(const Subject &subject);
 std::string wrong_directory_for_demotion(const Subject &subject);
 std::string wrong_directory_for_restart(const Subject &subject);
 
-// The server has said that backend_data_directoryN is another server's, and `command` would work there.
+// Returns true if `command` uses backend_data_directoryN, and the server has found another server's data there.
 bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers);
 
 std::string would_not_start(const Subject &subject);

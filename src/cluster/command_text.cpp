@@ -14,7 +14,7 @@ std::string host_of(const BackendConfig *node) { return node == nullptr ? "" : n
 std::string port_of(const BackendConfig *node) { return node == nullptr ? "" : std::to_string(node->port); }
 std::string directory_of(const BackendConfig *node) { return node == nullptr ? "" : node->data_directory; }
 
-// Followed by the placeholder's letter.
+// Prefix of the environment variable that carries a placeholder's value. The placeholder's letter is appended.
 constexpr std::string_view kValueVariable = "PGBALANCER_VALUE_";
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }

@@ -1,4 +1,4 @@
-// condition_survey.h: an operation asks the servers the question of the table of conditions before it acts.
+// condition_survey.h: checks the conditions (cluster/conditions.h) on the servers before an operation acts.
 #pragma once
 
 #include "cluster/conditions.h"
@@ -10,12 +10,12 @@
 
 namespace pgbalancer {
 
-// The problems of all nodes. `nodes` are asked now, all at once; for the others, and for those that do not answer, the
-// health process's last answers count. A failover leaves out the costly questions.
+// Returns the problems of all nodes. Queries `nodes` now, in parallel. For other nodes, and nodes that do not answer,
+// it uses the health process's last answers. A failover skips the costly queries.
 std::vector<Problem> survey_conditions(Workbench &bench, std::span<const int> nodes);
 
-// Logs the node's problems that bear on `hindrances`, for an operation that goes on in spite of them. Returns their
-// messages, each after "; ", for the operation's outcome.
+// Logs the node's problems that affect `hindrances`, for an operation that continues despite them. Returns their
+// messages, each preceded by "; ", for the operation's outcome.
 std::string warn_of(Workbench &bench, std::span<const Problem> problems, int node, unsigned hindrances);
 
 } // namespace pgbalancer

@@ -24,7 +24,7 @@ std::string numbered(const Subject &subject) { return "node " + std::to_string(s
 
 // ---- pgbalancer itself ----
 
-// Alone, pgbalancer needs no disk for a failover. Several have to write it to the logs of a majority first.
+// A single pgbalancer needs no disk for a failover. With several, a majority must first write it to their logs.
 std::string too_few_can_store(const Subject &subject) {
     const SharedState *shared = subject.cluster.shared;
     if (shared == nullptr || !subject.cluster.config.use_watchdog) {
@@ -144,7 +144,7 @@ std::string becomes_asynchronous(const Subject &subject) {
 
 // ---- Settings that a standby needs at least as high as its primary ----
 
-// "max_connections is 100 on node 1 and 200 on node 0", for the first setting that is lower on `standby`.
+// Describes the first setting that is lower on `standby`: "max_connections is 100 on node 1 and 200 on node 0".
 std::string lower_limit(const Subject &standby, const Subject &primary, std::string_view limits = "limits") {
     const std::vector<std::string> own = lines_of_answer(standby.answer("limits"));
     const std::vector<std::string> needed = lines_of_answer(primary.answer(limits));
@@ -189,7 +189,7 @@ std::string restart_would_stop_standbys(const Subject &subject) {
     return {};
 }
 
-// ---- What a promotion would bring about ----
+// ---- Consequences of a promotion ----
 
 std::string has_recovery_target(const Subject &subject) {
     const std::string target(subject.answer("recovery_target"));
@@ -251,15 +251,15 @@ constexpr Condition kConditions[] = {
                  "WHERE lower(f.name) = s.name AND error IS NULL ORDER BY seqno DESC LIMIT 1) END "
                  "FROM pg_settings s WHERE name = 'synchronous_standby_names'",
      .needs_superuser = true},
-    // A user without pg_monitor sees the names, but not the state.
+    // A user without pg_monitor sees the standbys' names, but their state is NULL.
     {.name = "receivers",
      .question = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
                  "WHERE coalesce(state, 'streaming') IN ('streaming', 'stopping')",
      .hinders = kHindersCommits,
      .problem = commits_wait,
      .hint = "start or recover the standby, or change the setting and reload the server"},
-    // The name under which a standby logs in to its primary; empty if it lives on an archive. The connection string
-    // stays in the server, because it may hold a password.
+    // The name under which a standby logs in to its primary; empty if the standby only reads an archive. The connection
+    // string is parsed on the server, because it may hold a password.
     {.name = "standby_name",
      .question = "SELECT coalesce(array_to_string(regexp_match(conninfo, "
                  "'application_name *= *(?:''([^'']*)''|([^ &]+))'), ''), "
@@ -280,8 +280,8 @@ constexpr Condition kConditions[] = {
      .problem = becomes_asynchronous,
      .hint = kSynchronousHint},
 
-    // A standby that meets a higher limit in the WAL pauses inside that record, after it has moved its minimum recovery
-    // point behind the record. A pause that a user has asked for lies between two records.
+    // A standby that finds a higher limit in the WAL pauses inside that record, after it has moved its minimum recovery
+    // point past the record. A pause requested by a user lies between two records.
     {.name = "paused_by_limits",
      .question = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() AND "
                  "min_recovery_end_lsn > pg_last_wal_replay_lsn() END FROM pg_control_recovery()"},
@@ -345,7 +345,7 @@ constexpr Condition kConditions[] = {
      .problem = stays_on_timeline,
      .hint = "remove the setting and restart the standby"},
 
-    // From the files, because pgbalancer's own connections override the setting.
+    // Read from the configuration files, because pgbalancer's own connections override the setting.
     {.name = "read_only",
      .question = "SELECT setting ~* '^(on|t|y|1)' FROM pg_file_settings "
                  "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
@@ -361,7 +361,7 @@ constexpr Condition kConditions[] = {
      .warning = true,
      .problem = lacks_logical_slots,
      .hint = "from PostgreSQL 17 on, standbys with sync_replication_slots keep the slots that have failover = true"},
-    // A warning, because the statistics may be old. A switchover tries the archiver itself.
+    // Only a warning, because the statistics may be old. A switchover runs its own test of the archiver.
     {.name = "failing_archiver",
      .question = "SELECT last_failed_wal FROM pg_stat_archiver WHERE current_setting('archive_mode') = 'on' "
                  "AND last_failed_time > coalesce(last_archived_time, '-infinity')",

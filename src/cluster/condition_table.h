@@ -9,7 +9,7 @@
 
 namespace pgbalancer {
 
-// One node of a cluster, as a row judges it.
+// Subject is the node whose conditions are checked, with access to its answers and to the other nodes.
 class Subject {
   public:
     Subject(const AskedCluster &asked, int index) : cluster(asked), node(index) {}
@@ -19,12 +19,13 @@ class Subject {
 
     const BackendConfig &backend() const { return cluster.config.backends[static_cast<size_t>(node)]; }
     bool has_answer(std::string_view condition) const { return asked().answers.contains(condition); }
-    // Empty if there is none.
+    // Returns the server's answer for the condition, or an empty text if there is no answer.
     std::string_view answer(std::string_view condition) const;
-    // It is present, and had this role when it answered, too.
+    // These return true if the node is present, has this role, and did not report the other role in its answers.
     bool is_standby() const;
     bool is_primary() const;
-    // The primary or the lost one, with its last answers. Without one: a subject that has no answers.
+    // Returns the current or the lost primary, with its last answers. If no primary is known, the result has no
+    // answers.
     Subject primary() const { return {cluster, cluster.primary}; }
     // The other nodes that are present as standbys.
     std::vector<Subject> other_standbys() const;
@@ -39,12 +40,12 @@ struct Condition {
     // pg_catalog, and `configured.directory` is backend_data_directoryN. An error here loses all answers of the server.
     std::string_view question = {};
     bool needs_superuser = false;
-    bool costly = false; // health asks it every five minutes, a failover not at all
+    bool costly = false; // if true, the health process asks only every five minutes, and a failover never asks
     unsigned hinders = 0;
     bool warning = false;
-    // The message; empty if the condition holds or is not known. Null if the answer only serves other rows.
+    // Returns the problem's message, or an empty text if none is known. Null if only other rows use this row's answer.
     std::string (*problem)(const Subject &) = nullptr;
-    std::string_view hint = {}; // empty: the message may end with a tab and its own hint
+    std::string_view hint = {}; // if empty, the message may end with a tab and its own hint
 };
 
 std::span<const Condition> condition_table();

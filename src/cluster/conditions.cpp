@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::string_view kInRecoveryAnswer = "in_recovery";
 
-// The operations that pgbalancer may do with the node as it is now.
+// Returns the Hindrance bits that can apply to the node, given its current role and its configuration.
 unsigned possible_hindrances(const Subject &subject) {
     const Config &config = subject.cluster.config;
     const BackendConfig &backend = subject.backend();

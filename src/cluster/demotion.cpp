@@ -19,17 +19,17 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr auto kDemotionLook = 10ms;
-constexpr auto kQuickLook = 2ms;  // everybody waits
-constexpr auto kOrderLook = 10ms; // as in restart_script()
+constexpr auto kQuickLook = 2ms;  // short polling interval, because clients are waiting
+constexpr auto kOrderLook = 10ms; // must match the sleep in restart_script()
 constexpr auto kStreamTime = 30000ms;
 constexpr std::chrono::milliseconds kFirstPatience = 100ms;
-// After this the old primary is asked as well: it may write its log in a form that is not known here.
+// After this time the old primary is polled too, because its WAL format may be unknown to ends_with_shutdown().
 constexpr auto kSuccessorAlone = 500ms;
-constexpr auto kCommandAlone = 1000ms; // after this, the end of demote_command is not waited for
+constexpr auto kCommandAlone = 1000ms; // after this time, the promotion need not wait for demote_command to end
 constexpr std::string_view kAdminShutdown = "57P01";
-constexpr uint64_t kEndBytes = 256; // more than the checkpoint of a shutdown takes
+constexpr uint64_t kEndBytes = 256; // more than the size of a shutdown checkpoint record
 
-// What pg_controldata says of a server that is stopped: where its last words, a checkpoint, begin.
+// The line of pg_controldata's output that shows where a stopped server's last record, a checkpoint, begins.
 constexpr std::string_view kCheckpointLine = "Latest checkpoint location:";
 
 std::string checkpoint_in(const std::vector<std::string> &lines) {
@@ -44,8 +44,8 @@ std::string checkpoint_in(const std::vector<std::string> &lines) {
     return {};
 }
 
-// Runs in the data directory, and waits for an order there. It must not end with the server; where that writes its
-// messages itself, what is inherited is a pipe to a process that ends, too.
+// Returns a script that waits in the data directory for the file `order`, and restarts the server on "stop". It must
+// outlive the server. With logging_collector its output is discarded, because the inherited pipe ends with the server.
 std::string restart_script(const std::string &order, std::chrono::milliseconds patience,
                            const std::string &bin_directory, bool collects_log) {
     return "(setsid sh -c 'n=" + std::to_string(patience / kOrderLook) + "; while [ ! -s " + order +
@@ -111,7 +111,7 @@ Status Demotion::ask_wal_layout() {
     if (!row) {
         return row.error();
     }
-    // A file's name begins with its timeline.
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
     wal_ = {.timeline = static_cast<uint32_t>(number_or_zero<uint64_t>((*row)[0].substr(0, 8), 16)),
             .segment_bytes = number_or_zero<uint64_t>((*row)[1]),
             .page_bytes = number_or_zero<uint64_t>((*row)[2])};
@@ -173,7 +173,7 @@ Result<std::string> Demotion::stop(const std::function<void()> &successor_is_rea
 }
 
 Result<std::string> Demotion::stop_by_command(const std::function<void()> &successor_is_ready) {
-    // For a command that does not print the last checkpoint. A server that does not answer is stopped all the same.
+    // Fallback for a command that does not print the last checkpoint. The server is stopped even if this query fails.
     const Result<std::string> flushed = flushed_position();
     const auto began = monotonic_now();
     bool ready = false;
@@ -191,8 +191,8 @@ Result<std::string> Demotion::stop_by_command(const std::function<void()> &succe
 }
 
 Result<std::string> Demotion::flushed_position() {
-    // Everybody is held: what it has written by now is all that counts. PostgreSQL 13 cannot take a number from a
-    // position.
+    // All clients are held, so only the WAL flushed so far matters. The 1 is subtracted here, because PostgreSQL 13
+    // cannot subtract a number from an LSN.
     const auto row =
         bench_.ask_row(primary_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_flush_lsn(), '0/0')", 1);
     return row ? Result<std::string>(lsn_text(number_or_zero<uint64_t>(row->front()) - 1)) : row.error();
@@ -220,8 +220,8 @@ Result<std::string> Demotion::restart_as_standby() {
     return received ? std::string() : checkpoint_;
 }
 
-// What the server writes last has arrived there. From before it was told to stop there can be no such record at the end
-// of the log: prepare() was followed by a checkpoint of another kind.
+// Returns true if the successor's WAL ends with a shutdown checkpoint, the old primary's last record. That record
+// cannot come from an earlier shutdown, because an online checkpoint followed prepare().
 bool Demotion::successor_has_all() {
     const auto position =
         bench_.ask_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')", 1);
@@ -230,7 +230,7 @@ bool Demotion::successor_has_all() {
         return false;
     }
     looked_up_to_ = end;
-    // In one file; a record that began in the one before is not recognised.
+    // Only one WAL file is read, so a record that began in the previous file is not recognised.
     const uint64_t in_file = (end - 1) % wal_.segment_bytes + 1;
     const uint64_t size = std::min(in_file, kEndBytes);
     const auto bytes =
@@ -241,7 +241,7 @@ bool Demotion::successor_has_all() {
     return bytes && bytes->front().size() == 2 * size && ends_with_shutdown(from_hex(bytes->front()), end, wal_);
 }
 
-// A login that falls into a restart may never be answered: the first ones are given up soon.
+// A login during a server restart may never be answered, so the first attempts use a short timeout.
 Demotion::Role Demotion::ask_role() {
     const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - asked_since_);
     const auto answer = bench_.ask_row(
@@ -279,7 +279,7 @@ Status Demotion::start() {
     return Ok{};
 }
 
-// pgbalancer sends it nothing, but other clients may write there.
+// pgbalancer sends no queries to a second primary, but clients that connect directly may write there.
 Error Demotion::stop_second_primary() {
     const std::string fact = bench_.name(primary_) + " has come back as a primary instead of a standby";
     log_at(LogLevel::error, "%s: two servers accept writes", fact.c_str());
@@ -305,7 +305,7 @@ Status Demotion::resume() {
     if (means_ == Means::sql && await(answers, timeout, kDemotionLook) && role == Role::standby) {
         return promote_over_sql(bench_, primary_, timeout);
     }
-    if (means_ == Means::sql && role == Role::primary) { // it was not stopped, but would restart as a standby some time
+    if (means_ == Means::sql && role == Role::primary) { // not stopped, but would be a standby after its next restart
         return bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
     }
     if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionLook)) {

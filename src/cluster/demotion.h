@@ -1,9 +1,9 @@
-// demotion.h: the old primary's part of a switchover: stopped, so that it writes nothing more and everything it wrote
-// has been received, and started again as a standby.
+// demotion.h: the old primary's part of a switchover. The server is stopped, so that it writes nothing more and all its
+// WAL reaches the successor. Then it is started again as a standby.
 //
-// By demote_command, or over SQL: then the server restarts itself at once, as a standby of a standby until that one is
-// promoted; nobody waits for its return. With neither it is left as it is, and nothing but our own hold keeps it from
-// being written to.
+// This uses demote_command, or else SQL (switchover_via_sql). With SQL the server restarts itself at once and follows
+// the successor even before the promotion, which does not wait for that restart. With neither, the server keeps
+// running, and only pgbalancer's hold on its clients prevents writes.
 #pragma once
 
 #include "cluster/wal_end.h"
@@ -20,23 +20,23 @@ class Demotion {
   public:
     Demotion(Workbench &bench, int primary, int successor);
 
-    // Tells the server what it will follow, once it is a standby, and clears its recovery targets. Neither has an
-    // effect on a primary.
+    // Points the old primary's primary_conninfo to the successor, and clears its recovery targets. Neither change has
+    // an effect until the server is a standby.
     Status prepare();
-    // Starts what will restart it, so that nobody has to wait for that. After a checkpoint that the successor has
-    // received. Either stop() or call_off() follows.
+    // Starts the restart script in advance (with SQL), so that clients need not wait for that. Call it after a
+    // checkpoint that the successor has received. Then call either stop() or call_off().
     Status get_ready();
     void call_off();
-    // Returns when it writes nothing more: what the successor must have received beyond, as PostgreSQL writes
-    // positions; empty: it has received all there is, or nobody can tell.
-    // demote_command may wait long after the server's last WAL, for its archiver mostly. If the successor has all WAL
-    // by then, `successor_is_ready` is called once, while the command runs on.
+    // Stops the old primary and waits until it writes no more WAL. Returns the LSN, as text, that the successor must
+    // receive past. The text is empty if the successor already has all WAL, or if the LSN is unknown.
+    // demote_command may run long after the server's last WAL, mostly because of the archiver. If the successor has all
+    // WAL by then, `successor_is_ready` is called once, while the command still runs.
     Result<std::string> stop(const std::function<void()> &successor_is_ready);
-    // After the promotion. Returns when it receives from the successor.
+    // Starts the old primary as a standby, after the promotion. Waits until it receives WAL from the successor.
     Status start();
-    // After start() has failed: the server has come back as a primary.
+    // Returns true if start() failed because the server came back as a primary.
     bool came_back_as_primary() const { return came_back_as_primary_; }
-    // Before the promotion, or when that has failed: makes it the primary again, from whatever state it is in.
+    // Makes the old primary the primary again, from any state. For use before the promotion, or after it has failed.
     Status resume();
 
     bool leaves_it_running() const { return means_ == Means::none; }
@@ -60,11 +60,11 @@ class Demotion {
     int successor_;
     Means means_;
 
-    std::string order_; // over SQL: the file that what restarts the server waits for
+    std::string order_; // with SQL: path of the file in which the restart script expects "stop" or "stay"
     WalLayout wal_;
-    uint64_t looked_up_to_ = 0; // in the successor's log
+    uint64_t looked_up_to_ = 0; // the successor's receive position that successor_has_all() examined last
 
-    std::string checkpoint_; // the last one, by the old primary's own account
+    std::string checkpoint_; // LSN of the last checkpoint, as the old primary reported it
     std::chrono::nanoseconds asked_since_{0};
     bool came_back_as_primary_ = false;
 };

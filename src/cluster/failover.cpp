@@ -17,7 +17,7 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr auto kLetGoTime = 1000ms;
-constexpr auto kLookTime = 300ms; // everybody waits
+constexpr auto kLookTime = 300ms; // short, because clients are waiting
 constexpr auto kCheckTime = 1000ms;
 
 bool is_synchronous(Workbench &bench, int primary) {
@@ -25,9 +25,9 @@ bool is_synchronous(Workbench &bench, int primary) {
     return row && !row->front().empty();
 }
 
-// A link may have become whole a moment ago, and health still waits for the answer to a packet that was lost before. So
-// the lost primary is asked while the standbys are, with a new connection each time. If it answers, health is waited
-// for, which alone decides.
+// SecondLook checks whether the lost primary is back. The network may just have recovered while the health check still
+// waits for a lost packet. So a thread queries the primary during the survey of the standbys, with a new connection
+// each time. If the primary answers, the failover waits for the health check, which alone decides whether it is back.
 class SecondLook {
   public:
     explicit SecondLook(Workbench &bench) : bench_(bench), primary_(bench.operation.old_primary) {
@@ -59,11 +59,11 @@ class SecondLook {
     const std::chrono::nanoseconds began_ = monotonic_now();
     std::atomic<bool> answers_ = false;
     std::atomic<bool> ended_ = true;
-    std::jthread asking_; // last: it uses the rest
+    std::jthread asking_; // declared last, because the thread uses the other members
 };
 
-// One that was thought to be lost, and has answered when the successor was chosen, is told as well: it may be the only
-// one that commits can wait for.
+// Returns the standbys that must follow the successor. This includes a standby that was considered down but answered
+// the survey, because it may be the only standby that can confirm commits.
 std::vector<int> all_followers(const Workbench &bench, const Succession &succession) {
     std::vector<int> nodes = followers(bench, succession.successor);
     for (const Assessment &seen : succession.nodes) {
@@ -74,7 +74,7 @@ std::vector<int> all_followers(const Workbench &bench, const Succession &success
     return nodes;
 }
 
-// The succession as it is once the lost primary is out of the way.
+// Stops the lost primary if it still sends WAL to a standby, and then chooses the successor again.
 Succession fence(Workbench &bench, Succession succession) {
     const int fed = find_fed_standby(bench, succession);
     if (fed < 0) {
@@ -97,8 +97,8 @@ Succession fence(Workbench &bench, Succession succession) {
 } // namespace
 
 int run_failover(Workbench &bench) {
-    // Should the lost primary only have slept, nobody may be told of what it still does. Workers let go of it at once.
-    // What they have told of by then is what the standbys are asked for.
+    // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
+    // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
     const auto let_go = [&] { return (bench.shared.hold() & kHoldFailover) != 0 && bench.shared.all_held(); };
     if (!await(let_go, kLetGoTime, 1ms)) {
         log_at(LogLevel::warning, "some workers did not stop using the lost primary in time; the failover continues");
@@ -122,7 +122,7 @@ int run_failover(Workbench &bench) {
             return bench.reporter.fail(promoted.error().message);
         }
     }
-    // With synchronous replication nothing can be committed before others follow, so nobody is let on before.
+    // With synchronous replication no commit completes until standbys follow, so clients are held until then.
     const std::vector<int> others = all_followers(bench, succession);
     const bool synchronous = is_synchronous(bench, node);
     if (!synchronous) {

@@ -1,4 +1,4 @@
-// failover.h: the primary is gone; a standby takes its place, the others follow it.
+// failover.h: replaces a lost primary: promotes a standby, and makes the other standbys follow it.
 #pragma once
 
 #include "cluster/workbench.h"

@@ -27,13 +27,13 @@ PrimaryCondition condition_of(const NodeSnapshot &former, bool left_half_way) {
     case NodeStatus::draining:
     case NodeStatus::removed:
     case NodeStatus::detached: return PrimaryCondition::not_ours;
-    // It is alive and no part of this cluster: the cluster has no primary, whatever that one is.
+    // A quarantined server runs, but does not count as part of this cluster. So the cluster has no primary.
     case NodeStatus::quarantined: return PrimaryCondition::down;
     }
     return PrimaryCondition::not_ours;
 }
 
-// No primary was seen since the start: any node that does not say it is a standby may be it.
+// For a cluster in which no primary was seen since the start. Any node not known to be a standby may be the primary.
 PrimaryCondition condition_of_unknown(std::span<const NodeSnapshot> nodes) {
     bool down = false;
     for (const NodeSnapshot &node : nodes) {
@@ -65,7 +65,7 @@ PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const No
         if (permissions[i].always_primary) {
             return view;
         }
-        // Whether one that is quarantined has the cluster's history, health may not be able to tell. The failover is.
+        // Quarantined nodes count too: a failover can check their history even where the health process cannot.
         const bool answers = nodes[i].status == NodeStatus::up || nodes[i].status == NodeStatus::quarantined;
         view.answering += answers ? 1 : 0;
         const NodeFacts facts{.node = static_cast<int>(i),
@@ -106,7 +106,7 @@ std::optional<std::chrono::nanoseconds> PrimaryWatch::look(const PrimaryView &vi
     if (!view.standby) {
         return std::nullopt;
     }
-    // A server that keeps coming and going is not waited for any longer than one that starts up.
+    // A primary that repeatedly fails and returns gets no more time than a primary that is starting up.
     const auto latest = *lost_since_ + std::max(settings.startup_grace, settings.confirm_time);
     const auto due = view.known && down_since_ ? std::min(*down_since_ + settings.confirm_time, latest) : latest;
     return std::max(due, retry_at_);

@@ -13,7 +13,7 @@ constexpr auto kCopyLook = 20ms;
 constexpr auto kDropLook = 1ms;
 constexpr auto kDropTime = 5000ms;
 
-// Older servers lack the columns.
+// The column is read through to_jsonb(), because servers before PostgreSQL 17 lack it.
 constexpr const char *kFailoverSlots =
     " FROM pg_replication_slots s WHERE to_jsonb(s) ->> 'failover' = 'true' AND NOT temporary";
 
@@ -35,7 +35,7 @@ Status await_copy(Workbench &bench, int successor, const std::string &name, cons
         if ((*row)[2] == "t" || (!has_worker && (*row)[1] == "f")) {
             return true;
         }
-        // The worker sleeps for up to 30 s. A reload wakes it.
+        // The slot sync worker sleeps for up to 30 s. A reload wakes it.
         (void)(has_worker ? reload_server(bench, successor)
                           : bench.execute(successor, "SELECT pg_sync_replication_slots()"));
         return false;
@@ -47,7 +47,7 @@ Status await_copy(Workbench &bench, int successor, const std::string &name, cons
     return answered;
 }
 
-// A consumer may have connected to the old server again.
+// Ends the slot's user before the drop, because a consumer may have reconnected to the former primary.
 Status drop_even_if_active(Workbench &bench, int standby, const std::string &name) {
     const std::string slot = " FROM pg_replication_slots WHERE NOT synced AND slot_name = " + sql_literal(name);
     Status dropped = Ok{};

@@ -6,11 +6,11 @@
 
 namespace pgbalancer {
 
-// Returns when the successor's copies are usable and have what the consumers have confirmed by now. A slot is ignored
-// if the successor has no copy and makes none.
+// Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
+// slot is ignored if the successor has no copy and sync_replication_slots is off there.
 Status await_failover_slots(Workbench &bench, int primary, int successor, std::chrono::milliseconds timeout);
 
-// A former primary keeps its original slots. It cannot copy the primary's slots of the same names until these are gone.
+// Drops a former primary's own failover slots, because they keep it from copying the new primary's slots of that name.
 void drop_stale_failover_slots(Workbench &bench, int standby, int primary);
 
 } // namespace pgbalancer

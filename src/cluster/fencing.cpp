@@ -8,10 +8,10 @@ namespace pgbalancer {
 namespace {
 
 constexpr std::chrono::milliseconds kReceiptTime{1000};
-// A primary may die just after the health check's question, and its last message may still be on its way.
+// Margin for a primary that dies just after the health check's query, while its last message is still in transit.
 constexpr int64_t kLastMessageUs = 200'000;
 
-// A receiver begins by noting the same time for the last message's departure and for its arrival.
+// A new WAL receiver sets last_msg_send_time equal to last_msg_receipt_time, so equal times mean no message yet.
 constexpr const char *kReceiptQuestion =
     "SELECT w.sender_host, w.sender_port, (1000000 * pg_catalog.date_part('epoch', "
     "pg_catalog.clock_timestamp() - w.last_msg_receipt_time))::pg_catalog.int8, "

@@ -1,4 +1,4 @@
-// fencing.h: a primary that pgbalancer cannot reach, but that still feeds a standby, is stopped before it is replaced.
+// fencing.h: before a failover, stops a primary that pgbalancer cannot reach but that still sends WAL to a standby.
 #pragma once
 
 #include "cluster/succession_policy.h"
@@ -6,15 +6,15 @@
 
 namespace pgbalancer {
 
-// A standby that has received something from the lost primary since the primary fell silent; -1 = none. Asks only the
-// standbys that have just answered the survey, so a dead primary costs no waiting.
+// Returns a standby that has received a message from the lost primary since that stopped answering, or -1 if none has.
+// Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
 int find_fed_standby(Workbench &bench, const Succession &succession);
 
-// Stops the lost primary by demote_command. `fed` is the result of find_fed_standby(). True: the command has run, so
-// the standbys may have received more. An error: the primary must not be replaced (failover_require_stop).
+// Stops the lost primary with demote_command. `fed` is the result of find_fed_standby(). Returns true if the command
+// ran, so the standbys may have more WAL now. An error means the primary must not be replaced (failover_require_stop).
 Result<bool> stop_living_primary(Workbench &bench, int fed, int successor);
 
-// Starts that primary again, if no standby can take its place after all.
+// Starts the stopped primary again. Used when no standby can be promoted after all.
 void resume_living_primary(Workbench &bench, int successor);
 
 } // namespace pgbalancer

@@ -34,14 +34,14 @@ Status follow_by_command(Workbench &bench, int node, int new_primary) {
 struct Follower {
     int node = -1;
     RestoreWatch restore;
-    bool noticed_hang = false; // in its restore_command
-    uint64_t received_lsn = 0; // when it was looked at last
-    bool comes_closer = false; // it receives what it still lacks of an older timeline
+    bool noticed_hang = false; // a hang in the standby's restore_command has already been handled
+    uint64_t received_lsn = 0; // the standby's receive position at the last progress check
+    bool comes_closer = false; // the standby is still catching up on an older timeline
 };
 
 bool newly_hangs(const Follower &follower) { return follower.restore.hangs() && !follower.noticed_hang; }
 
-// Those that have arrived are taken out. Returns early if one of the others is found to hang.
+// Waits for the standbys in `told`, and removes each one that follows. Returns early if a restore_command hangs.
 void await_followers(Workbench &bench, std::vector<Follower> &told, int new_primary) {
     if (told.empty()) {
         return;
@@ -56,7 +56,7 @@ void await_followers(Workbench &bench, std::vector<Follower> &told, int new_prim
             if (nudge) {
                 follower.comes_closer = feed.works && feed.received_lsn > follower.received_lsn;
                 follower.received_lsn = feed.received_lsn;
-                if (!follower.comes_closer) { // wakes one that waits to try again
+                if (!follower.comes_closer) { // a reload wakes a standby that sleeps before its next attempt
                     (void)bench.execute(follower.node, "SELECT pg_catalog.pg_reload_conf()");
                 }
             }
@@ -68,7 +68,7 @@ void await_followers(Workbench &bench, std::vector<Follower> &told, int new_prim
     (void)await(all_receive, kFollowTime, kFollowLook);
 }
 
-// A recovery may have begun without a request, and is repeated. So it restarts no server here.
+// Restarts the standby without its hanging restore_command. A recovery does not, as it may be automatic and repeated.
 void bypass_restore_command(Workbench &bench, Follower &follower) {
     follower.noticed_hang = true;
     log_at(LogLevel::warning, "%s, and cannot follow the new primary", follower.restore.cause().c_str());
@@ -82,7 +82,7 @@ void bypass_restore_command(Workbench &bench, Follower &follower) {
     }
 }
 
-// One that receives from another standby goes on doing so.
+// Returns true if `source` is the address of a node that is up and is not the old primary.
 bool follows_a_standby(const Workbench &bench, const ServerAddress &source) {
     for (int node = 0; node < bench.node_count(); node++) {
         const NodeSnapshot seen = bench.snapshot(node);
@@ -93,7 +93,7 @@ bool follows_a_standby(const Workbench &bench, const ServerAddress &source) {
     return false;
 }
 
-// False: it goes on as it was.
+// Points the standby to the new primary. Returns false if it is left unchanged: it cascades, or only reads an archive.
 Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascading cascading) {
     const auto row = bench.ask_row(
         node,
@@ -167,7 +167,7 @@ std::vector<int> followers(const Workbench &bench, int new_primary) {
 }
 
 Status set_primary(Workbench &bench, int node, const std::string &conninfo, const std::string &slot) {
-    // Each a statement of its own: ALTER SYSTEM takes no transaction.
+    // Each setting needs its own statement, because ALTER SYSTEM cannot run in a transaction block.
     if (Status set = bench.execute(node, "ALTER SYSTEM SET primary_conninfo = " + sql_literal(conninfo)); !set) {
         return set;
     }
@@ -177,7 +177,7 @@ Status set_primary(Workbench &bench, int node, const std::string &conninfo, cons
     return bench.execute(node, "SELECT pg_catalog.pg_reload_conf()");
 }
 
-// A receiver begins by noting the same time for the last message's departure and for its arrival.
+// A new WAL receiver sets last_msg_send_time equal to last_msg_receipt_time, so equal times mean no message yet.
 Feed feed_of(Workbench &bench, int node, int primary) {
     const ServerAddress address = bench.address(primary);
     const auto row =
@@ -196,7 +196,7 @@ Feed feed_of(Workbench &bench, int node, int primary) {
 }
 
 uint32_t timeline_of(Workbench &bench, int primary) {
-    // A file's name begins with its timeline.
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
     const auto row = bench.ask_row(
         primary, "SELECT pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8)", 1);
     return row ? number_or_zero<uint32_t>(row->front(), 16) : 0;
@@ -211,7 +211,7 @@ std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary
     std::string problems;
     const auto complain = [&](const std::string &problem) { problems += (problems.empty() ? "" : "; ") + problem; };
     std::vector<Follower> told;
-    std::vector<int> redirected = {new_primary}; // an earlier operation may have set its restore_command aside
+    std::vector<int> redirected = {new_primary}; // an earlier operation may have disabled its restore_command
     for (const int node : nodes) {
         if (!bench.config.follow_primary_command.empty()) {
             if (Status done = follow_by_command(bench, node, new_primary); !done) {

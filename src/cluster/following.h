@@ -1,4 +1,4 @@
-// following.h: has standbys receive from another primary.
+// following.h: makes standbys receive WAL from a new primary.
 #pragma once
 
 #include "cluster/workbench.h"
@@ -10,33 +10,33 @@
 
 namespace pgbalancer {
 
-// The nodes that may have to follow a new primary: all that answer, those that an operator has taken out and standbys
-// of this cluster that are quarantined included, but not the old and the new primary.
+// Returns the nodes that may have to follow a new primary: all nodes that answer, except the old and the new primary.
+// This includes nodes that an operator has taken out of use, and quarantined standbys of this cluster.
 std::vector<int> followers(const Workbench &bench, int new_primary);
 
-// What becomes of a standby that receives from another standby, as far as SQL decides it.
+// Whether a standby that receives from another standby keeps that source. Not used with follow_primary_command.
 enum class Cascading : bool { ends, goes_on };
 
-// By follow_primary_command where there is one, else over SQL. Returns when they receive on the primary's timeline, or
-// some time has passed; the names of those that do not, nor come closer to it, with the reason, for a person: empty =
-// all do.
+// Points `nodes` to the new primary, with follow_primary_command if it is set, else with SQL. With SQL, it waits a
+// limited time until they receive on the primary's timeline. Returns a message that names the nodes that neither follow
+// nor catch up, with the reasons. The message is empty if there is no such node.
 std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary, Cascading cascading);
 
-// Has a server follow another, once it is a standby. Its slot is there already.
+// Sets primary_conninfo and primary_slot_name, and reloads the server. The slot must already exist.
 Status set_primary(Workbench &bench, int node, const std::string &conninfo, const std::string &slot);
 
-// What a standby's receiver does. One that is refused by its sender looks well for a moment, too.
+// State of a standby's WAL receiver. A receiver that the primary rejects also appears to work for a moment.
 struct Feed {
-    bool works = false;    // it is connected with that primary, which has sent something
-    uint32_t timeline = 0; // that it receives
+    bool works = false;    // the receiver streams from the given primary and has received a message
+    uint32_t timeline = 0; // the timeline being received
     uint64_t received_lsn = 0;
 };
 Feed feed_of(Workbench &bench, int node, int primary);
 
-// The timeline that a primary writes; 0 = it does not say.
+// Returns the timeline that the primary writes, or 0 if the query fails.
 uint32_t timeline_of(Workbench &bench, int primary);
 
-// Whether it receives from that primary now, and has followed it to its timeline.
+// Returns true if the node now receives WAL from `primary`, and has reached the primary's timeline.
 bool receives_from(Workbench &bench, int node, int primary);
 
 } // namespace pgbalancer

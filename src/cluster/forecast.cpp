@@ -16,7 +16,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// A standby that had everything so shortly before the last look at the primary goes on receiving.
+// A standby counts as keeping up if it had all WAL at most this long before the primary's last sample.
 constexpr int64_t kLevelUs = 1000000;
 constexpr auto kUsualPromotion = 500ms;
 constexpr uint64_t kReplayBytesPerMs = 64 << 10; // 64 MB/s
@@ -52,7 +52,7 @@ class Forecaster {
             result_.obstacle = missing_program();
         }
         if (shared_.in_maintenance()) {
-            // Its end would not help where there is another obstacle, which is told first then.
+            // Other obstacles are listed first, because ending maintenance mode would not remove them.
             const std::string maintenance = "maintenance mode is on: " + std::string(kMaintenanceMeaning);
             result_.obstacle += (result_.obstacle.empty() ? "" : "; ") + maintenance;
         }
@@ -62,7 +62,7 @@ class Forecaster {
             result_.obstacle = why_no_writes();
         }
         for (const Problem &problem : problems) {
-            // What bars a standby from a failover is said with the standby.
+            // A problem that prevents a failover is already reported, with its standby or as the obstacle.
             if (!problem.prevents(kHindersFailoverTo | kHindersEveryFailover) &&
                 (problem.hinders & ~(kHindersRecovery | kHindersRestart)) != 0) {
                 result_.remarks.push_back(nodes_[static_cast<size_t>(problem.node)].name + ": " + problem.text());
@@ -91,7 +91,7 @@ class Forecaster {
     }
 
   private:
-    // What the failover would ask, as it was answered last, and how far replication has got since.
+    // Returns the node's facts from its last answer to kStandingQuestion, updated with newer WAL positions.
     NodeFacts last_seen(int node) {
         NodeFacts facts = facts_of(shared_, config_, node);
         NodeLogins logins;
@@ -113,7 +113,7 @@ class Forecaster {
             return facts;
         }
         facts.standing = logins.standing;
-        if (facts.role != NodeRole::unknown) { // it may have changed since
+        if (facts.role != NodeRole::unknown) { // the role may have changed since the server's answer
             facts.standing.in_recovery = facts.role == NodeRole::standby;
         }
         NodePosition position;
@@ -134,7 +134,7 @@ class Forecaster {
                primary.sampled_monotonic_us - standby.received_until_us <= kLevelUs;
     }
 
-    // Why a failover would not even be tried.
+    // Returns why a failover would not even be started, or an empty text if it would be.
     std::string why_not_begun() const {
         if (!config_.backend_discovery.empty()) {
             return std::string(kOthersDecide);
@@ -164,7 +164,8 @@ class Forecaster {
         return view.standby ? std::string() : "no standby is available for promotion" + bars();
     }
 
-    // Any eligible standby is promoted if it turns out to have received most, so each of them must take writes then.
+    // Any eligible standby is promoted if it turns out to have the most WAL, so each of them must be able to take
+    // writes.
     std::string why_no_writes() const {
         const NodeFacts &successor = nodes_[static_cast<size_t>(result_.succession.successor)];
         if (!successor.no_writes.empty()) {
@@ -179,7 +180,7 @@ class Forecaster {
         return {};
     }
 
-    // Of failover_command, as far as it can be told without running it: a path that leads to nothing that runs.
+    // Returns an error text if failover_command starts with an absolute path that is not executable. Does not run it.
     std::string missing_program() const {
         const std::string &command = config_.failover_command;
         const std::string program = command.substr(0, command.find_first_of(" \t"));

@@ -10,22 +10,22 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kPromotionLook = 2ms; // everybody waits
+constexpr auto kPromotionLook = 2ms; // short polling interval, because clients are waiting
 constexpr int kLooksPerNudge = 10;
-constexpr auto kBriefRestore = 500ms; // a restore_command that works may take as long
+constexpr auto kBriefRestore = 500ms; // a working restore_command may take this long
 constexpr auto kRejoinTime = 10000ms;
-constexpr auto kClockMargin = 10ms; // for clocks that are set at that moment
+constexpr auto kClockMargin = 10ms; // subtracted from the lease, in case a clock is adjusted meanwhile
 
-// Right after a crash the server may be sleeping out wal_retrieve_retry_interval, and would see the request only then.
-// A reload wakes it.
+// Whether to reload the standby while waiting. Right after the primary's crash the standby may sleep for
+// wal_retrieve_retry_interval, and would see the promotion request only afterwards. A reload wakes it.
 enum class Nudge { no, yes };
 
 Error lost_lead(Workbench &bench, int node) {
     return {.message = bench.name(node) + " was not promoted: this pgbalancer is no longer the leader", .sqlstate = {}};
 }
 
-// Only as long as no other pgbalancer can lead. The server looks at its own clock when it is to do it: the request may
-// have been on its way for any time.
+// Requests the promotion only within the leader's lease, while no other pgbalancer can lead. The server checks the
+// deadline against its own clock, because the request may be delayed in transit for any length of time.
 Status ask_within_lease(Workbench &bench, int node) {
     while (bench.leads()) {
         const auto clock = bench.ask_row(node, "SELECT extract(epoch FROM pg_catalog.clock_timestamp())", 1);
@@ -58,7 +58,7 @@ Status ask_to_promote(Workbench &bench, int node) {
     return Ok{};
 }
 
-// Waits for a standby that was told to leave recovery.
+// Waits until a standby that was asked to promote has left recovery.
 class PromotionWait {
   public:
     PromotionWait(Workbench &bench, int node, std::chrono::milliseconds timeout, Nudge nudge)
@@ -92,7 +92,7 @@ class PromotionWait {
         if (event == Event::primary_is_back || (event == Event::timeout && waits_for_command())) {
             return withdraw();
         }
-        // One that is lost has forgotten the request when it comes back.
+        // No withdrawal is needed for a lost standby: it has forgotten the request when it comes back.
         return Error{.message =
                          bench_.name(node_) + " was asked to become the primary, but " +
                          (event == Event::lost ? "stopped responding"
@@ -138,7 +138,7 @@ class PromotionWait {
         return seen.status == NodeStatus::up && seen.role == NodeRole::primary;
     }
 
-    // Where that is not possible, the wait goes on: the command may still end.
+    // Restarts the standby without its restore_command. If that is impossible, the wait continues: the command may end.
     Status bypass_command() {
         if (!restore_.can_bypass()) {
             log_at(LogLevel::warning, "cannot restart %s to bypass its restore_command: restart_command is not set",
@@ -164,20 +164,21 @@ class PromotionWait {
         return Ok{};
     }
 
-    // Otherwise the standby would become a primary whenever the command ends, perhaps beside the old one.
+    // Withdraws the promotion request by restarting the standby. Otherwise the standby would become a primary whenever
+    // its restore_command ends, perhaps while the old primary runs.
     Status withdraw() {
         noticed_hang_ = true;
         const bool back = primary_is_back();
         if (back) {
             bench_.reporter.release();
-            (void)restore_.set_aside(); // so that it gets to connect to the primary
+            (void)restore_.set_aside(); // lets the restarted standby connect to the primary
         }
         if (const Status restarted = restore_.restart(); !restarted) {
             return Error{.message = restore_.cause() +
                                     ", and may become a primary when that command ends: " + restarted.error().message,
                          .sqlstate = {}};
         }
-        // If the command has ended at the last moment while the old primary is in use, the standby is quarantined.
+        // If the promotion completed at the last moment while the old primary is in use, the node gets quarantined.
         return !back && has_left_recovery() ? Status(Ok{}) : withdrawn(back);
     }
 

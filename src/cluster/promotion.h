@@ -1,17 +1,17 @@
-// promotion.h: makes a standby a primary, and has seen it.
+// promotion.h: promotes a standby, and waits until it is a primary.
 #pragma once
 
 #include "cluster/workbench.h"
 
 namespace pgbalancer {
 
-// The SQLSTATE of an error after which the standby is known to stay in recovery, although it was told to leave it.
+// The SQLSTATE of an error that means the promotion request was withdrawn: the standby is known to stay in recovery.
 inline constexpr std::string_view kPromotionWithdrawn = "57014";
 
-// By failover_command where there is one, else over SQL. Returns when the server has left recovery. For a standby that
-// hangs in its restore_command see restore_command.h.
+// Promotes with failover_command if it is set, else with SQL. Waits until the server has left recovery. For a standby
+// that hangs in its restore_command, see restore_command.h.
 Status promote(Workbench &bench, int node);
-// Over SQL.
+// Promotes with pg_promote(), even if failover_command is set.
 Status promote_over_sql(Workbench &bench, int node, std::chrono::milliseconds timeout);
 
 } // namespace pgbalancer

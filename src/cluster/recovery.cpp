@@ -17,8 +17,8 @@ constexpr auto kRecoveredStreamTime = 60000ms;
 constexpr auto kRecoveryLook = 100ms;
 constexpr auto kNewsTime = 10000ms;
 
-// Where nothing is in force, what the server's own file says: a command may have overruled it where ALTER SYSTEM
-// writes.
+// SQL for the node's primary_slot_name. If the active value is empty, it takes the last non-empty value in the
+// configuration files, because a command may have overridden that in postgresql.auto.conf.
 constexpr const char *kConfiguredSlot =
     "SELECT coalesce(nullif(pg_catalog.current_setting('primary_slot_name'), ''), "
     "(SELECT setting FROM pg_catalog.pg_file_settings WHERE name = 'primary_slot_name' AND setting <> '' "
@@ -30,7 +30,7 @@ class Recovery {
         : bench_(bench), node_(bench.operation.node), primary_(bench.operation.old_primary) {}
 
     int run() {
-        // One that only looks for a former primary needs no more than to be told. One that receives is to be made anew.
+        // A standby that still points to a former primary only needs redirecting. A streaming one is to be rebuilt.
         const bool cannot_follow = bench_.force && bench_.snapshot(node_).fault == NodeFault::diverged;
         if (!cannot_follow && !receives_from(bench_, node_, primary_)) {
             bench_.reporter.progress(0, "pointing " + bench_.name(node_) + " to " + bench_.name(primary_));
@@ -42,7 +42,7 @@ class Recovery {
                 return bench_.reporter.fail(problem + "; see that server's log");
             }
         }
-        // Without force the standby is only to follow the primary, and it does so already.
+        // Without force the standby only has to follow the primary, which it already does.
         if (!bench_.force) {
             return bench_.reporter.succeed(bench_.name(node_) + " is a standby of " + bench_.name(primary_));
         }
@@ -59,11 +59,11 @@ class Recovery {
         }
         const auto address = bench_.address_for(node_, primary_);
         const bool is_told_address = command.find("%H") != std::string::npos || names_server_command(command);
-        if (!address && is_told_address) { // it would copy the server from itself
+        if (!address && is_told_address) { // the command would copy the server from itself
             return address.error();
         }
-        // pg_rewind goes by the timeline in the primary's control file, which a promotion leaves to the next
-        // checkpoint.
+        // pg_rewind reads the timeline from the primary's control file. After a promotion, only the next checkpoint
+        // updates that file.
         const auto checkpoint = bench_.server(primary_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
         if (!checkpoint) {
             return Error{.message = bench_.name(primary_) + ": " + checkpoint.error().message, .sqlstate = {}};
@@ -84,7 +84,7 @@ class Recovery {
         return receives;
     }
 
-    // How another server logs in for replication. The primary still knows that if it has been a standby.
+    // Returns another node's primary_conninfo as a replication login, or "". A promoted primary may still have one.
     std::string conninfo_to_lend() {
         std::string conninfo;
         for (int node = 0; node < bench_.node_count(); node++) {
@@ -94,7 +94,7 @@ class Recovery {
             const auto row = bench_.ask_row(node, "SELECT pg_catalog.current_setting('primary_conninfo')", 1);
             if (row && may_lend_login(bench_.config, row->front())) {
                 conninfo = row->front();
-                if (node != primary_) { // a standby's is known to be in use
+                if (node != primary_) { // prefer a standby's login, which is known to be in use
                     break;
                 }
             }
@@ -102,7 +102,8 @@ class Recovery {
         return conninfo;
     }
 
-    // Before the command. It copies the primary's settings, and the server may not get up without the slot named there.
+    // Remembers the node's slot before recovery_command runs. Also creates the slot named in the primary's settings,
+    // because the command copies these settings and the server may not start without that slot.
     void note_slot() {
         const auto row = bench_.ask_row(
             node_, "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('primary_slot_name')", 2);
@@ -114,7 +115,7 @@ class Recovery {
         }
     }
 
-    // The one it had, else the one that its configuration names, else the primary's, which needs none.
+    // Sets the node's slot: its earlier one, else the one in its files, else the name that the primary does not need.
     Status settle_slot() {
         if (!slot_) {
             const auto row = bench_.ask_row(node_, kConfiguredSlot, 1);
@@ -132,7 +133,7 @@ class Recovery {
 
     Status await_stream() {
         bench_.reporter.progress(99, "waiting for " + bench_.name(node_) + " to stream from the primary");
-        write_something(); // after a base backup a quiet primary has nothing to send for many seconds
+        write_something(); // after a base backup, an idle primary sends no WAL for many seconds
         bool settled = false;
         const auto receives = [&] {
             settled = settled || settle_slot();
@@ -150,7 +151,7 @@ class Recovery {
                                        "pg_catalog.pg_logical_emit_message(true, 'pgbalancer', '')");
     }
 
-    // A standby that receives from itself looks well, but gets nothing that the primary writes.
+    // Returns true if new WAL reaches the standby. A standby connected to itself looks healthy, but receives none.
     bool gets_news() {
         const uint64_t before = feed_of(bench_, node_, primary_).received_lsn;
         write_something();
@@ -169,8 +170,8 @@ class Recovery {
     Workbench &bench_;
     int node_;
     int primary_;
-    std::optional<std::string> slot_; // that it is to use
-    std::string for_start_;           // on the primary
+    std::optional<std::string> slot_; // the slot that the node must use; nullopt until it is known
+    std::string for_start_;           // the slot created on the primary so that the rebuilt node can start
 };
 
 } // namespace

@@ -1,4 +1,4 @@
-// recovery.h: makes a server a standby of the present primary again, by recovery_command.
+// recovery.h: makes a server a standby of the current primary again, with recovery_command if necessary.
 #pragma once
 
 #include "cluster/workbench.h"

@@ -7,12 +7,12 @@ namespace pgbalancer {
 
 namespace {
 
-// recovery_target_action and recovery_target_inclusive mean nothing without one of these.
+// recovery_target_action and recovery_target_inclusive are omitted: they have no effect without one of these targets.
 constexpr const char *kIsTarget =
     "(name IN ('recovery_target', 'recovery_target_lsn', 'recovery_target_name', 'recovery_target_time', "
     "'recovery_target_xid') AND setting <> '' OR name = 'recovery_target_timeline' AND setting <> 'latest')";
 
-// What the next start would read. A trigger file that exists promotes a standby, too (before PostgreSQL 16).
+// SQL for the targets that the next start would read. Before PostgreSQL 16, an existing trigger file also promotes.
 std::string targets_in_files() {
     return "SELECT name, setting FROM (SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting FROM "
            "pg_file_settings ORDER BY lower(name), seqno DESC) last WHERE " +
@@ -23,8 +23,8 @@ std::string targets_in_files() {
 
 } // namespace
 
-// Only those that are set are overridden: PostgreSQL refuses even an empty target of another kind after one that is
-// set.
+// Only the targets that are set are overridden. Once one target is set, PostgreSQL refuses a later target of another
+// kind, even an empty one.
 Status clear_recovery_targets(Workbench &bench, int node) {
     const auto in_force = bench.server(node).ask(
         "SELECT name, setting, source FROM pg_settings WHERE " + std::string(kIsTarget), kStatementTime);
@@ -38,7 +38,7 @@ Status clear_recovery_targets(Workbench &bench, int node) {
                          .sqlstate = {}};
         }
     }
-    // Only a superuser may read the files.
+    // Only a superuser may read pg_file_settings. For other users, the active settings are used instead.
     const auto in_files = bench.server(node).ask(targets_in_files(), kStatementTime);
     for (const auto &target : in_files ? *in_files : *in_force) {
         const std::string &name = target.front();

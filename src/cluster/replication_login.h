@@ -7,7 +7,7 @@
 
 namespace pgbalancer {
 
-// The connection string for `node` as a standby of `source`; its address is still to be set. It is the first of:
+// Returns the connection string for `node` as a standby of `source`; the caller sets the address. It is the first of:
 //   - the node's own primary_conninfo,
 //   - the source's, with replication_user and replication_password,
 //   - the source's as it is, with a warning if it holds the password of cluster_admin_user.

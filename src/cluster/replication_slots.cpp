@@ -12,7 +12,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kSlotsTime = 2000ms; // nobody depends on it
+constexpr auto kSlotsTime = 2000ms; // short timeout, because the operation can do without these answers
 constexpr std::string_view kOwnSlotPrefix = "pgbalancer_";
 
 constexpr const char *kIdleSlots =
@@ -21,10 +21,11 @@ constexpr const char *kIdleSlots =
 struct SlotUser {
     int node = -1;
     bool standby = false;
-    std::string slot; // that it uses at the primary; the primary's own: that it would use as a standby
+    // The slot that a standby uses on the primary. For the primary, the slot that it would use as a standby.
+    std::string slot;
 };
 
-// The servers of the primary's cluster that answer.
+// Returns the slot of each server that answers and has the primary's system identifier.
 std::vector<SlotUser> slot_users(Workbench &bench, int primary) {
     const ServerAddress address = bench.address(primary);
     const std::string question =
@@ -62,7 +63,7 @@ std::vector<SlotUser> slot_users(Workbench &bench, int primary) {
     return users;
 }
 
-// A sender that has not noticed yet that its standby has gone is no other standby.
+// An active slot is not proof of another standby: its WAL sender may not have noticed yet that its standby is gone.
 bool is_used_by_another(Workbench &bench, int node, int source, const std::string &name) {
     const auto active =
         bench.ask_row(source,
@@ -102,14 +103,14 @@ std::string provide_slot(Workbench &bench, int node, int source, const std::stri
                           ? std::string(kOwnSlotPrefix) + std::to_string(bench.backend(node).id)
                           : name;
     const std::string is_it = "slot_name = " + sql_literal(own);
-    // One whose WAL has been removed is of no use to anybody.
+    // Drop an existing slot whose WAL has been removed, because no standby can use it.
     (void)bench.execute(source, "SELECT pg_catalog.pg_drop_replication_slot(slot_name)" + std::string(kIdleSlots) +
                                     " AND wal_status = 'lost' AND " + is_it);
     const Status made = bench.execute(
         source, "SELECT pg_catalog.pg_create_physical_replication_slot(" + sql_literal(own) + ", " +
                     (hold == HoldWal::now ? "true" : "false") +
                     ") WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE " + is_it + ")");
-    if (!made && !made.error().sqlstate.empty()) { // else it does not answer, and nothing is known
+    if (!made && !made.error().sqlstate.empty()) { // no SQLSTATE means no answer, so the slot may exist
         log_at(LogLevel::warning, "%s will stream without a replication slot: %s", bench.name(node).c_str(),
                made.error().message.c_str());
         return {};

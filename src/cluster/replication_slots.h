@@ -1,8 +1,8 @@
-// replication_slots.h: the physical replication slots of standbys, which are on the server that they receive from and
-// have to change with it.
+// replication_slots.h: manages the standbys' physical replication slots. A slot is on the server that the standby
+// receives from, so it must move when that server changes.
 //
-// A standby that uses a slot keeps its name (primary_slot_name); one without stays without. For logical slots see
-// failover_slots.h.
+// A standby that uses a slot keeps the slot's name (primary_slot_name). A standby without a slot gets none. For logical
+// slots see failover_slots.h.
 #pragma once
 
 #include "cluster/workbench.h"
@@ -11,26 +11,26 @@
 
 namespace pgbalancer {
 
-// What a server's settings say: the slot it uses, or would as a standby.
+// Returns the server's primary_slot_name: the slot that it uses, or would use as a standby.
 Result<std::string> slot_name(Workbench &bench, int node);
-// For a primary that is to become a standby of `successor`: its own name, unless one of its standbys has that; else the
-// one that the successor does not need any more.
+// Returns the slot name for a primary that becomes a standby of `successor`. This is its own primary_slot_name, unless
+// that is empty or one of its standbys uses it. Otherwise it is the name that the successor no longer needs.
 Result<std::string> slot_after_demotion(Workbench &bench, int primary, int successor);
 
 enum class HoldWal : bool { when_used, now };
 
-// Makes the slot on `source`, unless it is there. Returns the name that `node` is to use: another one where another
-// standby uses this, none where there can be no slot, which the log says.
+// Creates the slot on `source` unless it exists, and returns the name that `node` must use. The name differs from
+// `name` if another standby uses that slot. It is empty, with a logged warning, if the slot cannot be created.
 std::string provide_slot(Workbench &bench, int node, int source, const std::string &name, HoldWal hold);
 
-// Sets what a server uses as soon as it reads its configuration again.
+// Sets primary_slot_name with ALTER SYSTEM. The value takes effect at the server's next reload.
 Status set_slot(Workbench &bench, int node, const std::string &name);
 
-// One that was made for when it would be used, and was not.
+// Drops a slot that was created with HoldWal::when_used, if no standby has ever used it.
 void drop_unused_slot(Workbench &bench, int source, const std::string &name);
 
-// Slots on standbys that only keep write-ahead log from being removed: those of servers that receive from the primary
-// now are dropped, the log warns of others. A former primary's failover slots are dropped, too.
+// Cleans up inactive slots on standbys, which only retain WAL. Drops the slots of servers that now receive from the
+// primary, and logs a warning about the others. Also drops a former primary's failover slots.
 void tidy_slots(Workbench &bench, int primary);
 
 } // namespace pgbalancer

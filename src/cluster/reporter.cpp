@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The supervisor never blocks: a queue that stays full for so long has nobody who reads it.
+// The supervisor never blocks. So if the control channel stays full this long, the supervisor no longer reads it.
 constexpr int kPatienceMs = 5000;
 
 } // namespace

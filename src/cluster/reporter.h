@@ -1,4 +1,4 @@
-// reporter.h: an operation's line to the supervisor: what it has come to, and whether there still is a supervisor.
+// reporter.h: reports an operation's progress and outcome to the supervisor, and detects when the supervisor is gone.
 #pragma once
 
 #include "main/control_channel.h"
@@ -15,14 +15,14 @@ class Reporter {
 
     void progress(int percent, std::string_view phase);
     void progress(std::string_view phase) { progress(percent_, phase); }
-    void progress(int percent) { report(OperationStep::progress, percent, -1, {}); } // of the same phase
+    void progress(int percent) { report(OperationStep::progress, percent, -1, {}); } // the phase stays the same
     void hold(int percent, std::string_view phase);
     void promoted(int node) { report(OperationStep::promoted, percent_, node, {}); }
-    // With other pgbalancers: whether all have agreed that it may be promoted. Blocks until they have, or this one
-    // leads no longer.
+    // Asks the other pgbalancers for permission to promote `node`, and blocks. Returns true when they have agreed, and
+    // false when this pgbalancer is no longer the leader.
     bool await_leave(int node);
     void release() { report(OperationStep::release, percent_, -1, {}); }
-    // The last words, also in the log; the process's exit code.
+    // These report the operation's outcome, which also appears in the log. They return the process's exit code.
     int succeed(std::string_view outcome);
     int fail(std::string_view why);
 

@@ -15,11 +15,11 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kRestartLook = 5ms; // everybody waits
+constexpr auto kRestartLook = 5ms; // short polling interval, because clients are waiting
 constexpr std::chrono::milliseconds kFirstAnswerTime = 100ms;
-// A command may only have asked for the restart.
+// How long to wait for the restart to begin after restart_command ends. The command may only have requested it.
 constexpr auto kBeginTime = 5s;
-// A worker may begin something at a standby for as long as its present turn lasts.
+// A worker may still start a transaction on the standby until the current turn of its event loop ends.
 constexpr auto kTurnTime = 25ms;
 
 constexpr const char *kFactsQuestion =
@@ -52,13 +52,13 @@ class Restart {
         }
         const int exit_code = hold_and_restart();
         if (before && is_primary_ && exit_code != 0) {
-            (void)reload_server(bench_, node_); // ends the pause of its archiver
+            (void)reload_server(bench_, node_); // re-enables the archive_command that prepare() may have disabled
         }
         return exit_code;
     }
 
   private:
-    // While everybody works: what the server would otherwise do while it stops. It may take longer without.
+    // Does the slow parts of the shutdown in advance, while clients still work. If a step fails, the stop takes longer.
     Status prepare() {
         if (is_primary_) {
             if (Status paused = pause_slow_archiver(bench_, node_); !paused && !bench_.force) {
@@ -96,7 +96,7 @@ class Restart {
                            .start_time = (*row)[3]};
     }
 
-    // A server that is down may be restarted, but of one that does not answer no condition is known to hold.
+    // Returns why the restart is refused, or "". A server that is down is restarted only if no conditions are given.
     std::string why_not(const Result<ServerState> &state) {
         const RestartConditions &conditions = bench_.restart.conditions;
         if (!state && conditions != RestartConditions{}) {
@@ -111,7 +111,7 @@ class Restart {
                 warnings_ += "; " + problem.text();
             }
         }
-        // Force stops a server that may not start again, but never another server.
+        // Force may stop a server that cannot start again, but never a server in the wrong data directory.
         std::erase_if(problems, [&](const Problem &problem) {
             return (bench_.force || !state) && problem.condition != "restart_directory";
         });
@@ -124,7 +124,7 @@ class Restart {
             return is_primary_ ? (bench_.shared.hold() & kHoldRestart) != 0 && bench_.shared.all_held()
                                : monotonic_now() - began >= kTurnTime && bench_.shared.leases(node_).none();
         };
-        // Sessions that keep a connection to a standby between their transactions lose it in any case.
+        // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
         return await(idle, bench_.config.switchover_drain_timeout, kRestartLook) ||
                (!is_primary_ && bench_.shared.leases(node_).active == 0);
     }
@@ -147,12 +147,12 @@ class Restart {
         return finish(await_return(std::max(bench_.restart.patience - passed, 0ms)));
     }
 
-    // What it says last, if it says anything.
+    // Waits until the server has restarted. Returns the result of the last query, which may be an error.
     Result<ServerState> await_return(std::chrono::milliseconds patience) {
         const auto began = monotonic_now();
         Result<ServerState> now = Error{};
         const auto is_back = [&] {
-            // A login that falls into a restart may never be answered: the first ones are given up soon.
+            // A login during a server restart may never be answered, so the first attempts use a short timeout.
             const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
             now = ask(std::clamp(waited / 4, kFirstAnswerTime, kStatementTime));
             return (now && (now->start_time != start_time_ || waited >= kBeginTime)) ||
@@ -181,8 +181,8 @@ class Restart {
     Workbench &bench_;
     int node_;
     bool is_primary_;
-    std::string warnings_;   // each after "; "
-    std::string start_time_; // of the server that is to end; empty: it did not answer
+    std::string warnings_;   // each warning is preceded by "; "
+    std::string start_time_; // the postmaster's start time before the restart; empty if the server did not answer
 };
 
 } // namespace

@@ -1,4 +1,4 @@
-// restart.h: restarts one server by restart_command, while nothing new begins there.
+// restart.h: restarts one server with restart_command, while new transactions are kept away from that server.
 #pragma once
 
 #include "cluster/workbench.h"

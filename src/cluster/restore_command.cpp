@@ -13,20 +13,20 @@ using namespace std::chrono_literals;
 constexpr auto kRestoreLook = 100ms;
 constexpr auto kRestoreHangTime = 5s;
 constexpr auto kRestoreRestartLook = 10ms;
-constexpr auto kRestoreAnswerTime = 1000ms; // a login that falls into a restart may never be answered
+constexpr auto kRestoreAnswerTime = 1000ms; // short, because a login during a restart may never be answered
 
-// The former entry of postgresql.auto.conf, if there was one, follows. So any later operation can put it back.
+// The replacement for restore_command. Any former entry is appended, so that any later operation can restore it.
 constexpr std::string_view kSetAside = "exit 1 # set aside by pgbalancer";
 constexpr std::string_view kFormerEntry = ", was: ";
 
-// The wait event exists from PostgreSQL 15 on. Before, the process shows none while the command runs.
+// The RestoreCommand wait event exists from PostgreSQL 15 on. Older versions show no wait event while the command runs.
 constexpr const char *kStartupQuestion =
     "SELECT pid, current_setting('restore_command') <> '' AND coalesce(wait_event = 'RestoreCommand', "
     "current_setting('server_version_num')::int < 150000), pg_last_wal_replay_lsn(), "
     "current_setting('server_version_num'), current_setting('restart_after_crash') "
     "FROM pg_stat_activity WHERE backend_type = 'startup'";
 
-// Nothing: the server's system does not tell.
+// Returns the IDs of the child processes of `pid`, or nullopt if the server's /proc does not provide them.
 std::optional<std::string> children_of(Workbench &bench, int node, const std::string &pid) {
     const auto row =
         bench.ask_row(node,
@@ -79,7 +79,8 @@ Status RestoreWatch::set_aside() {
     }
     log_at(LogLevel::warning, "%s: restore_command is disabled in postgresql.auto.conf for this operation",
            bench_->name(node_).c_str());
-    // After a crash the postmaster goes on with what it has read. It passes a reload on after it has read the files.
+    // Wait for the reload, because a crash restart keeps the postmaster's loaded settings. The postmaster reads the
+    // files before it signals its children, so a new value in this session proves that the postmaster has it.
     const auto reloaded = [this] {
         const auto row = bench_->ask_row(node_, "SELECT current_setting('restore_command')", 1);
         return !row || row->front().starts_with(kSetAside);
@@ -91,7 +92,7 @@ Status RestoreWatch::set_aside() {
 }
 
 Status RestoreWatch::begin_restart() {
-    // Late in a promotion the file is gone, and the server would start as a primary on its old timeline.
+    // Late in a promotion standby.signal is gone, and the server would restart as a primary on its old timeline.
     const auto is_standby = bench_->ask_row(node_, "SELECT (pg_stat_file('standby.signal', true)).size IS NOT NULL", 1);
     if (!is_standby) {
         return is_standby.error();
@@ -99,7 +100,7 @@ Status RestoreWatch::begin_restart() {
     if (is_standby->front() != "t") {
         return Error{.message = "cannot restart the server: its promotion is almost complete", .sqlstate = {}};
     }
-    // pg_promote() leaves its request in this file until the startup process looks for it.
+    // pg_promote() leaves its request in the file `promote` until the startup process looks for it.
     (void)bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f promote'");
     if (!bench_->config.restart_command.empty()) {
         const auto ended = bench_->run({.parameter = "restart_command",
@@ -114,7 +115,8 @@ Status RestoreWatch::begin_restart() {
     log_at(LogLevel::warning, "restarting %s by terminating one of its processes; its log will report a crash",
            bench_->name(node_).c_str());
     const Status ended = bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'kill -QUIT $PPID'");
-    return ended || ended.error().sqlstate.empty() ? Status(Ok{}) : ended; // the connection is lost without an error
+    // A lost connection, which has no SQLSTATE, is the expected result.
+    return ended || ended.error().sqlstate.empty() ? Status(Ok{}) : ended;
 }
 
 Status RestoreWatch::restart() {

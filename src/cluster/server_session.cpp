@@ -16,7 +16,7 @@ namespace {
 
 using Answer = std::unique_ptr<PGresult, decltype([](PGresult *r) { PQclear(r); })>;
 
-// libpq adds advice and the place in its source in further lines.
+// Returns only the first line of a libpq message. Further lines hold hints and the source location.
 std::string first_line(const char *message) {
     const std::string_view text = message == nullptr ? "" : message;
     return std::string(text.substr(0, text.find('\n')));
@@ -62,8 +62,8 @@ void ServerSession::ask_all(std::span<Question> questions, std::chrono::millisec
         if (watched.empty() || left <= 0ms) {
             break;
         }
-        // libpq may have closed a socket and not said so yet, or a password cannot be had: there is nothing to wait
-        // for.
+        // Do not block if a descriptor is -1. libpq has then closed its socket without reporting it yet, or the
+        // password request has failed.
         const bool closed = std::ranges::any_of(watched, [](const pollfd &one) { return one.fd < 0; });
         heartbeat();
         poll(watched.data(), watched.size(), closed ? 0 : static_cast<int>(std::min(left, kHeartbeatPeriod).count()));
@@ -98,7 +98,7 @@ void ServerSession::begin(Question &question) {
         log_in(login_.password.c_str());
         return;
     }
-    // Had the server refused it, the health process would have had the command run again by now (LoginChecker).
+    // No refused password is reported here: LoginChecker would already have had password_command run again.
     password_.ask(login_.password_socket, {.user = login_name(login_.user),
                                            .host = host_,
                                            .port = number_or_zero<uint16_t>(port_),
@@ -124,7 +124,7 @@ void ServerSession::log_in(const char *password) {
     const std::string user = login_name(login_.user);
     const std::string key = tls_.key_name();
     const std::string options = options_.text();
-    // Empty values count as not given.
+    // libpq treats an empty value as not given.
     const char *keywords[] = {"host",   "hostaddr",         "port",       "user",    "password",
                               "dbname", "application_name", "gssencmode", "sslmode", "sslrootcert",
                               "sslcrl", "sslcert",          "sslkey",     "options", nullptr};
@@ -174,13 +174,13 @@ void ServerSession::poll_login() {
     }
 }
 
-// With the options that fit this server.
+// Reconnects with the session options that suit this server.
 void ServerSession::log_in_again() {
     close();
     begin(*question_);
 }
 
-// Statements are short: a socket's buffer holds them.
+// Sending does not block, because the statements are short enough for the socket's buffer.
 void ServerSession::send() {
     stage_ = Stage::asking;
     wanted_ = POLLIN;
@@ -195,7 +195,7 @@ void ServerSession::read_answer() {
         fail();
         return;
     }
-    // The end of an answer may come later than the answer.
+    // The end of the response may arrive later than its result, so the result is stored until then.
     Result<Rows> &result = question_->answer;
     while (PQisBusy(connection) == 0) {
         const Answer answer(PQgetResult(connection));
@@ -213,7 +213,7 @@ void ServerSession::read_answer() {
             break;
         }
         }
-        // Nothing comes after a FATAL, and libpq may have closed its socket by now: nobody would wake us.
+        // Finish now after a FATAL: no more data follows, and libpq may already have closed the socket that is polled.
         const char *severity = PQresultErrorField(answer.get(), PG_DIAG_SEVERITY_NONLOCALIZED);
         if (PQstatus(connection) == CONNECTION_BAD || (severity != nullptr && std::string_view(severity) == "FATAL")) {
             close();

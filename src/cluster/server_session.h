@@ -1,5 +1,5 @@
-// server_session.h: asks a server as cluster_admin_user, one statement at a time, and blocks until the answer or a
-// deadline; several servers can be asked at once. Process of an operation only.
+// server_session.h: a blocking connection to a server as cluster_admin_user. It runs one statement at a time, with a
+// deadline. Several servers can be queried in parallel. Only an operation's process uses it.
 #pragma once
 
 #include "common/result.h"
@@ -18,15 +18,15 @@
 
 namespace pgbalancer {
 
-using Rows = std::vector<std::vector<std::string>>; // NULL is empty
+using Rows = std::vector<std::vector<std::string>>; // SQL NULL becomes an empty string
 
 class ServerSession {
   public:
-    // `address`: what the server's host name stands for, so that it need not be looked up again; empty = not known.
-    // `server_version`: as seen last, which saves a login; 0 = not known.
+    // `address` is the resolved address of the server's host name, which saves a lookup; empty if unknown.
+    // `server_version` is the version seen last, which saves a second login; 0 if unknown.
     ServerSession(const BackendConfig &server, std::string address, ServerLogin login, int server_version = 0);
 
-    // Connects first where there is no connection. After a failure there is none.
+    // Runs the statement, and connects first if necessary. A timeout or a connection failure closes the connection.
     Result<Rows> ask(const std::string &statement, std::chrono::milliseconds timeout);
 
     struct Question {
@@ -34,7 +34,7 @@ class ServerSession {
         std::string statement;
         Result<Rows> answer = Error{};
     };
-    // All at once; what has not been answered in time has failed.
+    // Runs all statements in parallel. A statement that is not answered within `timeout` gets an error as its answer.
     static void ask_all(std::span<Question> questions, std::chrono::milliseconds timeout);
 
     void close() { connection_.reset(); }
@@ -49,7 +49,7 @@ class ServerSession {
     void read_password();
     void log_in(const char *password);
     void advance();
-    // To be waited for; -1: there is nothing to wait for.
+    // Returns the file descriptor to wait for, or -1 if there is none.
     int awaited() const { return stage_ == Stage::awaiting_password ? password_.fd() : PQsocket(connection_.get()); }
     void poll_login();
     void log_in_again();
@@ -67,7 +67,7 @@ class ServerSession {
     SessionOptions options_;
     std::unique_ptr<PGconn, Finish> connection_;
     Stage stage_ = Stage::idle;
-    short wanted_ = 0; // poll()'s events
+    short wanted_ = 0; // the events to wait for with poll()
     Question *question_ = nullptr;
 };
 

@@ -13,12 +13,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kSurveyTime = 2000ms; // a server that takes longer is not the one to promote
+constexpr auto kSurveyTime = 2000ms; // a standby that answers more slowly is not promoted
 constexpr auto kPause = 10ms;
-constexpr auto kPauseForReplay = 60ms; // 3 s in all
+constexpr auto kPauseForReplay = 60ms; // 3 s in total over kMostRounds
 constexpr int kMostRounds = 50;
 
-// Takes one answer; false: nothing that is still to come would change it.
+// Stores a standby's answer in `facts`. Returns true if its position may still advance, so it must be asked again.
 bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
     const auto standing = answer && answer->size() == 1 ? read_standing(answer->front()) : std::nullopt;
     const uint64_t before = facts.standing.received_lsn;
@@ -31,7 +31,7 @@ bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
     return standing->may_have_more || (standing->receives && standing->received_lsn != before);
 }
 
-// One that does not answer is not waited for a second time.
+// Queries the standbys until their positions are stable. A standby that fails to answer is not queried again.
 void ask(Workbench &bench, std::vector<NodeFacts *> asked) {
     bool settled = false;
     for (int round = 0; round < kMostRounds && !settled && !asked.empty(); round++) {

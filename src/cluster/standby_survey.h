@@ -1,4 +1,4 @@
-// standby_survey.h: how far every standby has got, asked when it matters.
+// standby_survey.h: queries the standbys' current WAL positions during an operation, and chooses the successor.
 #pragma once
 
 #include "cluster/succession_policy.h"
@@ -6,10 +6,10 @@
 
 namespace pgbalancer {
 
-// Asks the standbys that are in use and up, and any other that commits waited for, until what they still have to
-// receive has arrived: a server that has just died leaves data on their way. One that was restarted is given 3 s to
-// replay what it has: before, it cannot say how far that goes. Then decides who takes the primary's place. `orderly`: a
-// switchover.
+// Queries the standbys that may be promoted, and all synchronous standbys. Repeats until their positions stop changing,
+// because WAL from a primary that has just died may still be in transit. A restarted standby gets 3 s to replay its
+// WAL, since it cannot report the end position before that. Then chooses the standby to promote. `orderly` is true for
+// a switchover.
 Succession survey_standbys(Workbench &bench, bool orderly = false);
 
 } // namespace pgbalancer

@@ -10,9 +10,9 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint64_t kWalPageBytes = 8192;
-// Replayed in a moment: other things than the time until the next write may decide.
+// A replay backlog that is larger by at most this much costs only a moment, so other criteria decide first.
 constexpr uint64_t kShortReplayBytes = 16 << 20;
-// Between servers that are equal in everything else: what differs by less differs by chance.
+// Between otherwise equal standbys, a smaller difference in replay backlog is random and is ignored.
 constexpr uint64_t kReplayNoiseBytes = 1 << 20;
 
 std::string bytes_text(uint64_t bytes) { return std::to_string(bytes) + " bytes"; }
@@ -28,8 +28,8 @@ struct Contender {
     uint64_t replay_bytes;
 };
 
-// Who may have received what others lack. One that has not answered, or not replayed all that it has, may have
-// anything.
+// A Holder is a synchronous node, which may have commits that other nodes lack. If it has not answered, or has not
+// replayed all its WAL, it keeps the maximum position.
 struct Holder {
     const NodeFacts *facts;
     uint32_t timeline = UINT32_MAX;
@@ -40,7 +40,7 @@ bool is_ahead(const Holder &one, const Contender &other) {
     return std::tuple(one.timeline, one.received_lsn) > std::tuple(other.timeline, other.received_lsn);
 }
 
-// Why one that was quarantined stays out of it; empty = it has the cluster's history after all.
+// Returns why a quarantined node may not be promoted, or an empty text if it has the cluster's history after all.
 std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
     if (node.status != NodeStatus::quarantined) {
         return {};
@@ -59,14 +59,14 @@ std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
         return "the standby is on timeline " + std::to_string(standing.timeline) + ", but the cluster is on timeline " +
                std::to_string(rules.timeline);
     }
-    // It may have been cut off long before the primary was lost. One that was not has all that was there a moment
-    // earlier.
+    // The standby may have been disconnected long before the primary was lost. A standby that stayed connected has all
+    // WAL up to the primary's last sampled position.
     const uint64_t missing = missing_bytes(standing.received_lsn, rules.primary_lsn);
     return missing <= kWalPageBytes ? std::string()
                                     : "the standby lacks " + bytes_text(missing) + " of the primary's WAL";
 }
 
-// A standby that health has not judged yet is judged by its timeline and the point where the cluster left that.
+// Returns true if the node has diverged. An unconfirmed standby is judged by where the cluster left its timeline.
 bool has_left_history(const NodeFacts &node, const SuccessionRules &rules) {
     const ServerStanding &standing = node.standing;
     if (node.diverged || !node.unconfirmed || !node.answered || !standing.in_recovery) {
@@ -130,7 +130,7 @@ class Judge {
 
     void note_holder(const NodeFacts &node) {
         Holder holder{.facts = &node};
-        // A primary is among them until its standbys have what it had received. In a forecast it still answers.
+        // The old primary is a holder until its standbys have its WAL. Ignore its answer, which a forecast still has.
         if (node.answered && !node.standing.may_have_more && node.node != rules_.old_primary) {
             holder.timeline = node.standing.timeline;
             holder.received_lsn = received_by(node);
@@ -170,7 +170,7 @@ class Judge {
         if (assessment.uncertain) {
             complain(node, "the standby may have more WAL than it has replayed so far");
         }
-        // How much is left is not known then, but not little, or it would be done.
+        // An uncertain standby's backlog is unknown. It counts as the largest, since a small one would be replayed.
         contenders_.push_back({.facts = &node,
                                .timeline = node.standing.timeline,
                                .received_lsn = received,
@@ -181,8 +181,8 @@ class Judge {
         complaints_ += (complaints_.empty() ? "" : "; ") + node.name + ": " + why;
     }
 
-    // With synchronous replication a commit is acknowledged when `num_sync` of the holders have received it, whichever
-    // they are. Whatever the contender has itself will be there: a promotion begins with replaying that.
+    // A synchronous commit is acknowledged when any `num_sync` holders have received it. So the contender has every
+    // commit if fewer holders are ahead of it. Received WAL is enough, because a promotion replays it first.
     bool has_every_commit(const Contender &contender) const {
         const auto ahead = std::ranges::count_if(holders_, [&](const Holder &holder) {
             return holder.facts != contender.facts && is_ahead(holder, contender);
@@ -194,7 +194,7 @@ class Judge {
                missing_bytes(contender.received_lsn, rules_.primary_lsn) <= rules_.require_lag_below;
     }
 
-    // Leaves those that `stays` is true of, and notes of the others why they are passed over.
+    // Keeps the contenders for which `stays` is true. For each other contender, records `why` as the reason.
     template <class Stays, class Why> void narrow(Stays stays, Why why) {
         std::erase_if(contenders_, [&](const Contender &contender) {
             const bool out = !stays(contender);
@@ -228,7 +228,7 @@ class Judge {
         assessment_of(chosen).reason = result_.successor < 0 ? result_.obstacle : merit;
     }
 
-    // Of those that have received the same; one is left. Returns what was in its favour.
+    // Reduces contenders with equal received WAL to a single one. Returns the reason why that standby was chosen.
     std::string choose_of_equals() {
         std::string merit = "tied with another standby, and listed first";
         const auto decide_by = [&](const char *by, auto stays, auto why) {
@@ -268,9 +268,10 @@ class Judge {
         return std::ranges::max_element(contenders_, {}, &Contender::received_lsn)->received_lsn;
     }
 
-    // One that has received more than the new primary may be unable to follow it. That is the lesser evil where
-    // everybody would wait for its replay, and nobody was told of what the others lack. One that is not meant to be
-    // synchronous is never preferred for that. It counts among the holders all the same: a commit may be there alone.
+    // Prefers a standby with less WAL if it has every acknowledged commit and much less to replay. The standby with
+    // more WAL may then be unable to follow, but that is better than making all clients wait for its replay. A nosync
+    // standby is never preferred in this way. It still counts as a holder, because it may be the only one with a
+    // commit.
     void spare_long_replay() {
         if (rules_.num_sync == 0 || rules_.doubt != SynchronousDoubt::none || holders_.empty() || rules_.orderly) {
             return;
@@ -320,7 +321,7 @@ class Judge {
     uint64_t level_lsn_ = 0;
     std::vector<Contender> contenders_;
     std::vector<Holder> holders_;
-    std::string complaints_; // of those that are not among them, and why
+    std::string complaints_; // the rejected or uncertain nodes with their reasons, for the obstacle message
     Succession result_;
 };
 

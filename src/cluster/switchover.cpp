@@ -18,14 +18,14 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kSwitchoverLook = 1ms; // everybody waits
+constexpr auto kSwitchoverLook = 1ms; // short polling interval, because clients are waiting
 constexpr auto kCatchUpTime = 10000ms;
 constexpr auto kSlotCopyTime = 15000ms;    // a slot sync worker that has failed is started again after 10 s
-constexpr auto kLastSlotCopyTime = 1000ms; // everybody waits
+constexpr auto kLastSlotCopyTime = 1000ms; // short, because clients are waiting
 
 Error error(std::string message) { return {.message = std::move(message), .sqlstate = {}}; }
 
-// One switchover, step by step. Each returns an error where it does not go on.
+// The steps of one switchover. A step returns an error if the switchover must not continue.
 class Switchover {
   public:
     Switchover(Workbench &bench, const Succession &succession)
@@ -51,7 +51,7 @@ class Switchover {
     }
 
   private:
-    // While everybody works: what would otherwise be done while they wait.
+    // Does as much as possible before clients are held, to shorten their wait.
     Status prepare() {
         if (Status told = demotion_.prepare(); !told) {
             return told;
@@ -83,7 +83,7 @@ class Switchover {
         if (Status ready = demotion_.get_ready(); !ready) {
             return ready;
         }
-        // What was changed since the first would be left to the one at the server's end.
+        // A second checkpoint writes what changed since the first, so that the shutdown checkpoint has less to do.
         return checkpoint();
     }
 
@@ -99,7 +99,7 @@ class Switchover {
         return Ok{};
     }
 
-    // What consumers have confirmed while transactions ended.
+    // Copies to the successor the slot positions that logical consumers confirmed while transactions were ending.
     void copy_last_confirmations() {
         if (const Status copied = await_failover_slots(bench_, primary_, successor_, kLastSlotCopyTime); !copied) {
             log_at(LogLevel::warning, "%s; the slot's consumer may receive some changes twice",
@@ -143,14 +143,14 @@ class Switchover {
         return take_over();
     }
 
-    // The successor has all that the old primary has written.
+    // Promotes the successor and redirects the other standbys. The successor must have all WAL of the old primary.
     Status take_over() {
         if (!bench_.reporter.supervisor_lives()) {
             return error("the supervisor has exited");
         }
         bench_.reporter.progress(60, "promoting " + bench_.name(successor_));
         Status promoted = promote(bench_, successor_);
-        // One that has been told to, and is still there, will leave recovery: there is no way back then.
+        // Retry while the successor answers: once asked to promote it will leave recovery, so there is no way back.
         while (!promoted && promoted.error().sqlstate != kPromotionWithdrawn && bench_.leads() &&
                bench_.ask_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()", 1) &&
                bench_.config.failover_command.empty()) {
@@ -190,7 +190,7 @@ class Switchover {
         return bench_.reporter.fail(why);
     }
 
-    // Whoever leads now sees what there is, and makes the best of it.
+    // The error for a lost leadership. The new leader examines the servers and decides how to continue.
     static Status others_decide() { return error("this pgbalancer is no longer the leader"); }
 
     int go_back(const std::string &why) {
@@ -200,7 +200,7 @@ class Switchover {
         bench_.reporter.progress(50, "undoing the switchover: returning to " + bench_.name(primary_));
         const Status resumed = demotion_.resume();
         bench_.reporter.release();
-        // Its standbys may sleep until they try again, and commits wait for them where replication is synchronous.
+        // Wake the standbys with a reload. They may sleep before reconnecting, and synchronous commits wait for them.
         for (const int node : followers(bench_, primary_)) {
             (void)bench_.execute(node, "SELECT pg_catalog.pg_reload_conf()");
         }

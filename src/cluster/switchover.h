@@ -1,6 +1,6 @@
-// switchover.h: a standby takes the place of a primary that is well, which becomes a standby.
+// switchover.h: promotes a standby in place of a healthy primary, which then becomes a standby.
 //
-// Whatever fails before the standby is promoted leads back to the old primary.
+// After any failure before the promotion, the old primary is put back into use.
 #pragma once
 
 #include "cluster/workbench.h"

@@ -8,14 +8,14 @@ namespace pgbalancer {
 
 namespace {
 
-// PostgreSQL's access/xlog_internal.h, access/xlogrecord.h and catalog/pg_control.h, the same from 9.5 on.
+// From PostgreSQL's access/xlog_internal.h, access/xlogrecord.h and catalog/pg_control.h; unchanged since 9.5.
 constexpr uint64_t kPageHeader = 24;
-constexpr uint64_t kFirstPageHeader = 40; // of a segment
+constexpr uint64_t kFirstPageHeader = 40; // header size of a segment's first page
 constexpr size_t kAlignment = 8;
-constexpr size_t kTypeAt = 16; // the manager's own flags are in the upper half
+constexpr size_t kTypeAt = 16; // offset of xl_info; its upper four bits belong to the resource manager
 constexpr size_t kManagerAt = 17;
 constexpr size_t kDataKindAt = 24;
-constexpr size_t kRedoAt = 26; // a checkpoint's first field: where a recovery from it begins
+constexpr size_t kRedoAt = 26; // offset of a checkpoint's first field, the redo position
 constexpr size_t kLeastBytes = kRedoAt + sizeof(uint64_t);
 constexpr unsigned char kTypeMask = 0xF0;
 constexpr unsigned char kShutdownCheckpoint = 0;
@@ -28,7 +28,7 @@ template <class T> T value_at(const unsigned char *place) {
     return value;
 }
 
-// Only the checkpoint of a shutdown begins where the recovery from it does: nothing else was being written.
+// Only a shutdown checkpoint begins at its own redo position, because no other WAL is written during it.
 bool is_shutdown(std::span<const unsigned char> record, uint64_t begin) {
     const auto length = value_at<uint32_t>(record.data());
     return length <= record.size() && record.size() - length < kAlignment &&
@@ -48,7 +48,7 @@ std::string wal_file_before(uint64_t end, const WalLayout &layout) {
 }
 
 bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, const WalLayout &layout) {
-    // Without the pages' headers, which may lie within a record.
+    // Remove the page headers, which may interrupt a record.
     std::vector<unsigned char> text;
     std::vector<uint64_t> positions;
     for (uint64_t at = end - bytes.size(); const unsigned char byte : bytes) {
@@ -59,7 +59,7 @@ bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, cons
         }
         at++;
     }
-    // How long it is depends on PostgreSQL's version.
+    // Try every aligned start, because the record's length depends on the PostgreSQL version.
     for (size_t begin = text.size() % kAlignment; begin + kLeastBytes <= text.size(); begin += kAlignment) {
         if (is_shutdown(std::span(text).subspan(begin), positions[begin])) {
             return true;

@@ -12,11 +12,11 @@ constexpr auto kSenderLook = 5ms;
 constexpr auto kConfirmTime = 1000ms;
 constexpr auto kDecodingTime = 10000ms;
 
-// Only a logical sender is connected to a database.
+// The join provides a.datid, which identifies logical senders: only they are connected to a database.
 constexpr const char *kSenders = " FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) WHERE ";
 
-// Runs in the data directory. Its argument is our server process, which a fast shutdown ends first. The signal is
-// repeated, because a sender whose socket is full blocks while it reports the first one.
+// The script runs in the data directory. It waits for the end of this operation's server process ($1), which a fast
+// shutdown ends first. It repeats the signal, because a sender with a full socket blocks while reporting the first one.
 std::string sender_script(const std::string &spared) {
     return R"sh((setsid sh -c '
 read -r postmaster <postmaster.pid
@@ -34,7 +34,7 @@ done' sh $PPID ')sh" +
            spared + "' </dev/null >/dev/null 2>&1 &)";
 }
 
-// Returns the names of the receivers that still meet the condition after that time.
+// Waits up to `time` until no receiver meets the SQL condition `behind`. Returns the names of those that still do.
 std::string await_senders(Workbench &bench, int primary, const std::string &behind, std::chrono::milliseconds time) {
     std::string names;
     const auto none = [&] {

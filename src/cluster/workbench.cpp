@@ -12,7 +12,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr size_t kKeptLines = 100;
-constexpr size_t kShortLine = 120; // the outcome of an operation may have no room for all of a longer one
+constexpr size_t kShortLine = 120; // a longer last line is also logged, because the operation's outcome may truncate it
 constexpr int64_t kLostUs = 1000000;
 
 class CommandLog final : public CommandRunner::Listener {
@@ -44,7 +44,7 @@ class CommandLog final : public CommandRunner::Listener {
     std::vector<std::string> lines() { return std::move(lines_); }
 
   private:
-    // A command asks for a level by the first word of a line. Other lines are progress, which the log usually omits.
+    // A command selects the log level with a line's first word. Other lines are progress, which the log usually omits.
     bool logs_at(LogLevel level, std::string_view prefix, std::string_view line) const {
         if (!line.starts_with(prefix)) {
             return false;
@@ -122,7 +122,7 @@ BackendConfig Workbench::as_source(int node) const {
 NodeSnapshot Workbench::snapshot(int node) const {
     NodeSnapshot snapshot;
     while (!shared.read_node(node, snapshot)) {
-        std::this_thread::yield(); // the supervisor is writing it
+        std::this_thread::yield(); // the supervisor is updating the node's entry
     }
     return snapshot;
 }
@@ -166,14 +166,14 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
     const ShellCommand filled = fill_in(command.text, command.nodes, command.action);
     const std::string name(command.parameter);
     Answers answers = answers_of(*this, command.nodes.node);
-    // Checked here as well, because a forced switchover and a failover go on in spite of a node's problems.
+    // The directory is checked here too, because a forced switchover and a failover continue despite a node's problems.
     if (!command.action.empty() && command.nodes.node != nullptr &&
         would_touch_other_directory(command.text, *command.nodes.node, answers)) {
         return Error{.message = name + " was not run: \"" + command.nodes.node->data_directory +
                                 "\" is another server's data directory",
                      .sqlstate = {}};
     }
-    // Not its text, which may hold a password.
+    // The command's text is not logged, because it may hold a password.
     log_at(LogLevel::notice, "%s: started%s", name.c_str(), values_for_log(filled).c_str());
     CommandLog log(command, reporter);
     Environment environment = environment_;
@@ -189,7 +189,7 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
                                                                .listen_port = number_or_zero<int>(answers["port"]),
                                                                .diverged = diverged,
                                                                .force = stops_anyway});
-    environment.insert(environment.end(), variables.begin(), variables.end()); // the last one counts
+    environment.insert(environment.end(), variables.begin(), variables.end()); // the last value of a variable wins
     environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
     const Status ended =
         commands_.run({.text = filled.text, .environment = std::move(environment), .timeout = command.timeout}, log);

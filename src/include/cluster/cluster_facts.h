@@ -1,5 +1,5 @@
-// cluster_facts.h: what shared memory and the configuration say of the nodes, for who decides about a succession. What
-// the servers say themselves comes from elsewhere.
+// cluster_facts.h: collects the input of succession_policy.h from shared memory and the configuration. The caller adds
+// the servers' own answers.
 #pragma once
 
 #include "cluster/conditions.h"
@@ -9,16 +9,16 @@
 
 namespace pgbalancer {
 
-// "node 1 (db1.example.com:5432)"
+// Returns the node's name for messages, such as "node 1 (db1.example.com:5432)".
 std::string name_for_people(const BackendConfig &backend);
 
-// Nobody has answered yet.
+// Returns the node's state and configuration. The fields for the server's own answer stay unset.
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node);
 
-// Notes the node's problems in `facts`. `orderly`: for a switchover.
+// Copies into `facts` the node's problems that hinder its promotion. `orderly` is true for a switchover.
 void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool orderly);
 
-// But for the cluster's history and what an operator wants.
+// Returns the rules for choosing a new primary. The caller adds system_identifier, timeline and the operator's options.
 SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary);
 
 } // namespace pgbalancer

@@ -14,10 +14,10 @@ namespace pgbalancer {
 struct CommandSubject {
     const BackendConfig *node = nullptr;    // the server that the command works on; may be null
     const BackendConfig *primary = nullptr; // the server that `node` is to receive from; may be null
-    uint64_t system_identifier = 0;         // the cluster's; 0 = not known
+    uint64_t system_identifier = 0;         // the cluster's system identifier; 0 if unknown
     // The primary_conninfo of another server, for a node without a replication login. See may_lend_login().
     std::string standby_conninfo = {};
-    int listen_port = 0;   // what the node's server has said; its ports may be forwarded. 0 = not known
+    int listen_port = 0;   // the port setting of the node's server, which port forwarding may hide; 0 if unknown
     bool diverged = false; // the node is known to have WAL that the primary lacks
     bool force = false;    // stop the server even if it could not start again
 };
@@ -25,11 +25,11 @@ struct CommandSubject {
 // Every variable is set, if only to an empty text, so that none is inherited from pgbalancer's own environment.
 Environment command_environment(const Config &config, const CommandSubject &subject);
 
-// Whether the command line runs pgbalancer-server, which needs no placeholder to be told of the node.
+// Returns true if the command runs pgbalancer-server, which learns the node from variables instead of placeholders.
 bool names_server_command(const std::string &command);
 
-// Whether another server may log in as `conninfo` says. False if it is empty or malformed, or holds the password of
-// cluster_admin_user.
+// Returns true if `conninfo` may be copied to another server. Returns false if it is empty or malformed, or holds the
+// password of cluster_admin_user.
 bool may_lend_login(const Config &config, const std::string &conninfo);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// command_runner.h: runs an operator's command. Only src/main starts processes, so it hands this to who needs one.
+// command_runner.h: interface for running an operator's command. src/main implements it, as only it starts processes.
 #pragma once
 
 #include "common/result.h"
@@ -15,21 +15,21 @@ class CommandRunner {
   public:
     struct Command {
         std::string text;                                             // for /bin/sh
-        std::vector<std::pair<std::string, std::string>> environment; // in addition to ours
-        std::chrono::milliseconds timeout{0};                         // 0 = none
+        std::vector<std::pair<std::string, std::string>> environment; // added to pgbalancer's own environment
+        std::chrono::milliseconds timeout{0};                         // 0 means no limit
     };
     class Listener {
       public:
-        // A line that the command wrote, to standard output or standard error, without its end.
+        // Receives each line that the command writes to standard output or standard error, without the newline.
         virtual void on_line(std::string_view line) = 0;
-        // Asked now and then; false ends the command with all it has started.
+        // Called periodically. Returning false terminates the command and all processes that it has started.
         virtual bool go_on() = 0;
 
       protected:
         ~Listener() = default;
     };
 
-    // Waits for its end. An error unless its exit code is 0.
+    // Runs the command and waits until it ends. Returns an error unless its exit code is 0.
     virtual Status run(const Command &command, Listener &listener) = 0;
 
   protected:

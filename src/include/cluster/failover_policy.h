@@ -1,8 +1,8 @@
-// failover_policy.h: when the cluster has lost its primary for good. Pure; who takes its place is said in
-// succession_policy.h.
+// failover_policy.h: decides when the primary is lost and a failover is due. Pure. succession_policy.h chooses the
+// standby to promote.
 //
-// "Refused once" is not "dead": a restart refuses connections for a moment and then says that it starts up, and so does
-// the crash of a single server process.
+// One refused connection does not mean that the server is dead. After a restart, or the crash of a single server
+// process, the server refuses connections for a moment and then reports that it is starting up.
 #pragma once
 
 #include "config/config.h"
@@ -21,31 +21,32 @@ struct FailoverSettings {
 
 enum class PrimaryCondition : uint8_t {
     present,
-    down,       // nobody answers there
-    waited_for, // it answers, but is no primary: it starts up, or it is a standby now
-    not_ours,   // whatever has happened to it, nobody is to be promoted: it was taken out by an operator, may not be
-                // failed over, or answers without saying what it is
+    down,       // the server does not answer
+    waited_for, // the server answers, but is starting up or is now a standby
+    // No standby may be promoted: an operator has taken the primary out of use, or its flags forbid a failover, or the
+    // server answers without showing its role.
+    not_ours,
 };
 
 struct PrimaryView {
     PrimaryCondition condition = PrimaryCondition::not_ours;
-    bool known = false;   // there has been a primary; otherwise all that is known is that none is to be found
-    bool standby = false; // there is one that may be promoted
-    int answering = 0;    // nodes that answer, whatever they are
+    bool known = false;   // a primary has been seen since the start
+    bool standby = false; // at least one standby may be promoted
+    int answering = 0;    // number of nodes that answer, in any role
 };
 
 struct NodePermission {
     bool allow_to_failover = true;
     bool always_primary = false;
-    bool nofailover = false; // it takes nobody's place; its own loss is one like any other
+    bool nofailover = false; // the node is never promoted, but a failover still replaces it if it is the lost primary
 
     static NodePermission of(const BackendConfig &backend);
 };
 
 struct PrimaryPast {
     int primary = -1; // index of the node that takes writes, -1 = none
-    int former = -1;  // of the one that did before, -1 = none since the start
-    // A switchover has ended half-way: if the former primary is a standby now, nobody else will promote one.
+    int former = -1;  // index of the previous primary; -1 if there was none since the start
+    // A switchover was interrupted. If the former primary is now a standby, only a failover will promote a node.
     bool left_half_way = false;
 };
 
@@ -53,21 +54,22 @@ struct PrimaryPast {
 PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const NodePermission> permissions,
                          const PrimaryPast &past);
 
-// Remembers for how long it has been so. To be asked after every change, and at the time it names.
+// Tracks how long the primary has been missing. Call look() after every change, and at the time that it returns.
 class PrimaryWatch {
   public:
-    // When a failover is due (now, if that is not later than `now`); nothing: as things are, never.
+    // Returns when a failover is due; a time up to `now` means at once. Returns nullopt if this state needs no
+    // failover.
     std::optional<std::chrono::nanoseconds> look(const PrimaryView &view, std::chrono::nanoseconds now,
                                                  const FailoverSettings &settings);
-    // A failover has come to nothing. The next ones are due later and later, until another node answers: it may be the
-    // one that was missing.
+    // Records a failed failover. Each retry is delayed longer. The delay is reset when one more node answers, because
+    // the failover may have lacked that node.
     void failed(std::chrono::nanoseconds now);
 
   private:
-    std::optional<std::chrono::nanoseconds> lost_since_; // no primary, without a break
-    std::optional<std::chrono::nanoseconds> down_since_; // nor an answer from where it was
+    std::optional<std::chrono::nanoseconds> lost_since_; // since when there has been no primary, without a break
+    std::optional<std::chrono::nanoseconds> down_since_; // since when the primary's server has not answered
     int answering_ = 0;
-    std::chrono::milliseconds retry_delay_{0}; // 0: none has failed since a node came or the primary was there
+    std::chrono::milliseconds retry_delay_{0}; // 0 if no failover failed since the primary or another node returned
     std::chrono::nanoseconds retry_at_{0};
 };
 

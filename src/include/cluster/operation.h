@@ -1,9 +1,9 @@
 // operation.h: the process of an operation: failover, switchover, recovery or restart, from its first step to its last.
 //
-// Forked by the supervisor for one operation. It alone changes servers, over SQL or by the operator's commands, and may
-// block while it does; each step is reported over the control channel, and the supervisor does what follows from it for
-// nodes and sessions. When the supervisor dies, the operation goes on to the nearest defined state: back to the old
-// primary as long as no standby has been promoted, else to the end.
+// The supervisor forks one process for each operation. Only this process changes servers, with SQL or the operator's
+// commands, and it may block. It reports each step over the control channel, and the supervisor updates nodes and
+// sessions accordingly. If the supervisor dies, the operation continues to the nearest defined state: back to the old
+// primary if no standby has been promoted yet, else to the end.
 #pragma once
 
 #include "cluster/command_runner.h"
@@ -17,29 +17,30 @@
 
 namespace pgbalancer {
 
-// What a restart is asked for with.
+// The options of a restart request.
 struct RestartTerms {
     RestartConditions conditions = {};
-    std::chrono::milliseconds patience{0}; // within which the server must take connections again
+    std::chrono::milliseconds patience{0}; // time within which the server must accept connections again
 };
 
 struct OperationContext {
     Config config;
     SharedState *shared; // the segment, mapped before the fork; outlives the process
     UniqueFd control;    // socketpair to the supervisor
-    Operation operation; // `node` may be -1: to be chosen; `old_primary` is who took writes last, -1 = not known
-    bool force = false;  // writes may be lost; in a recovery: those that only this server has; in a restart:
-                         // transactions are ended that do not end by themselves
+    Operation operation; // `node` is -1 if it is yet to be chosen; `old_primary` is the last primary, or -1 if unknown
+    // Accept the loss of writes; in a recovery, of the writes that only this server has. A restart aborts the
+    // transactions that do not end in time.
+    bool force = false;
     CommandRunner &commands;
-    uint64_t system_identifier = 0; // the cluster's; 0 = not known
-    uint32_t timeline = 0;          // the latest of a node that was its primary
-    RestartTerms restart = {};      // of a restart
+    uint64_t system_identifier = 0; // the cluster's system identifier; 0 if unknown
+    uint32_t timeline = 0;          // the latest timeline seen on a primary of the cluster
+    RestartTerms restart = {};      // used only by a restart
     bool asks_leave = false;        // other pgbalancers have to agree before a server is promoted
-    bool resumes = false;           // a promotion of `operation.node` that was agreed before, and may have happened
-    std::string obstacle = {};      // not empty: why it cannot begin; it then has failed
+    bool resumes = false;           // resumes an agreed promotion of `operation.node`, which may already be complete
+    std::string obstacle = {};      // if not empty, the operation fails at once with this message
 };
 
-// Returns the process's exit code. How the operation ended was reported before.
+// Runs the operation, reports its outcome to the supervisor, and returns the process's exit code.
 int run_operation(OperationContext context);
 
 } // namespace pgbalancer

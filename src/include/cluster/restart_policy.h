@@ -1,4 +1,4 @@
-// restart_policy.h: whether a server is to be restarted, given the conditions. Pure.
+// restart_policy.h: decides whether a server meets the conditions of a restart request. Pure.
 #pragma once
 
 #include "shm/restart_conditions.h"
@@ -8,17 +8,17 @@
 
 namespace pgbalancer {
 
-// What the server says of itself.
+// The server's state, as the server reports it.
 struct RestartFacts {
     bool pending = false; // pg_settings.pending_restart of any parameter
     NodeRole role = NodeRole::unknown;
     int32_t version = 0; // server_version_num
 };
 
-// The first condition that does not hold, for a person; empty: it may be restarted.
+// Describes the first condition that is not met. Returns an empty text if the server may be restarted.
 std::string unmet_condition(const RestartConditions &conditions, const RestartFacts &server);
 
-// All of them in a few words; "-": there are none.
+// Describes all conditions in a few words. Returns "-" if there are none.
 std::string conditions_text(const RestartConditions &conditions);
 
 } // namespace pgbalancer

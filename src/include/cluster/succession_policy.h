@@ -1,4 +1,4 @@
-// succession_policy.h: which standby takes the primary's place, why not the others, and what stands in the way. Pure.
+// succession_policy.h: chooses the standby to promote, and explains why other standbys, or all, are rejected. Pure.
 //
 // A failover passes in the servers' present answers, a forecast their last ones. Standbys are compared by, in this
 // order: timeline; received WAL; whether clients could write there; a large replay backlog; weight; any replay backlog;
@@ -18,66 +18,66 @@ namespace pgbalancer {
 struct NodeFacts {
     int node = -1; // index in the node table
     int id = 0;
-    std::string name = {}; // for people
+    std::string name = {}; // the node's name in messages
     NodeStatus status = NodeStatus::up;
     NodeRole role = NodeRole::standby;
     double weight = 0;
-    bool allowed = true;     // backend_flagN
-    bool nofailover = false; // backend_tagsN, as nosync
+    bool allowed = true;     // backend_flagN allows a failover
+    bool nofailover = false; // nofailover and nosync are tags from backend_tagsN
     bool nosync = false;
-    bool synchronous = false; // see NodeShm
+    bool synchronous = false; // the node is a synchronous standby, or may be the only one with some commits
     bool refuses_logins = false;
-    bool diverged = false;    // from the primary's history, now or earlier
+    bool diverged = false;    // the node has diverged from the primary's history, now or earlier
     bool unconfirmed = false; // see NodeSnapshot
     bool answered = false;
-    std::string complaint = {}; // why it has not; empty: it has not been asked
-    // It receives what the primary writes as it is written, and will have all of it by then.
+    std::string complaint = {}; // why the server has not answered; empty if it has not been asked
+    // The standby keeps up with the primary, so it is assumed to have all WAL when the failover happens.
     bool level = false;
-    ServerStanding standing = {}; // if it has answered
-    // From the table of conditions (conditions.h); empty = none.
-    std::string obstacle = {};  // prevents its promotion
-    std::string no_writes = {}; // would keep clients from writing after its promotion
+    ServerStanding standing = {}; // valid only if `answered`
+    // The next two are messages from the table of conditions (conditions.h). They are empty if there is no problem.
+    std::string obstacle = {};  // what prevents the node's promotion
+    std::string no_writes = {}; // what would keep clients from writing after the node's promotion
 };
 
-// Whether it is worth asking: the status and role that it was given do not forbid it.
+// Returns true if the node's status and role allow a promotion, so that the node is worth querying.
 bool may_succeed(const NodeFacts &node);
 
 struct SuccessionRules {
-    int old_primary = -1;           // index; whoever is to be replaced
-    uint64_t system_identifier = 0; // the cluster's; 0 = not known
-    uint32_t timeline = 0;          // the latest of a node that was its primary
-    uint64_t primary_lsn = 0;       // up to where the primary had written when it was last asked; 0 = not known
-    uint32_t num_sync = 0;          // any acknowledged commit is on at least so many of the synchronous ones
+    int old_primary = -1;           // index of the primary to replace
+    uint64_t system_identifier = 0; // the cluster's system identifier; 0 if unknown
+    uint32_t timeline = 0;          // the latest timeline seen on a primary of the cluster
+    uint64_t primary_lsn = 0;       // the primary's WAL position at its last sample; 0 if unknown
+    uint32_t num_sync = 0;          // every acknowledged commit is on at least this many synchronous standbys
     SynchronousDoubt doubt = SynchronousDoubt::none;
-    uint64_t require_lag_below = 0;              // bytes; 0 = any
-    bool by_command = false;                     // failover_command promotes: who asks needs no right to
-    bool orderly = false;                        // the primary goes when its successor has everything
-    int wanted = -1;                             // an operator has named it
-    bool force = false;                          // writes may be lost
+    uint64_t require_lag_below = 0; // most bytes of WAL that the successor may lack; 0 means no limit
+    bool by_command = false;        // failover_command promotes, so the right to call pg_promote() is not needed
+    bool orderly = false;           // a switchover: the successor receives all WAL before it is promoted
+    int wanted = -1;                // index of the node that an operator has chosen, or -1
+    bool force = false;             // the operator accepts the loss of writes
     std::vector<TimelineEnd> timeline_ends = {}; // where the cluster left its former timelines; empty = not known
 };
 
-// Why the node may not be promoted, whatever the other nodes are; empty = it may. A node that has not been asked is
-// judged by its status and its configuration alone.
+// Returns why the node may not be promoted, regardless of the other nodes, or an empty text if it may. A node that has
+// not been queried is judged only by its status and its configuration.
 std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules);
 
-// Of a node that could take the primary's place, or why it cannot.
+// The verdict on one node as a candidate for promotion.
 struct Assessment {
     int node = -1;
-    bool eligible = false;     // by itself; another one may be better
-    bool has_left = false;     // it has left recovery already
-    bool is_there = false;     // it has answered, and is a standby of this cluster, whatever it was thought to be
-    bool uncertain = false;    // it may have received more than it can say
-    std::string reason = {};   // why it is the successor, or why not
-    uint64_t lost_bytes = 0;   // that it lacks of what the primary had written; if it is eligible
-    uint64_t replay_bytes = 0; // that it has to replay first
+    bool eligible = false;     // the node may be promoted, although another node may be better
+    bool has_left = false;     // the node has already left recovery
+    bool is_there = false;     // the node has answered as a standby of this cluster, whatever its recorded status
+    bool uncertain = false;    // the standby may have received more WAL than it can report yet
+    std::string reason = {};   // why the node was chosen or rejected
+    uint64_t lost_bytes = 0;   // WAL of the primary that the node lacks; set only if `eligible`
+    uint64_t replay_bytes = 0; // WAL that the node must replay before it becomes a primary
 };
 
 struct Succession {
-    int successor = -1;                 // index; -1 = nobody takes the primary's place
-    std::string obstacle = {};          // why nobody does
-    std::vector<Assessment> nodes = {}; // of all but the old primary and those that are no nodes any more
-    std::string warnings = {};          // for the outcome of an operation, each after "; "; filled in by its survey
+    int successor = -1;                 // index of the node to promote; -1 if there is none
+    std::string obstacle = {};          // why no node can be promoted
+    std::vector<Assessment> nodes = {}; // all nodes except the old primary and removed nodes
+    std::string warnings = {};          // for the operation's outcome, each preceded by "; "; set by survey_standbys()
 
     const Assessment *find(int node) const;
 };
