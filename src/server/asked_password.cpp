@@ -17,13 +17,13 @@ namespace {
 
 constexpr size_t kLargestPacket = 65536;
 constexpr size_t kDigits = 20;
-// A process that runs the command may end, and its successor has to be told.
+// The request is sent up to this many times, because the process that runs the command may exit and be replaced.
 constexpr int kMostAttempts = 3;
 
 constexpr char kIssued = 'p';
 constexpr char kRefused = 'e';
 
-// With zeros before it.
+// Formats `number` as kDigits digits, with leading zeros.
 std::string fixed_digits(uint64_t number) {
     const std::string digits = std::to_string(number);
     return std::string(kDigits - digits.size(), '0') + digits;

@@ -13,7 +13,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// False: the time is over.
+// Waits until the socket is ready. Returns false if the deadline passes first.
 bool await_socket(int fd, PostgresPollingStatusType wanted, std::chrono::nanoseconds deadline) {
     const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
     pollfd ready{
@@ -24,7 +24,7 @@ bool await_socket(int fd, PostgresPollingStatusType wanted, std::chrono::nanosec
 } // namespace
 
 LoginAttempt log_in(const std::string &conninfo, const LoginWords &words, std::chrono::milliseconds patience) {
-    std::vector<const char *> keywords{"dbname"}; // the first one of this name may be a connection string
+    std::vector<const char *> keywords{"dbname"}; // libpq accepts a connection string in the first "dbname"
     std::vector<const char *> values{conninfo.c_str()};
     for (const auto &[keyword, value] : words) {
         keywords.push_back(keyword.c_str());

@@ -28,7 +28,7 @@ class Options {
     std::vector<ConninfoOption> options_;
 };
 
-// "keyword = value keyword = 'value'": a backslash takes the next character's meaning away, in quotes and without.
+// Parses "keyword = value keyword = 'value'". A backslash escapes the next character, inside and outside quotes.
 class KeywordForm {
   public:
     explicit KeywordForm(std::string_view text) : rest_(text) {}
@@ -101,7 +101,7 @@ Result<std::string> percent_decoded(std::string_view text) {
     return decoded;
 }
 
-// postgresql://user:password@host:port,host:port/dbname?keyword=value&…, all of it optional and percent-encoded.
+// Parses postgresql://user:password@host:port,host:port/dbname?keyword=value&…. Parts are optional and percent-encoded.
 class UriForm {
   public:
     explicit UriForm(std::string_view text) : rest_(text) {}
@@ -146,7 +146,7 @@ class UriForm {
         }
     }
 
-    // As lists of the same length; an IPv6 address is in brackets.
+    // Reads the hosts and ports into two comma-separated lists of equal length. An IPv6 address is in brackets.
     void read_hosts() {
         std::string hosts;
         std::string ports;
@@ -189,7 +189,7 @@ class UriForm {
                     malformed("URI parameter is not in the form keyword=value: \"" + std::string(parameter) + "\"");
                 return;
             }
-            if (parameter == "ssl=true") { // as JDBC has it
+            if (parameter == "ssl=true") { // JDBC's spelling of sslmode=require
                 options_.set("sslmode", "require");
                 continue;
             }

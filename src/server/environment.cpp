@@ -7,7 +7,7 @@
 
 namespace pgbalancer {
 
-// By their beginning: not all that libpq reads are among PQconndefaults(), such as PGTZ and PGREQUIRESSL.
+// Variables are matched by prefix, because PQconndefaults() omits some that libpq reads, such as PGTZ and PGREQUIRESSL.
 Environment forget_libpq_environment() {
     Environment found;
     for (char **variable = environ; variable != nullptr && *variable != nullptr; variable++) {
@@ -20,7 +20,7 @@ Environment forget_libpq_environment() {
     for (const auto &[name, value] : found) {
         unsetenv(name.c_str());
     }
-    // Who was started by root may have root's, where libpq would look for a certificate, and fail.
+    // A process started by root may still have root's HOME. libpq would look for a certificate there, and fail.
     const char *home = getenv("HOME");
     const passwd *account = getpwuid(geteuid());
     if (account != nullptr && (home == nullptr || access(home, X_OK) != 0)) {

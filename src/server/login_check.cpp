@@ -17,7 +17,7 @@ std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig
         }
         ServerLogin login = login_for(purpose, config, backend);
         const auto same = std::ranges::find(needed, login, &NeededLogin::login);
-        if (same != needed.end() && purpose != LoginPurpose::passwords) { // which has a question of its own
+        if (same != needed.end() && purpose != LoginPurpose::passwords) { // never merged: auth_query needs its own test
             same->purposes.push_back(purpose);
         } else {
             needed.push_back({.login = std::move(login), .purposes = {purpose}});
@@ -26,7 +26,7 @@ std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig
     return needed;
 }
 
-// Too many connections say nothing of the login.
+// Errors of class 53, such as too many connections, do not show whether the login is valid.
 LoginOpinion judge_refusal(std::string_view message, bool needs_password) {
     const std::string_view sqlstate = find_sqlstate(message);
     const bool answers = needs_password || classify_refusal(sqlstate) == ProbeOutcome::alive;
@@ -38,7 +38,7 @@ LoginOpinion judge_refusal(std::string_view message, bool needs_password) {
 LoginOpinion judge_error(const NeededLogin &asker, const PGresult &answer) {
     const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
     const char *message = PQresultErrorField(&answer, PG_DIAG_MESSAGE_PRIMARY);
-    // Of a query that somebody has written, all that may be wrong with it; class 42 are its errors.
+    // The operator writes auth_query, so any class 42 error counts there. Otherwise only a missing privilege counts.
     const std::string_view kind = asker.asks_passwords() ? "42" : "42501";
     const bool forbidden = sqlstate != nullptr && std::string_view(sqlstate).starts_with(kind);
     return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown,

@@ -50,7 +50,7 @@ void NodeConnection::on_password(short) {
     if (!*answer) {
         log_in_without(answer->error().message);
     } else if ((*answer)->number == asking_->number) {
-        log_in_without({}); // the server has refused that
+        log_in_without({}); // the server has already refused this password
     } else {
         asking_->number = (*answer)->number;
         log_in(asking_->target, std::string((*answer)->password.view()).c_str());
@@ -62,7 +62,7 @@ void NodeConnection::on_patience_over() {
     log_in_without("password_command has not finished yet");
 }
 
-// The server tells how it is all the same, unless it has been spoken to already.
+// Logs in without a password, which still shows the server's state. After a refused password, reports that refusal.
 void NodeConnection::log_in_without(std::string problem) {
     if (!asking_->refusal.message.empty()) {
         const Failure refusal = std::move(asking_->refusal);
@@ -74,7 +74,7 @@ void NodeConnection::log_in_without(std::string problem) {
     log_in(asking_->target, "");
 }
 
-// It may have been replaced since it was printed. Once for each login.
+// Asks for a new password after a refusal, once per login. The password may have changed since the command printed it.
 bool NodeConnection::try_another_password(const Failure &failure) {
     const std::string_view sqlstate = find_sqlstate(failure.message);
     if (asking_ == nullptr || asking_->number == 0 || !asking_->refusal.message.empty() ||
@@ -89,14 +89,14 @@ bool NodeConnection::try_another_password(const Failure &failure) {
 }
 
 void NodeConnection::log_in(const NodeTarget &target, const char *password) {
-    // One name for each address.
+    // libpq needs one host name for each address in hostaddr.
     std::string hosts = target.host;
     for (auto more = std::ranges::count(target.addresses, ','); more > 0; more--) {
         hosts += "," + target.host;
     }
     const std::string port = std::to_string(target.port);
     const std::string user = login_name(target.user);
-    // Empty values count as not given.
+    // libpq treats an empty value as not given.
     const char *keywords[] = {"host",        "hostaddr",         "port",    "user",       "password",
                               "dbname",      "application_name", "options", "gssencmode", "sslmode",
                               "sslrootcert", "sslcrl",           "sslcert", "sslkey",     nullptr};
@@ -115,9 +115,10 @@ void NodeConnection::log_in(const NodeTarget &target, const char *password) {
     }
 }
 
-// libpq's own errors have no SQLSTATE, and their texts may be translated. So this looks at what libpq is about to read.
+// Sets answered_ if the bytes that libpq will read next come from a PostgreSQL server. libpq's errors cannot show that:
+// they have no SQLSTATE, and their texts may be translated.
 void NodeConnection::note_answer() {
-    // While the connection is being made, reading would take the error away that libpq is waiting for.
+    // Do not peek while the socket is connecting: recv() would consume the error that libpq is waiting for.
     if (!accepted_) {
         answered_ = false;
         return;
@@ -131,18 +132,18 @@ void NodeConnection::note_answer() {
     const bool tls_record = size == 2 && next[0] >= 20 && next[0] <= 23 && next[1] == 3;
     // An error, a request for authentication, or the protocol versions that the server knows.
     const bool message = size == 2 && (next[0] == 'E' || ((next[0] == 'R' || next[0] == 'v') && next[1] == 0));
-    // A long certificate arrives in pieces, which begin anywhere.
+    // A long certificate arrives in several pieces, which may begin with any byte.
     const bool rest = size > 0 && answered_ && PQstatus(connection_.get()) == CONNECTION_SSL_STARTUP &&
                       PQsslInUse(connection_.get()) != 0;
     answered_ = about_tls || tls_record || message || rest;
 }
 
-// libpq may close its socket and open another within PQconnectPoll, so it is never registered across that.
+// The socket is unregistered first, because PQconnectPoll() may close it and open another.
 void NodeConnection::poll_login() {
     event_.disarm();
     note_answer();
     const PostgresPollingStatusType next = PQconnectPoll(connection_.get());
-    // Of several addresses, the last counts.
+    // If libpq tries several addresses, accepted_ describes the last one.
     const ConnStatusType status = PQstatus(connection_.get());
     accepted_ = status == CONNECTION_BAD ? accepted_ : status != CONNECTION_STARTED && status != CONNECTION_NEEDED;
     switch (next) {
@@ -194,7 +195,7 @@ void NodeConnection::read_answer() {
         fail();
         return;
     }
-    // A single statement has a single result; anything behind it is not worth understanding.
+    // A single statement has a single result, so any further results are discarded.
     while (const LibpqAnswer rest{PQisBusy(connection) == 0 ? PQgetResult(connection) : nullptr}) {
     }
     if (PQtransactionStatus(connection) == PQTRANS_IDLE) {
@@ -216,14 +217,14 @@ void NodeConnection::on_io(short) {
 }
 
 void NodeConnection::read_unasked() {
-    // Parameter changes and notices also come unasked.
+    // Input on an idle connection need not be a failure: the server also sends parameter changes and notices.
     if (PQconsumeInput(connection_.get()) == 0 || PQstatus(connection_.get()) != CONNECTION_OK) {
         fail();
     }
 }
 
 void NodeConnection::watch(short what) {
-    // Arming again costs two system calls; during an answer the interest rarely changes.
+    // Re-arm only if the events change, which is rare during an answer. Re-arming costs two system calls.
     if (event_.interest() != what) {
         event_.arm<&NodeConnection::on_io>(loop_, PQsocket(connection_.get()), what, this);
     }

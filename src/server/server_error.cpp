@@ -34,7 +34,7 @@ ProbeOutcome classify_refusal(std::string_view sqlstate) {
     if (sqlstate.empty()) {
         return ProbeOutcome::failed;
     }
-    // cannot_connect_now; admin_shutdown and crash_shutdown are the same moment seen by who had just got in.
+    // 57P03 is cannot_connect_now. A session that had just logged in gets admin_shutdown or crash_shutdown instead.
     if (sqlstate == "57P03" || sqlstate == "57P01" || sqlstate == "57P02") {
         return ProbeOutcome::starting;
     }

@@ -10,12 +10,12 @@ namespace pgbalancer {
 
 namespace {
 
-// libpq knows the word `system` only from version 16 on, so it is given the file, and so are sessions.
+// Returns the system's CA file. libpq accepts `system` only from version 16 on, so libpq and sessions get this path.
 std::string file_of_system_authorities() {
     if (const char *named = getenv(X509_get_default_cert_file_env()); named != nullptr && *named != '\0') {
         return named;
     }
-    // Where OpenSSL has no file of its own, Debian's bundle is in its directory.
+    // If OpenSSL's default file does not exist, use Debian's bundle in OpenSSL's certificate directory.
     const std::string bundle = std::string(X509_get_default_cert_dir()) + "/ca-certificates.crt";
     const char *file = X509_get_default_cert_file();
     return access(file, F_OK) != 0 && access(bundle.c_str(), F_OK) == 0 ? bundle : file;

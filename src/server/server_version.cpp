@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int32_t kFirstOfTwoParts = 10; // PostgreSQL 10: before, a major version had two numbers
+constexpr int32_t kFirstOfTwoParts = 10; // before PostgreSQL 10, a major version had two numbers
 constexpr int32_t kMostMajor = 999;
 
 } // namespace

@@ -31,9 +31,9 @@ bool SessionOptions::note_refusal(std::string_view message) {
     const std::string before = text();
     const auto mentions = [message](std::string_view words) { return message.find(words) != std::string_view::npos; };
     if (mentions("idle_session_timeout") || mentions("transaction_timeout")) {
-        server_version_ = 0; // an older server has taken its place
+        server_version_ = 0; // the server was replaced by an older version, which lacks these settings
     }
-    refused_ = refused_ || mentions("unsupported startup parameter"); // pgbouncer's words
+    refused_ = refused_ || mentions("unsupported startup parameter"); // PgBouncer's error text
     return text() != before;
 }
 

@@ -4,8 +4,8 @@
 
 namespace pgbalancer {
 
-// The timeline: a standby may have received of a new one and not yet have noted that anywhere but in its files.
-// A standby that was restarted replays what is in its pg_wal, and knows no receive position before it has done so.
+// The timeline is also read from the WAL file names, because a newly received timeline may show only there. A restarted
+// standby first replays its pg_wal, and has no receive position until then.
 const char *const kStandingQuestion =
     "SELECT pg_catalog.pg_is_in_recovery(), "
     "pg_catalog.pg_wal_lsn_diff(greatest(pg_catalog.pg_last_wal_receive_lsn(), pg_catalog.pg_last_wal_replay_lsn()), "
@@ -20,7 +20,7 @@ const char *const kStandingQuestion =
     "pg_catalog.has_function_privilege('pg_catalog.pg_promote(boolean, integer)', 'EXECUTE') "
     "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
 
-// A line of the file is a timeline, where it ended and why; the next one began when its own file was made.
+// Each line of the history file has a timeline, its end LSN and a reason. The next timeline's file gives the end time.
 const char *const kTimelinesQuestion =
     "WITH now AS (SELECT substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) AS tli), "
     "ends AS (SELECT n, split_part(line, E'\\t', 1)::int8 AS tli, split_part(line, E'\\t', 2)::pg_lsn AS lsn, "

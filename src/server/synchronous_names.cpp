@@ -32,7 +32,7 @@ SynchronousNames parse_synchronous_names(std::string_view value) {
             parsed.names.emplace_back(value.substr(0, size));
             value.remove_prefix(size);
         } else {
-            if (value.front() == '(' && !parsed.names.empty()) { // the words so far were the method and the number
+            if (value.front() == '(' && !parsed.names.empty()) { // the words before "(" were FIRST or ANY and the count
                 needed = std::max(number_or_zero<uint32_t>(parsed.names.back()), 1U);
                 parsed.names.clear();
             }

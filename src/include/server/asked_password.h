@@ -1,7 +1,7 @@
-// asked_password.h: a password that password_command prints, on its way to who logs in to a server with it.
+// asked_password.h: requests a password that password_command prints, for a login to a server.
 //
-// One process runs the command and keeps what it has printed (main/process/password_desk.h); every other asks there, by
-// a socket in work_dir. Nothing here blocks: whoever has asked waits until fd() can be read. Any process.
+// One process runs the command and caches its output (main/process/password_desk.h). Any other process asks it through
+// a socket in work_dir. AskedPassword does not block: its caller waits until fd() is readable.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -17,40 +17,40 @@
 
 namespace pgbalancer {
 
-// A login as the command is told of it.
+// The login for which password_command is asked to print a password.
 struct PasswordQuestion {
     std::string user;
     std::string host;
     uint16_t port = 0;
     std::string database;
-    uint64_t refused = 0; // IssuedPassword::number of the one that the server has refused; 0 = none
+    uint64_t refused = 0; // IssuedPassword::number of a password that the server has refused; 0 if none
 
-    // As a packet.
+    // Encodes the request as a packet for the socket.
     std::string text() const;
     static std::optional<PasswordQuestion> parse(std::string_view text);
 };
 
 struct IssuedPassword {
     SecretText password;
-    uint64_t number = 0; // another one for each run of the command
+    uint64_t number = 0; // differs for each run of password_command
 
     SecretText text() const;
 };
-// A packet: a password, or why there is none.
+// Encodes a reply packet that says why there is no password. parse_issued_password() decodes both kinds of reply.
 SecretText refusal_text(std::string_view why);
 std::optional<Result<IssuedPassword>> parse_issued_password(std::string_view text);
 
 std::string password_socket(const std::string &work_dir);
-// Whether the password of that server user is asked for. `configured`: of pgbalancer's own users, the one that a
-// parameter has.
+// Returns true if this server user's password comes from password_command. For pgbalancer's own users, `configured` is
+// the password from the configuration, which takes precedence.
 bool asks_password_command(const Config &config, std::string_view user, std::string_view configured = {});
 
 class AskedPassword {
   public:
     void ask(const std::string &socket, const PasswordQuestion &question);
-    // To be watched for reading until read() has an answer. It changes with each call. -1: the answer is there.
+    // The descriptor to watch until read() returns an answer. Each call of read() may change it. -1 means: read() now.
     int fd() const { return fd_.get(); }
-    // Nothing: it is still to come.
+    // Returns the password or an error. Returns nullopt if the reply has not arrived yet.
     std::optional<Result<IssuedPassword>> read();
 
   private:
@@ -63,7 +63,7 @@ class AskedPassword {
     int attempts_ = 0;
 };
 
-// For who may block: no longer than so.
+// Requests the password and blocks for at most `patience`. Only for processes that may block.
 Result<IssuedPassword> await_password(const std::string &socket, const PasswordQuestion &question,
                                       std::chrono::milliseconds patience);
 

@@ -1,4 +1,4 @@
-// blocking_login.h: logins of commands, which have nothing else to do meanwhile. Not for a process that serves.
+// blocking_login.h: blocking logins to a server, for command-line tools. Not for processes that run an event loop.
 #pragma once
 
 #include "config/config.h"
@@ -14,16 +14,16 @@ namespace pgbalancer {
 
 struct LoginAttempt {
     LibpqConnection connection;
-    std::string problem = {}; // libpq's own text, with the SQLSTATE in it (server_error.h); empty: it is logged in
+    std::string problem = {}; // libpq's error text, including the SQLSTATE (server_error.h); empty on success
     bool needs_password = false;
 };
 
 // Keywords of libpq with their values.
 using LoginWords = std::vector<std::pair<std::string, std::string>>;
-// As psql understands it: a connection string, and what the environment adds to it. `words` count more than either.
+// Logs in as psql does, with a connection string and libpq's environment variables. `words` override both.
 LoginAttempt log_in(const std::string &conninfo, const LoginWords &words, std::chrono::milliseconds patience);
 
-// As pgbalancer itself logs in there.
+// Logs in to `server` with the address, TLS settings and password that the pgbalancer service would use.
 LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::chrono::milliseconds patience);
 
 } // namespace pgbalancer

@@ -1,7 +1,7 @@
-// conninfo.h: a standby's primary_conninfo for another primary. Pure.
+// conninfo.h: parses a standby's primary_conninfo, and rewrites it for another primary. Pure.
 //
-// Read by libpq's rules, but without its list of keywords: what a server writes may be of a newer PostgreSQL than the
-// libpq that is linked here.
+// The parser follows libpq's rules but accepts any keyword, because the server may be newer than the libpq that
+// pgbalancer is linked with.
 #pragma once
 
 #include "common/result.h"
@@ -24,19 +24,19 @@ struct ConninfoOption {
     bool operator==(const ConninfoOption &) const = default;
 };
 
-// What a connection string says, in either of its forms: "keyword = 'value' …" or a postgresql:// URI. Each keyword
+// Parses a connection string in either form: "keyword = 'value' …" or a postgresql:// URI. The result has each keyword
 // once, with the last value given.
 Result<std::vector<ConninfoOption>> options_in(const std::string &conninfo);
 
-// The other way round, as keywords.
+// Formats options as a connection string in the keyword form.
 std::string conninfo_of(const std::vector<ConninfoOption> &options);
 
-// The same connection string with another host and port; whatever else it says stays. Empty `application_name`: that
-// stays, too.
+// Returns `conninfo` with the host and port of `primary`; other options are kept. A non-empty `application_name`
+// replaces that option too.
 Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerAddress &primary,
                                       const std::string &application_name = {});
 
-// Where it leads; host and port may be empty and 0, where it leaves them to libpq.
+// Returns the host and port in `conninfo`. The host is empty, or the port is 0, if the string does not specify it.
 Result<ServerAddress> address_in(const std::string &conninfo);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// environment.h: what libpq would take from its surroundings, in processes that connect to servers with it.
+// environment.h: controls the defaults that libpq takes from the process's environment and operating system user.
 #pragma once
 
 #include <string>
@@ -9,13 +9,13 @@ namespace pgbalancer {
 
 using Environment = std::vector<std::pair<std::string, std::string>>;
 
-// Takes away all variables named PG…, and another account's HOME: connections get their settings from the configuration
-// alone. Once in each process that connects, before its first connection. Returns what there was, for commands that are
-// started from here.
+// Removes all PG… variables, so that connections get their settings only from the configuration. Also replaces an unset
+// or inaccessible HOME. Call it once per process, before the first connection. Returns the removed variables, for the
+// commands that this process starts.
 Environment forget_libpq_environment();
 
-// Whom to log in as: the user that was configured, or else the operating system's. libpq would refuse to connect for
-// a user id without an entry in the password file, as containers have them; "pgbalancer" then.
+// Returns the user to log in as: `configured`, or else the operating system user. Returns "pgbalancer" if the user ID
+// has no entry in the password file, as in some containers, because libpq would then refuse to connect.
 std::string login_name(const std::string &configured);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// libpq_handles.h: libpq's objects, and how a login begins that does not block.
+// libpq_handles.h: owning pointers for libpq's objects, and the start of a non-blocking login.
 #pragma once
 
 #include <libpq-fe.h>
@@ -13,8 +13,8 @@ struct ReleaseLibpq {
 using LibpqConnection = std::unique_ptr<PGconn, ReleaseLibpq>;
 using LibpqAnswer = std::unique_ptr<PGresult, ReleaseLibpq>;
 
-// As PQconnectStartParams(), for who reads SQLSTATEs (server_error.h) and no notices. Whatever is wrong, also that
-// there is no memory, shows in PQstatus(); otherwise its socket is to be watched for EV_WRITE.
+// Calls PQconnectStartParams(), puts SQLSTATEs into error texts (server_error.h) and discards notices. Any failure,
+// even out of memory, shows in PQstatus(). Otherwise the caller must watch the socket for EV_WRITE.
 inline LibpqConnection begin_login(const char *const *keywords, const char *const *values) {
     LibpqConnection connection(PQconnectStartParams(keywords, values, 0));
     PQsetErrorVerbosity(connection.get(), PQERRORS_VERBOSE);

@@ -1,5 +1,5 @@
-// login_check.h: whether a server lets pgbalancer in for all it has to do there: which logins that takes, what is asked
-// with them, and what the answers mean.
+// login_check.h: checks that a server accepts all logins that pgbalancer needs, with the necessary privileges. Lists
+// these logins and interprets the server's answers.
 #pragma once
 
 #include "common/result.h"
@@ -15,7 +15,7 @@
 
 namespace pgbalancer {
 
-// One user's login, whatever it serves for.
+// One login, with all purposes that pgbalancer uses it for.
 struct NeededLogin {
     ServerLogin login;
     std::vector<LoginPurpose> purposes;
@@ -28,16 +28,16 @@ std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig
 struct LoginOpinion {
     LoginVerdict verdict = LoginVerdict::unknown;
     std::string reason = {};
-    bool is_silent = false; // nobody there takes logins: it is not about this one
+    bool is_silent = false; // the server accepts no logins now, so the failure is not specific to this login
 };
-// Of a login that has failed, by libpq's text.
+// Classifies a failed login by libpq's error text.
 LoginOpinion judge_refusal(std::string_view message, bool needs_password);
-// Of a question that was not answered with rows.
+// Classifies the error of a test query that ran after a successful login.
 LoginOpinion judge_error(const NeededLogin &asker, const PGresult &answer);
-// Of the answers to those of operations.
+// Decides whether the login for operations has the privileges that a failover needs.
 LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_promote);
 
-// Tries one and asks what it is for. Blocks: for commands.
+// Tries the login and runs the test queries for its purposes. Blocks, so it is only for command-line tools.
 LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
                        std::chrono::milliseconds patience);
 

@@ -1,4 +1,4 @@
-// logins.h: whom pgbalancer logs in to servers as, and what the one for operations may do there.
+// logins.h: the users that pgbalancer logs in to servers as, and the privileges that the user for operations needs.
 #pragma once
 
 #include "config/config.h"
@@ -9,26 +9,26 @@
 namespace pgbalancer {
 
 struct ServerLogin {
-    std::string user; // empty: the operating system's
+    std::string user; // if empty, the operating system user is used
     std::string password;
     std::string database;
-    std::string password_socket = {}; // see asked_password.h; empty: the password is `password`
+    std::string password_socket = {}; // the socket to ask for the password (asked_password.h); if empty, use `password`
     bool operator==(const ServerLogin &) const = default;
 };
 
-// That of operations, on every server.
+// Returns the login that operations use on every server.
 ServerLogin admin_login(const Config &config);
 
-// A user that is not set is replaced by that of the health check, with its password.
+// Returns the login for `purpose`. An unset sr_check_user or cluster_admin_user defaults to the health check's login.
 ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendConfig &backend);
 
-// Whether anything is done with it: positions may be off, and a single server has nobody to follow or to succeed it.
+// Returns true if the login is used. For example, sampling may be off, or a single server may need no failover.
 bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig &backend);
 
-// Whether who asks may tell a standby whom to follow.
+// Returns SQL that tests whether the current user may point a standby to another primary.
 const char *right_to_configure_question(int server_version);
 
-// What the one for operations lacks for a failover as configured; empty = nothing.
+// Describes the privilege that the user for operations lacks for a failover as configured. Empty if none is missing.
 std::string missing_right(const Config &config, bool may_configure, bool may_promote);
 
 } // namespace pgbalancer

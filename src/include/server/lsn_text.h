@@ -1,4 +1,4 @@
-// lsn_text.h: positions in the write-ahead log as PostgreSQL writes them (pg_lsn): "16/B374D848". Pure.
+// lsn_text.h: converts WAL positions to and from PostgreSQL's text form (pg_lsn), such as "16/B374D848". Pure.
 #pragma once
 
 #include <cstdint>

@@ -1,9 +1,9 @@
-// node_connection.h: a libpq connection that never blocks: logging in, asking one statement at a time, noticing its
-// end.
+// node_connection.h: a non-blocking libpq connection. It logs in, runs one statement at a time, and reports when the
+// server closes it.
 //
-// What an end or an answer means, when to try again and for how long is for its owner to decide; so are time-outs:
-// close() ends anything that is under way. Watched while it is idle, too: a server that goes away is noticed when its
-// connections close. In the processes of health and of workers.
+// The owner interprets answers and failures, and handles retries and timeouts; close() aborts whatever is in progress.
+// An idle connection is watched too, so a server that exits is noticed as soon as its connections close. The health
+// process and the workers use this class.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,13 +20,13 @@
 
 namespace pgbalancer {
 
-// How long a login waits for its password: says nothing of where it leads.
+// How long a login waits for its password. Always compares equal, so a new limit does not make a NodeTarget differ.
 struct PasswordPatience {
     std::chrono::milliseconds limit{0};
     bool operator==(const PasswordPatience &) const { return true; }
 };
 
-// Where and as whom. Empty user: see login_name().
+// The server to connect to and the login to use. For an empty user, see login_name().
 struct NodeTarget {
     std::string host;
     uint16_t port = 0;
@@ -34,11 +34,11 @@ struct NodeTarget {
     std::string password;
     std::string database;
     ServerTls tls = {};
-    // A host name is looked up by whoever owns the target (address_book.h). Numeric addresses, joined by commas.
+    // The target's owner resolves the host name (address_book.h) into `addresses`: numeric, separated by commas.
     enum class Lookup : uint8_t { not_needed, pending, done } lookup = Lookup::not_needed;
     std::string addresses = {};
-    // Not empty: password_command prints the password (asked_password.h). It is waited for no longer than this: then
-    // the server is spoken to without one, lest the command's fault look like the server's.
+    // If the socket is set, the password comes from password_command (asked_password.h). After password_patience, the
+    // login is tried without a password, so that a faulty command does not look like a failed server.
     std::string password_socket = {};
     PasswordPatience password_patience = {};
     bool operator==(const NodeTarget &) const = default;
@@ -49,54 +49,55 @@ class NodeConnection {
     enum class Stage { closed, connecting, asking, idle };
     struct Failure {
         Stage during = Stage::closed;
-        std::string message;         // libpq's own, with the SQLSTATE in it (server_error.h)
+        std::string message;         // libpq's error text, including the SQLSTATE (server_error.h)
         bool needs_password = false; // the server asked for one and there was none
-        bool accepted = false;       // somebody listens there, whatever became of the login
+        bool accepted = false;       // the other end accepted the connection, even if the login then failed
         // The login failed because of something that a PostgreSQL server sent, such as its certificate or a refusal
         // of TLS. False if the other end only closed the connection, as a proxy without a server does.
         bool answered = false;
     };
-    // Any member of the connection may be called from within these.
+    // These callbacks may call any method of the connection.
     class Owner {
       public:
         virtual void on_connection_open() = 0;
-        // The first result of the statement. The connection is idle again, or closed if it is not in order any more.
+        // Receives the statement's first result. The connection is idle again, or closed if it is no longer usable.
         virtual void on_connection_answer(const PGresult &answer) = 0;
-        // Closed, but not by close().
+        // The connection has failed and is now closed. close() does not cause this call.
         virtual void on_connection_failed(const Failure &failure) = 0;
 
       protected:
         ~Owner() = default;
     };
 
-    // `options`: settings for each login, as psql takes them in PGOPTIONS; null = those of session_options.h.
+    // `options` holds the settings for each login, in the format of PGOPTIONS. If null, session_options.h supplies
+    // them.
     NodeConnection(EventLoop &loop, const char *application_name, Owner &owner, const char *options = nullptr)
         : loop_(loop), application_name_(application_name), options_(options), owner_(owner) {}
 
-    // See SessionOptions. Holds from the next login on.
+    // See SessionOptions::keep_search_path(). Takes effect at the next login.
     void keep_search_path() { usual_options_.keep_search_path(); }
 
-    // Closed only. May report a failure from within.
+    // Starts a login. The connection must be closed. May call on_connection_failed() before it returns.
     void open(const NodeTarget &target);
-    // Idle only. May report a failure from within.
+    // Sends a statement. The connection must be idle. May call on_connection_failed() before it returns.
     void ask(const char *statement);
-    // With values for $1, $2, … as texts.
+    // Sends a statement with text values for $1, $2, …
     void ask(const char *statement, std::span<const char *const> values);
     void close();
 
     Stage stage() const { return stage_; }
     int server_version() const { return server_version_; }  // PQserverVersion() of the last login
-    const std::string &address() const { return address_; } // which of several that one was at; empty without lookup
-    bool is_superuser() const;                              // of a connection that is open
+    const std::string &address() const { return address_; } // address of the last login; empty if no lookup was needed
+    bool is_superuser() const;                              // the connection must be open
 
   private:
-    // A login whose password is asked for.
+    // State of a login whose password comes from password_command.
     struct Asking {
         NodeTarget target;
         AskedPassword answer;
-        uint64_t number = 0; // of the password that is tried
-        std::string problem; // why there is none
-        Failure refusal;     // of the one before
+        uint64_t number = 0; // IssuedPassword::number of the password being tried
+        std::string problem; // why no password is available
+        Failure refusal;     // the server's refusal of the previous password
     };
 
     void ask_for_password(uint64_t refused);
@@ -126,8 +127,8 @@ class NodeConnection {
     bool answered_ = false;
     std::string address_;
     LibpqConnection connection_;
-    std::unique_ptr<Asking> asking_; // null: the password is known
-    IoEvent event_;                  // after both: unregistered before PQfinish
+    std::unique_ptr<Asking> asking_; // null unless a login with password_command is in progress
+    IoEvent event_; // declared after connection_ and asking_, so it is unregistered before their sockets close
     TimerEvent patience_;
 };
 

@@ -1,4 +1,4 @@
-// role_members_question.h: the statement that asks a server who is a member of which role, and what it answers.
+// role_members_question.h: the query for a server's role memberships, and the parser of its result.
 #pragma once
 
 #include "common/result.h"
@@ -10,14 +10,14 @@
 
 namespace pgbalancer {
 
-// Takes no right but to connect.
+// This query needs no privilege other than CONNECT.
 extern const char *const kRoleMembersQuestion;
 
-// Nothing when it is no answer to the question. `answer` has tuples.
+// Parses the result, whose status must be PGRES_TUPLES_OK. Returns nullopt if it has the wrong number of columns.
 std::optional<RoleMembers> read_role_members(const PGresult &answer);
 
-// Asks the nodes one after the other, as the health process does, until one answers. Blocks, a few seconds for each.
-// Not for a process that serves.
+// Queries the nodes in turn, with the health process's login, until one answers. Blocks up to a few seconds per node,
+// so a process that runs an event loop must not call it.
 Result<RoleMembers> ask_role_members(const Config &config);
 
 } // namespace pgbalancer

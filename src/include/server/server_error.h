@@ -11,16 +11,16 @@
 
 namespace pgbalancer {
 
-// Five characters, or empty when no server said anything.
+// Returns the five-character SQLSTATE in the message, or an empty text if the error did not come from a server.
 std::string_view find_sqlstate(std::string_view libpq_message);
 
-// A server that refuses is alive; one that says it cannot take connections now is `starting`; silence is `failed`.
+// Returns `failed` for an empty SQLSTATE, `starting` if the server is starting or stopping, and otherwise `alive`.
 ProbeOutcome classify_refusal(std::string_view sqlstate);
 
-// The server, the database or the role has reached its limit (53300).
+// Returns true if the server, the database or the role has reached its connection limit (53300).
 bool has_too_many_connections(std::string_view libpq_message);
 
-// One line for people: without libpq's line about the server's source file, and nothing that commands a terminal.
+// Returns the message as one line for display, without its LOCATION line and without raw control characters.
 std::string tidy_message(std::string_view libpq_message);
 
 } // namespace pgbalancer

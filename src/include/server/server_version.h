@@ -1,4 +1,4 @@
-// server_version.h: versions of PostgreSQL as people write them, and as server_version_num has them. Pure.
+// server_version.h: converts PostgreSQL versions between text and the format of server_version_num. Pure.
 #pragma once
 
 #include <cstdint>
@@ -8,9 +8,9 @@
 
 namespace pgbalancer {
 
-// "16.4", "16" or "9.6.24" as server_version_num; nothing: it is no version of PostgreSQL.
+// Converts "16.4", "16" or "9.6.24" to a server_version_num. Returns nullopt if the text is not a valid version.
 std::optional<int32_t> version_number(std::string_view text);
-// The other way round.
+// Converts a server_version_num to text, such as "16.4".
 std::string version_name(int32_t number);
 
 } // namespace pgbalancer

@@ -9,8 +9,8 @@
 
 namespace pgbalancer {
 
-// One object for the successive connections to one server: a server refuses a login that names a setting of a later
-// PostgreSQL, so the text depends on what the last login has shown.
+// Use one object for all successive connections to one server. A server refuses a login that names a setting of a newer
+// PostgreSQL, so the options depend on the version seen at the last login.
 class SessionOptions {
   public:
     // `server_version` as in server_version_num; 0 = not known.
@@ -27,7 +27,7 @@ class SessionOptions {
   private:
     int server_version_;
     bool keeps_search_path_ = false;
-    bool refused_ = false; // a pooler stands before the server, and takes no options
+    bool refused_ = false; // a pooler in front of the server has refused the startup options
 };
 
 } // namespace pgbalancer

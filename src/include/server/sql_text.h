@@ -1,4 +1,4 @@
-// sql_text.h: values as they stand in a statement. Pure.
+// sql_text.h: quotes values and names for use in SQL statements. Pure.
 #pragma once
 
 #include <string>
@@ -6,9 +6,9 @@
 
 namespace pgbalancer {
 
-// As a string constant, whatever standard_conforming_strings says.
+// Quotes `text` as a string constant that is valid with any value of standard_conforming_strings.
 std::string sql_literal(std::string_view text);
-// As a name.
+// Quotes `name` as an identifier.
 std::string sql_name(std::string_view name);
 
 } // namespace pgbalancer

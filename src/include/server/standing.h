@@ -1,4 +1,4 @@
-// standing.h: the question how far a server has got, which decides who takes a lost primary's place, and its answer.
+// standing.h: queries for a server's role, timeline and WAL positions, by which a failover chooses the new primary.
 #pragma once
 
 #include "shm/layout.h"
@@ -9,15 +9,15 @@
 
 namespace pgbalancer {
 
-// For a superuser, or who has the rights to promote and to see the server's files.
+// This query needs a superuser, or a user who may list the server's WAL files. It also tests the right to promote.
 extern const char *const kStandingQuestion;
 
-// The answer's only row. Nothing when it is no answer to the question.
+// Parses the single result row of kStandingQuestion. Returns nullopt if the row is malformed.
 std::optional<ServerStanding> read_standing(std::span<const std::string> row);
 
-// How a primary came to its timeline. For who may read the server's files.
+// The query for a primary's timeline history. The user must be allowed to read the server's files.
 extern const char *const kTimelinesQuestion;
-// `row`: text(column) of one of the answer's.
+// Parses one result row of kTimelinesQuestion, given as the text of each column.
 TimelineEnd read_timeline_end(std::span<const std::string> row);
 
 } // namespace pgbalancer

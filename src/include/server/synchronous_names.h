@@ -10,11 +10,11 @@
 namespace pgbalancer {
 
 struct SynchronousNames {
-    uint32_t needed = 0;            // standbys that a commit waits for; 0 = replication is asynchronous
+    uint32_t needed = 0;            // number of standbys that a commit waits for; 0 if replication is asynchronous
     std::vector<std::string> names; // "*" stands for any name
 
     bool lists(std::string_view application_name) const;
-    // Whether commits go on with the standbys that log in under these application names.
+    // Returns true if standbys with these application names are enough for commits to complete.
     bool is_met_by(std::span<const std::string> standbys) const;
 };
 
