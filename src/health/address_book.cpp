@@ -16,7 +16,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kPeriod = 10s;
-constexpr auto kSpacing = 1s; // also for a name that has no address yet
+constexpr auto kSpacing = 1s; // least time between lookups; also the retry interval for an unresolved name
 
 bool needs_looking_up(const std::string &host) {
     unsigned char address[sizeof(in6_addr)];
@@ -34,7 +34,7 @@ std::string text_of(const evutil_addrinfo &info) {
     return inet_ntop(info.ai_family, address, text, sizeof text) != nullptr ? text : "";
 }
 
-// Sorted, since name servers change the order each time.
+// Joins the addresses with commas, `first` in front. The rest are sorted, because name servers vary the order.
 std::string list_of(std::vector<std::string> addresses, const std::string &first) {
     std::ranges::sort(addresses, {}, [&first](const std::string &one) { return std::pair(one != first, one); });
     std::string list;
@@ -102,7 +102,7 @@ void AddressBook::on_period() {
 }
 
 void AddressBook::ask(Entry &entry) {
-    evdns_base *dns = names_.current(); // first, for what is under way: its servers may have gone
+    evdns_base *dns = names_.current(); // called even during a lookup, whose name servers may have been replaced
     if (dns == nullptr) {
         abort();
     }
@@ -134,7 +134,7 @@ void AddressBook::on_answer(int result, evutil_addrinfo *list, void *opaque) noe
     }
     entry.asking = false;
     if (entry.asked != entry.host) {
-        return; // the place is another node's now, which has its turn with the next period
+        return; // the entry's host changed during the lookup; on_period() resolves the new host
     }
     entry.book->take(entry, std::move(found));
 }

@@ -1,7 +1,7 @@
-// address_book.h: what the nodes' host names stand for, looked up again and again without blocking.
+// address_book.h: AddressBook resolves the nodes' host names periodically, without blocking.
 //
-// libpq would look a name up by itself, but blocks while it does, and a connection that is kept stays with the server
-// that the name stood for once. What cannot be looked up keeps the addresses it had. Health process only.
+// libpq's own lookup would block, and a persistent connection would stay with the old server after a name has moved. If
+// a lookup fails, the name keeps its previous addresses. Health process only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,7 +20,7 @@ class AddressBook {
   public:
     class Owner {
       public:
-        // addresses() of this node are others now, or known for the first time, or known not to be known.
+        // Called when the node's addresses have changed, and when its first lookup has succeeded or failed.
         virtual void on_addresses_changed(int node) = 0;
 
       protected:
@@ -29,14 +29,14 @@ class AddressBook {
 
     AddressBook(EventLoop &loop, Owner &owner) : loop_(loop), owner_(owner), names_(loop) {}
 
-    // By place in `config.backends`. Looks names up that are new.
+    // Takes the host names from `config.backends`, whose indexes identify the nodes. Starts lookups for new names.
     void configure(const Config &config);
-    // The node does not answer: its name may stand for another server by now. At most once per second.
+    // Resolves a failed node's name again, at most once per second, because the name may have moved to another server.
     void look_again(int node);
-    // The server answers at this one of its addresses, which is tried first from now on.
+    // Puts `address`, at which the server has answered, first in the node's address list from now on.
     void prefer(int node, const std::string &address);
 
-    // Numeric, joined by commas, as libpq takes them for hostaddr. Empty: the host needs no looking up, or that failed.
+    // Returns numeric addresses, separated by commas as in libpq's hostaddr. Empty if no lookup is needed or it failed.
     const std::string &addresses(int node) const { return entry(node).addresses; }
     NodeTarget::Lookup lookup(int node) const {
         const Entry &asked = entry(node);
@@ -45,7 +45,7 @@ class AddressBook {
                                  : NodeTarget::Lookup::done;
     }
 
-    // That node, for whoever logs in there so.
+    // Returns the connection target for logging in to the node with `login`.
     NodeTarget target(int node, const BackendConfig &backend, const ServerLogin &login) const;
 
   private:
@@ -69,8 +69,8 @@ class AddressBook {
 
     EventLoop &loop_;
     Owner &owner_;
-    std::vector<std::unique_ptr<Entry>> entries_; // stay where they are: questions under way point to them
-    NameLookup names_;                            // after them: forgets what it was asked
+    std::vector<std::unique_ptr<Entry>> entries_; // heap-allocated, because pending lookups point to the entries
+    NameLookup names_; // declared after entries_, so pending lookups are dropped before the entries are destroyed
     TimerEvent period_;
 };
 

@@ -18,7 +18,7 @@ class AddressSearch {
   public:
     class Owner {
       public:
-        // found() has an address now. The search must not be started or stopped from within.
+        // Called when found() has an address. The callback must not start or stop the search.
         virtual void on_address_found() = 0;
 
       protected:

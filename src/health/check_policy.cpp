@@ -8,8 +8,8 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// A server that starts will soon take connections, and clients are waiting for that. One that is missed may be
-// restarting.
+// The short check interval for a starting server and for a missing primary, which may be restarting. Clients are
+// waiting for such a server.
 constexpr auto kAwaitedPeriod = 200ms;
 constexpr int kMostDoublings = 16;
 constexpr auto kSuspicionSpacing = 100ms;

@@ -1,4 +1,4 @@
-// check_policy.h: when a node is looked at again, and when what was seen counts. Pure.
+// check_policy.h: decides when a node is checked next, and when a result is final. Pure.
 #pragma once
 
 #include "shm/layout.h"
@@ -14,30 +14,30 @@ struct CheckSettings {
 };
 
 struct CheckPlan {
-    bool concluded = false; // the outcome is the check's; otherwise the next attempt is a retry of the same check
+    bool concluded = false; // the outcome is final; if false, the next probe is a retry of the same check
     std::chrono::milliseconds next_in{0};
 };
 
-// `retries` = attempts of this check so far, beyond the first. `missed`: nobody can write as long as this node may be
-// the primary and does not answer.
+// `retries` counts the attempts of this check after the first. `missed` is true if the node is the primary or there is
+// no primary, so that clients may be unable to write until the node answers.
 CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool missed, const CheckSettings &settings);
 
-// Somebody else could not reach the node: how soon to look, given when the last check ended. Bursts of such reports
-// make one check.
+// Returns how soon to check a node after a connection to it has failed elsewhere. The delay merges a burst of such
+// reports into one check.
 std::chrono::milliseconds delay_of_suspicion(std::chrono::nanoseconds since_last_check);
 
-// What is known of new connections to a server, while an old one goes on working.
+// The results of test logins over new connections, made while the persistent connection still works.
 struct LoginRecord {
-    int failures = 0;                       // without a success since
-    std::chrono::nanoseconds since_last{0}; // that was tried
+    int failures = 0;                       // consecutive failed test logins
+    std::chrono::nanoseconds since_last{0}; // time since the last test login
 };
-// Whether the next check tries a login as well. `suspected`: somebody else could not get in, perhaps.
+// Returns true if the next check must also try a new login. `suspected` means that another login may have failed.
 bool login_is_due(const LoginRecord &record, bool suspected);
-// Whether the server counts as taking no new connections. Like a check, a login has retries.
+// Returns true if the server counts as refusing new connections: more than `max_retries` test logins have failed.
 bool refuses_logins(const LoginRecord &record, int max_retries);
 
-// Nobody has answered a login, and there is no connection left to ask over. Others may still get answers over theirs:
-// then a server lives that takes no new ones.
+// Classifies an unanswered login when the check has no open connection. If the server still answers on other
+// connections (`answers_others`), it is alive and only accepts no new ones.
 ProbeOutcome outcome_of_silence(bool answers_others);
 
 } // namespace pgbalancer

@@ -59,12 +59,12 @@ void ConditionWatch::look() {
     asked_at_ = monotonic_now();
     nodes_generation_ = shared_.nodes_generation();
     const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
-    connection_.close(); // a question that a whole period has not answered
+    connection_.close(); // abandons a query that has not been answered for a whole period
     connection_.open(addresses_.target(index_, backend, login_for(*purpose, config_, backend)));
 }
 
 void ConditionWatch::on_connection_open() {
-    // Right after the start, a login with fewer rights may have been the only one that was accepted.
+    // Repeat the costly queries once a superuser logs in. Right after the start, only a lesser login may have worked.
     const bool was_superuser = std::exchange(asked_as_superuser_, connection_.is_superuser());
     const bool costly = costly_asked_at_ == 0ns || asked_at_ - costly_asked_at_ >= kCostlyConditionsPeriod ||
                         (asked_as_superuser_ && !was_superuser);
@@ -89,7 +89,7 @@ void ConditionWatch::on_connection_answer(const PGresult &answer) {
         answers[PQgetvalue(&answer, row, 0)] = PQgetvalue(&answer, row, 1);
     }
     if (Answers earlier = last_answers(shared_, index_); role_in(earlier) == role_in(answers)) {
-        answers.merge(earlier); // the costly ones, if they were not asked now
+        answers.merge(earlier); // keeps the earlier answers to costly queries that were skipped this time
     } else if (!earlier.empty()) {
         costly_asked_at_ = 0ns;
     }
@@ -97,7 +97,7 @@ void ConditionWatch::on_connection_answer(const PGresult &answer) {
     log_changes();
 }
 
-// The node's own checks report a server that does not answer.
+// The failure is not logged here, because the health check reports a server that does not answer.
 void ConditionWatch::on_connection_failed(const NodeConnection::Failure &) { commits_wait_ = false; }
 
 void ConditionWatch::log_changes() {

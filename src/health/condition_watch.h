@@ -1,4 +1,4 @@
-// condition_watch.h: asks one server the question of the table of conditions (cluster/conditions.h), stores the answers
+// condition_watch.h: runs the query of the table of conditions (cluster/conditions.h) on one server, stores the answers
 // in shared memory, and logs each problem of the node when it begins and when it ends.
 //
 // It asks every 10 s, after any node has changed its state, and every second while commits wait. Health process only;
@@ -22,10 +22,10 @@ namespace pgbalancer {
 
 class ConditionWatch final : private NodeConnection::Owner {
   public:
-    // `index` is the node's place in `config.backends`. All arguments must outlive it.
+    // `index` is the node's index in `config.backends`. All arguments must outlive this object.
     ConditionWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config, int index);
 
-    // After a change of the configuration or of the node's addresses.
+    // Makes the next query due at once. Call it after the configuration or the node's addresses have changed.
     void ask_again();
 
   private:
@@ -41,13 +41,13 @@ class ConditionWatch final : private NodeConnection::Owner {
     const AddressBook &addresses_;
     const Config &config_;
     int index_;
-    uint64_t nodes_generation_ = 0; // when the server was asked last
+    uint64_t nodes_generation_ = 0; // SharedState::nodes_generation() at the last query
     std::chrono::nanoseconds asked_at_{0};
     std::chrono::nanoseconds costly_asked_at_{0};
     bool commits_wait_ = false;
-    bool asked_as_superuser_ = false; // the last time
+    bool asked_as_superuser_ = false; // the last query ran as a superuser
     bool failure_logged_ = false;
-    std::map<std::string_view, std::string> logged_; // messages by condition
+    std::map<std::string_view, std::string> logged_; // the logged message of each current problem, by condition name
     TimerEvent period_;
     NodeConnection connection_;
 };

@@ -9,7 +9,7 @@ std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, cons
     for (const auto &[name, defaults] : now) {
         const auto known = before.find(name);
         if (known == before.end()) {
-            // The first connections to a new database are as they should be, unless it has been given settings.
+            // A new database without settings is no change, because its first connections have the right defaults.
             if (defaults.digest != 0) {
                 changed.push_back({.name = name, .is_new = true});
             }
@@ -36,7 +36,7 @@ bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName
 }
 
 uint64_t digest_of(const DefaultsByName &defaults) {
-    uint64_t sum = 0; // they come in any order
+    uint64_t sum = 0; // a sum, so that the order of the entries does not matter
     for (const auto &[name, of_name] : defaults) {
         const std::string one = name + '\0' + std::to_string(of_name.role) + ' ' + std::to_string(of_name.digest) +
                                 ' ' + std::to_string(of_name.database) + ' ' + std::to_string(of_name.memberships);

@@ -1,5 +1,5 @@
-// defaults_policy.h: whose defaults have changed from one answer of the primary to the next, and how often it may be
-// asked. Pure; health process.
+// defaults_policy.h: finds the roles and databases whose default settings differ between two answers of the primary,
+// and limits how often the primary is queried. Pure; health process.
 #pragma once
 
 #include "health/defaults_question.h"
@@ -12,20 +12,20 @@
 namespace pgbalancer {
 
 struct ChangedDefaults {
-    std::string name;        // of a role or database; empty: everybody's
-    bool other_role = false; // it was another's before
-    bool is_new = false;     // it was nobody's
+    std::string name;        // a role or database name; empty if the change applies to all sessions
+    bool other_role = false; // the name belonged to a different role before
+    bool is_new = false;     // no role or database had this name before
     bool operator==(const ChangedDefaults &) const = default;
 };
 
 std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, const DefaultsByName &now);
-// A role has been granted or revoked, whichever and to whomever.
+// Returns true if any role membership has been granted or revoked.
 bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName &now);
 
-// Of all of them, never 0. Good within one build of the program.
+// Returns a hash of all defaults, which is never 0. Hashes are comparable only within one build of pgbalancer.
 uint64_t digest_of(const DefaultsByName &defaults);
 
-// A row takes the server a microsecond or two: it spends one or two hundredth of a processor's time on this, at most.
+// Returns the pause after a query over `rows` rows. A row takes 1 to 2 µs, so the server uses at most 2 % of a CPU.
 constexpr std::chrono::microseconds pause_after(uint64_t rows) {
     return std::chrono::microseconds(rows < 100'000'000 ? rows * 100 : uint64_t{10'000'000'000});
 }

@@ -9,18 +9,18 @@ namespace pgbalancer {
 
 namespace {
 
-// A superuser's sessions report is_superuser. Other attributes of a role change nothing for sessions that exist.
+// The hash includes rolsuper, because sessions report is_superuser. Other role attributes do not affect open sessions.
 std::string role_hash() {
     return "pg_catalog.hashtextextended(pg_catalog.concat_ws(' ', r.oid, r.rolname, r.rolsuper), 0)";
 }
 std::string setting_hash() {
     return "pg_catalog.hashtextextended(pg_catalog.concat_ws(' ', s.setdatabase, s.setrole, s.setconfig), 0)";
 }
-// The whole row, since its columns differ between versions: PostgreSQL 16 has added the SET option.
+// Hashes the whole row, because its columns differ between versions: PostgreSQL 16 added the SET option.
 std::string membership_hash() { return "pg_catalog.hashtextextended(m::pg_catalog.text, 0)"; }
 
-// Rights to set a parameter, which decide about startup values. pg_parameter_acl (6243) exists since PostgreSQL 15;
-// pg_shdepend names its grantees in a way that every version can be asked for.
+// SQL for the privileges to set parameters, which decide whether startup values are allowed. pg_parameter_acl (6243)
+// exists only from PostgreSQL 15 on, so its grantees are read from pg_shdepend, which every version has.
 std::string parameter_grants() {
     return "(SELECT pg_catalog.hashtextextended(g::pg_catalog.text, 0) AS hash, g.refobjid FROM pg_catalog.pg_shdepend "
            "g "
@@ -49,7 +49,7 @@ uint64_t digest_of_sum(std::string_view sum) { return sum == "0" ? 0 : std::hash
 
 } // namespace
 
-// The condition is the same for all rows: the server evaluates it first, and reads none if it is false.
+// The snapshot comparison does not depend on a row. The server evaluates it first, and reads no rows if it is false.
 std::string prepare_defaults_look() {
     return "PREPARE pgbalancer_defaults(pg_catalog.text) AS "
            "SELECT n.snapshot, pg_catalog.pg_conf_load_time(), d.digest, d.rows "
@@ -65,12 +65,12 @@ std::string prepare_defaults_look() {
 }
 
 std::string defaults_look(const std::string &snapshot) {
-    // It came from the server: only what a snapshot looks like is sent back.
+    // The snapshot text came from the server, so it is put into SQL only if it has a snapshot's characters.
     const bool plain = snapshot.find_first_not_of("0123456789:,") == std::string::npos;
     return "EXECUTE pgbalancer_defaults('" + (plain ? snapshot : std::string()) + "')";
 }
 
-// What a role has set in one database counts as the role's.
+// A setting for a role in one database (ALTER ROLE … IN DATABASE) is counted under the role's name.
 std::string defaults_rows() {
     return grants_behind_default_roles() + ", holders(hash, role) AS (SELECT * FROM " + parameter_grants() +
            " UNION SELECT h.hash, m.member FROM holders h "

@@ -1,11 +1,10 @@
-// defaults_question.h: the statements that ask the primary what sessions begin with by role and database (ALTER ROLE|
-// DATABASE … SET), which role or database has which name, and when its configuration was read; and what they answer.
-// That members of roles have changed is told by the first step, too; who they are now is another question
-// (role_members_question.h).
+// defaults_question.h: queries for the session defaults of roles and databases (ALTER ROLE|DATABASE … SET), for their
+// names and OIDs, and for the time of the last configuration reload; and the parsers of the results. The queries also
+// detect that role memberships have changed. The members themselves come from role_members_question.h.
 //
-// Two steps, since it is asked all the time and there may be many thousand roles: whether anything is new, which is
-// decided without looking at a single role as long as no transaction has changed anything in the server; then the rows.
-// Takes no right but to connect.
+// There are two steps, because the check runs constantly and there may be thousands of roles. The first step detects a
+// change, and reads no role unless a transaction has changed something on the server. The second step fetches the rows.
+// The queries need no privilege other than CONNECT.
 #pragma once
 
 #include <cstdint>
@@ -17,30 +16,30 @@
 namespace pgbalancer {
 
 struct Defaults {
-    uint32_t role = 0;           // its number, if there is a role of that name
-    uint64_t digest = 0;         // of all that its sessions begin with; 0: a database without settings
-    uint32_t database = 0;       // its number, if there is a database of that name
-    uint64_t memberships = 0;    // for everybody: digest of all grants of roles
+    uint32_t role = 0;           // OID of the role with this name; 0 if there is none
+    uint64_t digest = 0;         // hash of the defaults that sessions start with; 0 for a database without settings
+    uint32_t database = 0;       // OID of the database with this name; 0 if there is none
+    uint64_t memberships = 0;    // only in the entry with the empty name: hash of all role memberships
     bool role_is_closed = false; // CONNECTION LIMIT 0
     bool database_is_closed = false;
     bool operator==(const Defaults &) const = default;
 };
-// By the name of a role or database; of a role and a database with the same name together. Empty: for everybody.
+// Keyed by role or database name; a role and a database of one name share an entry. The key "" is for all sessions.
 using DefaultsByName = std::unordered_map<std::string, Defaults>;
 
 struct DefaultsLook {
-    std::string snapshot;      // which transactions the answer could see
-    std::string configuration; // when the server read its configuration
-    std::string digest;        // of all rows; empty: no transaction has ended since the snapshot given
-    uint64_t rows = 0;         // that were looked at for it
+    std::string snapshot;      // the query's transaction snapshot, as text
+    std::string configuration; // the time at which the server last read its configuration
+    std::string digest;        // hash of all rows; empty if no transaction has ended since the given snapshot
+    uint64_t rows = 0;         // number of rows read for the digest
 };
 
 std::string prepare_defaults_look();
-// `snapshot`: of the last answer; empty: none.
+// Returns the statement of the first step. `snapshot` comes from the previous answer, and is empty if there is none.
 std::string defaults_look(const std::string &snapshot);
 std::string defaults_rows();
 
-// Nothing when it is no answer to the question. `answer` has tuples.
+// These parse a result whose status is PGRES_TUPLES_OK. They return nullopt if the result is malformed.
 std::optional<DefaultsLook> read_defaults_look(const PGresult &answer);
 std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer);
 

@@ -16,14 +16,14 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kWatchPeriod = 100ms; // of looking for something to do
-constexpr auto kWatchPause = 500ms;  // between two questions
+constexpr auto kWatchPeriod = 100ms; // interval of the timer that checks for due work
+constexpr auto kWatchPause = 500ms;  // least time between two queries
 constexpr auto kWatchReopenSpacing = 1s;
 constexpr auto kWatchRefusedSpacing = 10s;
 
-constexpr size_t kMostNames = 32; // workers remember some more (SegmentShm::last_renewals)
+constexpr size_t kMostNames = 32; // above this, all names are renewed; below the size of SegmentShm::last_renewals
 
-// Some worker has a server connection for this role or database.
+// Returns true if any worker has a server connection for this role or database.
 bool is_pooled(const SharedState &shared, const std::string &name) {
     for (int worker = 0; worker < shared.worker_count(); worker++) {
         for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
@@ -59,8 +59,8 @@ DefaultsWatch::DefaultsWatch(EventLoop &loop, SharedState &shared, const Address
     on_period();
 }
 
-// Before there is one, any node will do: what it says is from before the first connection of a worker, and compared
-// with what the primary says later.
+// Returns the node to query, or -1. Until a primary is known, any node can give the first answer. That answer is older
+// than the workers' first connections, and is later compared with the primary's.
 int DefaultsWatch::whom_to_ask() const {
     const int primary = shared_.primary_node();
     const auto nodes = static_cast<int>(config_.backends.size());
@@ -78,7 +78,7 @@ void DefaultsWatch::follow_primary() {
         connection_.close();
         target_ = std::move(target);
         not_before_ = 0ns;
-        last_.snapshot.clear(); // another server counts its transactions by itself
+        last_.snapshot.clear(); // a snapshot from one server means nothing on another
     }
 }
 
@@ -112,7 +112,7 @@ void DefaultsWatch::ask(Asked what) {
 
 void DefaultsWatch::on_connection_open() {
     prepared_ = false;
-    // What had changed when the last connection was lost may not have been heard to its end.
+    // If the last connection was lost while a change was being fetched, fetch the rows again.
     const bool missed = asked_ == Asked::rows || asked_ == Asked::members;
     ask(known_ && !missed ? Asked::preparation : Asked::rows);
 }
@@ -162,14 +162,15 @@ void DefaultsWatch::take(DefaultsLook look) {
 void DefaultsWatch::take(DefaultsByName now) {
     const uint64_t digest = digest_of(now);
     if (!known_) {
-        // Workers have had connections before anybody looked, and perhaps a predecessor did.
+        // Workers may already have connections. Renew them unless a previous health process saw the same defaults.
         if (shared_.primary_node() >= 0 && shared_.defaults_digest() != digest) {
             shared_.renew(Renewal::defaults);
         }
     } else {
         std::vector<ChangedDefaults> changed = changed_defaults(*known_, now);
         std::erase_if(changed, [this](const ChangedDefaults &one) {
-            return one.is_new && !is_pooled(shared_, one.name); // many a server is given new roles all the time
+            // Skip new names that no pool uses, because some servers get new roles constantly.
+            return one.is_new && !is_pooled(shared_, one.name);
         });
         if (changed.size() > kMostNames) {
             changed = {{.name = {}, .other_role = true}};
@@ -181,7 +182,7 @@ void DefaultsWatch::take(DefaultsByName now) {
                           one.name.empty() ? SharedState::kEverybody : SharedState::name_key(one.name));
         }
         if (have_memberships_changed(*known_, now)) {
-            // No role has the empty name: this concerns only connections on which a client has set a role.
+            // No role has the empty name, so this renews only connections on which a client has set a role.
             shared_.renew(Renewal::role, SharedState::name_key(""));
         }
     }
@@ -203,7 +204,7 @@ void DefaultsWatch::take(const RoleMembers &members) {
 
 void DefaultsWatch::on_connection_failed(const NodeConnection::Failure &failure) {
     attempts_++;
-    // That a server does not answer is for the health check to say.
+    // Log only refusals. The health check reports a server that does not answer.
     if (failure.needs_password || classify_refusal(find_sqlstate(failure.message)) == ProbeOutcome::alive) {
         complain(tidy_message(failure.message));
     }

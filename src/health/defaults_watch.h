@@ -1,10 +1,10 @@
-// defaults_watch.h: tells workers when pooled connections have become outdated by what somebody changed at the server
-// itself: ALTER ROLE or DATABASE … SET, a role or database that was made anew or renamed, a role that was granted or
-// revoked, a configuration that was read again. And who is a member of which role.
+// defaults_watch.h: notifies workers when a change made directly on the server has outdated their pooled connections:
+// ALTER ROLE or DATABASE … SET, a recreated or renamed role or database, a granted or revoked role, or a configuration
+// reload. Also publishes the role memberships.
 //
-// Asks the primary alone, twice a second, over a connection of its own: positions are never late for it. Where there
-// are very many roles it asks less often (defaults_policy.h). What was changed while nobody could be asked, or in the
-// time of a predecessor, is found when it can be compared again. Health process only.
+// Queries the primary twice a second, or less often if there are very many roles (defaults_policy.h). It has its own
+// connection, so it never delays position samples. Changes made while no server answered, or before this health process
+// started, are found at the next comparison. Health process only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -23,7 +23,7 @@ namespace pgbalancer {
 
 class DefaultsWatch final : private NodeConnection::Owner {
   public:
-    // All are looked at again and again: `config` is the one in force.
+    // Keeps references to all arguments and reads them repeatedly, so `config` must stay the active configuration.
     DefaultsWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config);
 
   private:
@@ -45,16 +45,16 @@ class DefaultsWatch final : private NodeConnection::Owner {
     SharedState &shared_;
     const AddressBook &addresses_;
     const Config &config_;
-    std::optional<NodeTarget> target_; // the primary; nothing: nobody is to be asked
+    std::optional<NodeTarget> target_; // the server to query, normally the primary; nullopt if there is none
     std::chrono::milliseconds timeout_{0};
-    std::chrono::nanoseconds began_{0};      // what is under way
-    std::chrono::nanoseconds not_before_{0}; // the next question
+    std::chrono::nanoseconds began_{0};      // when the current login or query began
+    std::chrono::nanoseconds not_before_{0}; // earliest time for the next login or query
     Asked asked_ = Asked::preparation;
-    bool prepared_ = false; // on this connection
-    int attempts_ = 0;      // to ask, that failed
+    bool prepared_ = false; // the statement is prepared on this connection
+    int attempts_ = 0;      // number of failed or timed-out attempts; selects the next node while there is no primary
     DefaultsLook last_;
     std::optional<DefaultsByName> known_;
-    std::string complaint_; // the last one; not repeated
+    std::string complaint_; // the last logged error, which is not logged again
     NodeConnection connection_;
     TimerEvent period_;
 };

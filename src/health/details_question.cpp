@@ -57,7 +57,7 @@ NodeDetails read_details_answer(const PGresult &answer) {
     details.has_archive = text(0, kHasArchive) == "t";
     for (int row = 0; row < rows && details.receivers < kShownReceivers; row++) {
         if (text(row, kSenderPid).empty()) {
-            continue; // nobody receives
+            continue; // the outer join's empty row: the server has no WAL sender
         }
         WalReceiver &receiver = details.receiver[details.receivers++];
         receiver.user.set(text(row, kReceiverUser));

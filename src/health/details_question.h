@@ -1,4 +1,4 @@
-// details_question.h: the statement that asks a server for what monitoring shows of it, and what it answers.
+// details_question.h: the query for the server details that monitoring shows, and the parser of its result.
 #pragma once
 
 #include "shm/node_layout.h"
@@ -7,10 +7,10 @@
 
 namespace pgbalancer {
 
-// Takes no right but to connect; more is told of who receives from the server to members of pg_monitor.
+// This query needs only CONNECT. Members of pg_monitor see more about the server's WAL receivers.
 extern const char *const kDetailsQuestion;
 
-// `answer` has tuples. Nothing is known if it is no answer to the question.
+// Parses the result, whose status must be PGRES_TUPLES_OK. Returns empty details if the result is malformed.
 NodeDetails read_details_answer(const PGresult &answer);
 
 } // namespace pgbalancer

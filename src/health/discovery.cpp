@@ -14,9 +14,9 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kTimeout = 3000ms;
-constexpr auto kPatience = 200ms; // with the others, once somebody has answered
-constexpr auto kHurry = 100ms;    // between two questions while servers change
-// For so long the last answer says who leads, although nobody repeats it.
+constexpr auto kPatience = 200ms; // how long to wait for the other URLs after the first good answer
+constexpr auto kHurry = 100ms;    // interval between rounds while nodes are changing
+// Without new answers, the last reported leader stays valid for this long.
 constexpr auto kTrust = 10s;
 
 MembersBody body_of(const PatroniAnswer &answer) {

@@ -1,7 +1,7 @@
-// discovery.h: asks those who know the cluster (backend_discovery) who its members are and which one leads.
+// discovery.h: asks Patroni (backend_discovery) for the cluster's members and its leader.
 //
-// All URLs are asked at a time: some may hang, be gone, or be cut off from the others and tell of the past. What is
-// told to the supervisor is the best answer of each round, when it is another than before. Health process only.
+// All URLs are queried in parallel, because some may hang, be down, or be isolated and give outdated answers. The best
+// answer of each round is sent to the supervisor if it differs from the previous one. Health process only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -22,19 +22,19 @@ class Discovery final : private HttpQuestions::Owner {
   public:
     class Owner {
       public:
-        // False: it could not be told, and has to be told again.
+        // Returns false if the members could not be sent to the supervisor. They are then offered again.
         virtual bool on_members(const MembersBody &members) = 0;
 
       protected:
         ~Owner() = default;
     };
 
-    // All must outlive it.
+    // All arguments must outlive this object.
     Discovery(EventLoop &loop, const SharedState &shared, Owner &owner) : loop_(loop), shared_(shared), owner_(owner) {}
 
-    // Asks at once if anything of this has changed.
+    // Applies the discovery settings. Starts a round at once if the URLs, the credentials or the CA file have changed.
     void configure(const Config &config);
-    // Some server has changed: the members' roles may have, too.
+    // Starts the next round early. Called when a node's state changes, because the members' roles may have changed too.
     void hurry();
 
   private:
@@ -51,20 +51,20 @@ class Discovery final : private HttpQuestions::Owner {
     std::vector<std::string> urls_;
     HttpAccess access_;
     std::chrono::milliseconds period_{0};
-    std::optional<HttpQuestions> questions_; // while there is somebody to ask
-    TimerEvent next_;                        // question
-    TimerEvent patience_;                    // with those who have not answered yet
+    std::optional<HttpQuestions> questions_; // set while discovery URLs are configured
+    TimerEvent next_;                        // starts the next round
+    TimerEvent patience_;                    // ends the round without the URLs that have not answered yet
     bool asking_ = false;
-    bool again_ = false; // what comes in now may be older than what has changed
-    bool soon_ = false;  // the next question comes as early as may be
+    bool again_ = false; // a node changed during this round, so its answers may be outdated
+    bool soon_ = false;  // the next round is already scheduled early
     size_t unheard_ = 0;
     size_t refused_ = 0;
-    std::optional<PatroniAnswer> best_; // of this round
-    std::string complaint_;             // of this round: why somebody gave no answer
-    int64_t timeline_ = 0;              // the latest that was told of
+    std::optional<PatroniAnswer> best_; // the best answer of this round
+    std::string complaint_;             // why a URL gave no usable answer in this round
+    int64_t timeline_ = 0;              // the timeline of the last accepted answer
     std::chrono::nanoseconds answered_at_{0};
     bool silent_ = false;
-    std::string told_; // bytes of the last MembersBody
+    std::string told_; // bytes of the last MembersBody sent to the supervisor
 };
 
 } // namespace pgbalancer

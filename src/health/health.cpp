@@ -30,12 +30,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The service is not said to be ready before every node was looked at once, but no longer than this.
+// The process reports that it is ready when every node has been checked once, or at the latest after this time.
 constexpr auto kFirstLook = 1000ms;
-// The answer to a reload waits for logins with the new settings, but no longer than this.
+// The reply to a reload waits at most this long for test logins with the new settings.
 constexpr auto kReloadLogins = 2000ms;
 constexpr auto kReloadLook = 5ms;
-constexpr size_t kMostReloadBytes = 400; // the answer to a request has room for little more
+constexpr size_t kMostReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
 
 class Health final : public NodeChecker::Owner,
                      private AddressBook::Owner,
@@ -116,7 +116,8 @@ class Health final : public NodeChecker::Owner,
             if (!body || body->node < 0 || body->node >= shared_.node_count()) {
                 return false;
             }
-            // A node that this process has not heard of yet is looked at when it has; one that was removed, never.
+            // Ignore a node without a checker. It was removed, or it is new and gets checked after this process
+            // reloads.
             const auto node = static_cast<size_t>(body->node);
             if (node < checkers_.size() && checkers_[node]) {
                 checkers_[node]->suspect();
@@ -131,12 +132,12 @@ class Health final : public NodeChecker::Owner,
         positions_.emplace(loop_, shared_, addresses_, config_, static_cast<PositionSampler::Owner &>(*this));
     }
 
-    // A supervisor that is not told remembers it with the next thing that changes.
+    // A failed send is harmless: the supervisor saves the synchronous standbys with the next change.
     void on_synchronous_changed() override { (void)control_.send(ControlType::sync_report); }
 
     bool on_members(const MembersBody &members) override { return control_.send_body(ControlType::members, members); }
 
-    // One checker for each node there is.
+    // Creates, reconfigures or removes each node's checkers to match the configuration.
     void check_nodes() {
         addresses_.configure(config_);
         checkers_.resize(config_.backends.size());
@@ -221,7 +222,8 @@ class Health final : public NodeChecker::Owner,
         }
     }
 
-    // Names all nodes where no login works, and gives the reason of the first.
+    // Returns a message that names all nodes where no login works, with the first node's reason. Empty if there is
+    // none.
     std::string login_problems() const {
         std::string nodes;
         std::string reason;
@@ -243,14 +245,14 @@ class Health final : public NodeChecker::Owner,
     IoEvent control_event_;
     TimerEvent first_look_;
     AddressBook addresses_{loop_, *this};
-    std::vector<std::unique_ptr<NodeChecker>> checkers_;      // by place; null for a node that was removed
-    std::vector<std::unique_ptr<LoginChecker>> logins_;       // likewise
-    std::vector<std::unique_ptr<ConditionWatch>> conditions_; // likewise
-    std::vector<std::unique_ptr<HistoryChecker>> histories_;  // likewise
+    std::vector<std::unique_ptr<NodeChecker>> checkers_;      // by node index; null for a removed node
+    std::vector<std::unique_ptr<LoginChecker>> logins_;       // indexed like checkers_
+    std::vector<std::unique_ptr<ConditionWatch>> conditions_; // indexed like checkers_
+    std::vector<std::unique_ptr<HistoryChecker>> histories_;  // indexed like checkers_
     std::optional<PositionSampler> positions_;
     std::optional<DefaultsWatch> defaults_;
     Discovery discovery_{loop_, shared_, *this};
-    int reloads_ = 0; // that are not answered yet
+    int reloads_ = 0; // number of reload requests not yet answered
     std::chrono::nanoseconds reloaded_at_{0};
     TimerEvent reload_look_;
     bool ready_said_ = false;

@@ -50,7 +50,7 @@ void HistoryChecker::look() {
         stop_comparison();
         return;
     }
-    // The checker clears the result when the standby may have been restarted.
+    // NodeChecker clears seen.history when the standby may have been restarted, which also causes a new start here.
     if (seen.history.primary != primary || seen.history.timeline != source.timeline) {
         begin_anew(primary, source.timeline);
     }
@@ -69,7 +69,7 @@ void HistoryChecker::look() {
             loop_, config_.backends[static_cast<size_t>(index_)].health_check_timeout, this);
         connect(index_);
     }
-    // Equal positions may be a coincidence, so the first comparison is waited for.
+    // Equal positions may be a coincidence, so the verdict stays unknown until the first WAL comparison has ended.
     history_.verdict = may_compare && compared_us_ == 0 ? HistoryVerdict::unknown : evidence_.verdict();
     checker_.note_history(history_);
 }
@@ -93,7 +93,7 @@ bool HistoryChecker::comparison_is_due(const NodeObservation &seen) const {
     if (verdict == HistoryVerdict::follows) {
         return now_us - std::max(compared_us_, evidence_.level_us()) >= kLongestComparisonPauseUs;
     }
-    // Often at first, since a standby usually follows a new primary within a moment.
+    // Compare often at first and then less often, because a standby usually follows a new primary within a moment.
     return now_us - compared_us_ >= std::min((compared_us_ - evidence_.began_us()) / 4, kLongestComparisonPauseUs);
 }
 
@@ -114,7 +114,7 @@ void HistoryChecker::on_connection_open() {
 }
 
 void HistoryChecker::on_connection_answer(const PGresult &answer) {
-    // A server writes each refusal to its log.
+    // Stop comparing after a permission error, because the server logs each one.
     const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
     forbidden_ = sqlstate != nullptr && std::string_view(sqlstate) == "42501";
     if (!standby_) {

@@ -1,8 +1,8 @@
 // history_checker.h: finds out whether a standby is on the primary's history, and why it receives nothing.
 //
-// Gathers what history_evidence.h judges. Checks and positions are read from shared memory. With cluster_admin_user the
-// WAL of the two servers is compared as well, over new connections: when the standby comes back, when the primary
-// changes, and every 10 s while the standby is not level with the primary. Health process only; one per node.
+// Collects the input for history_evidence.h. Checks and positions are read from shared memory. With cluster_admin_user,
+// the WAL of the two servers is also compared, over new connections: when the standby comes back, when the primary
+// changes, and every 10 s while the standby has not caught up with the primary. Health process only; one per node.
 #pragma once
 
 #include "common/event_loop.h"
@@ -19,13 +19,14 @@ namespace pgbalancer {
 
 class HistoryChecker final : private NodeConnection::Owner {
   public:
-    // `index` is the node's place in `config.backends`; `checker` publishes the result. All arguments must outlive it.
+    // `index` is the node's index in `config.backends`. `checker` publishes the result. Arguments must outlive this
+    // object.
     HistoryChecker(EventLoop &loop, const SharedState &shared, const AddressBook &addresses, const Config &config,
                    int index, NodeChecker &checker);
 
-    // A health check has found something new: looks in the next turn of the loop.
+    // Re-evaluates the standby in the next turn of the event loop. Called when a health check reports a change.
     void hurry();
-    // After a reload: a user that was not allowed to compare the WAL is tried again.
+    // Call this after a reload. It retries the WAL comparison even if the user lacked the privilege before.
     void configure() { forbidden_ = false; }
 
   private:
@@ -50,9 +51,9 @@ class HistoryChecker final : private NodeConnection::Owner {
     HistoryEvidence evidence_{0, 0};
     bool forbidden_ = false;            // the user may not read the server's files
     bool comparing_ = false;            // a comparison is under way
-    std::optional<StandbyWal> standby_; // its first half
-    int64_t compared_us_ = 0;           // monotonic: when the last comparison ended; 0 = none has
-    uint32_t compared_timeline_ = 0;    // what the health check said when it began, as the next one
+    std::optional<StandbyWal> standby_; // the standby's answer, kept while the primary is queried
+    int64_t compared_us_ = 0;           // monotonic time at which the last comparison ended; 0 if none has
+    uint32_t compared_timeline_ = 0; // this and compared_receiving_ are the standby's state when the comparison began
     bool compared_receiving_ = false;
     TimerEvent period_;
     TimerEvent soon_;

@@ -4,12 +4,13 @@ namespace pgbalancer {
 
 namespace {
 
-// Two histories may both stand at the end of a segment, as with archive_timeout. A segment has at least this size.
+// Smallest WAL segment size. Two different histories may both end at a segment boundary, as with archive_timeout.
 constexpr uint64_t kSmallestSegmentBytes = 1 << 20;
 
 } // namespace
 
-// The primary may have ended just before another server was promoted. Only a check that began later tells.
+// A standby's newer timeline proves divergence only if a later check still finds the primary on the older one. The
+// primary may have stopped just before another server was promoted.
 void HistoryEvidence::take_checks(const NodeObservation &standby, const NodeObservation &primary) {
     checked_timeline_ = standby.timeline;
     if (timeline_ == 0 || standby.timeline <= timeline_) {
@@ -45,7 +46,7 @@ void HistoryEvidence::take_comparison(const StandbyWal &standby, const WalCompar
     take_replay(standby.replayed_lsn, standby.received_lsn);
 }
 
-// After its start a standby replays its own files, whichever history they have. It has no receive position until then.
+// Replay counts only once the standby has a receive position. Before that it replays its own files, of any history.
 void HistoryEvidence::take_replay(uint64_t replayed_lsn, uint64_t received_lsn) {
     if (received_lsn != 0) {
         first_lsn_ = first_lsn_ == 0 ? replayed_lsn : first_lsn_;

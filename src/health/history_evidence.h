@@ -1,9 +1,9 @@
-// history_evidence.h: whether a standby is on the primary's history, by all that was seen of the two. Pure.
+// history_evidence.h: decides from all observations whether a standby is on the primary's WAL history. Pure.
 //
 // Any role may read the positions of both servers. A standby that is ahead of the primary has diverged. A standby that
-// stands exactly where the primary stands, and was never ahead, follows it. Any role may also read the timeline in the
+// is exactly at the primary's position, and was never ahead, follows it. Any role may also read the timeline in the
 // control file, but that file may name the former timeline until the next restartpoint. A superuser may compare the WAL
-// itself (wal_comparison.h). The evidence holds for one run of the standby and one timeline of the primary.
+// itself (wal_comparison.h). The evidence is valid until the standby restarts or the primary's timeline changes.
 #pragma once
 
 #include "health/wal_comparison.h"
@@ -24,7 +24,7 @@ class HistoryEvidence {
 
     HistoryVerdict verdict() const;
     int64_t began_us() const { return began_us_; }
-    // When the standby stood where the primary stands for the last time; 0 = never.
+    // Returns when the standby was last seen at the primary's position, or 0 if it never was.
     int64_t level_us() const { return level_us_; }
 
   private:
@@ -32,14 +32,14 @@ class HistoryEvidence {
 
     uint32_t timeline_;
     int64_t began_us_;
-    uint32_t checked_timeline_ = 0; // the standby's, by its health check; it may be on a newer one
-    uint32_t file_timeline_ = 0;    // of its newest WAL file; 0 = not known
-    int64_t newer_since_us_ = 0;    // wall clock: since when it has a newer timeline than the primary
+    uint32_t checked_timeline_ = 0; // the standby's timeline from the health check; the real one may be newer
+    uint32_t file_timeline_ = 0;    // the timeline of the standby's newest WAL file; 0 if unknown
+    int64_t newer_since_us_ = 0;    // wall-clock time since which the standby has had a newer timeline than the primary
     uint64_t marked_lsn_ = 0;       // the standby had replayed this much at marked_us_
     int64_t marked_us_ = 0;
-    uint64_t first_lsn_ = 0; // what it had replayed when it was first seen to ask for more
+    uint64_t first_lsn_ = 0; // the standby's replay position when it first had a receive position
     int64_t level_us_ = 0;
-    bool moves_ = false; // it has replayed beyond first_lsn_
+    bool moves_ = false; // the standby has replayed beyond first_lsn_
     bool diverged_ = false;
 };
 

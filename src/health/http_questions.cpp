@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Some hundred bytes are a member.
+// Size limit for a response. One cluster member takes a few hundred bytes.
 constexpr size_t kMostBytes = 256 * 1024;
 
 } // namespace
@@ -27,7 +27,7 @@ struct HttpQuestions::Impl {
             set(CURLOPT_PROXY, "");
             set(CURLOPT_NOSIGNAL, 1L);
 #if LIBCURL_VERSION_NUM >= 0x075700
-            set(CURLOPT_QUICK_EXIT, 1L); // or who gives a question up waits for the name server that hangs
+            set(CURLOPT_QUICK_EXIT, 1L); // otherwise canceling a request waits for a hanging name server
 #endif
             set(CURLOPT_TIMEOUT_MS, static_cast<long>(timeout.count()));
             set(CURLOPT_ERRORBUFFER, error);
@@ -77,8 +77,8 @@ struct HttpQuestions::Impl {
         std::string body;
     };
 
-    // A descriptor of libcurl's. Stays when it is closed: the next one has the same number, and this may be its
-    // callback.
+    // One of libcurl's descriptors. The entry is kept after the descriptor is closed, because its callback may still be
+    // running. A later descriptor with the same number reuses the entry.
     struct Watched {
         void on_ready(short what) {
             const int flags =
@@ -139,13 +139,13 @@ struct HttpQuestions::Impl {
                 std::ranges::find(questions, message->easy_handle, [](const auto &q) { return q->easy; });
             if (message->msg == CURLMSG_DONE && asked != questions.end()) {
                 answers.emplace_back((*asked)->server, (*asked)->answer(message->data.result));
-                curl_multi_remove_handle(multi, (*asked)->easy); // the message goes with it
+                curl_multi_remove_handle(multi, (*asked)->easy); // this invalidates `message`
                 questions.erase(asked);
             }
         }
         const uint64_t now = asked_times;
         for (auto &[server, answer] : answers) {
-            if (now == asked_times) { // nobody has asked anew meanwhile
+            if (now == asked_times) { // skip the answer if a callback has called ask() or stop()
                 owner.on_http_answer(server, std::move(answer));
             }
         }

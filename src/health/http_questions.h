@@ -1,8 +1,8 @@
-// http_questions.h: the same GET request to several servers at a time, on the event loop. libcurl behind an owning
-// type.
+// http_questions.h: sends the same HTTP GET request to several servers in parallel, on the event loop. An owning
+// wrapper around libcurl.
 //
-// Follows no redirection and uses no proxy, so that the password reaches nobody but the address it is meant for. Health
-// process only.
+// Follows no redirects and uses no proxy, so that the password reaches only the configured address. Health process
+// only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -18,27 +18,27 @@ namespace pgbalancer {
 struct HttpAccess {
     std::string user;
     std::string password;
-    std::string ca_file; // empty: the system's
+    std::string ca_file; // if empty, the system's CA certificates are used
 };
 
 class HttpQuestions {
   public:
     class Owner {
       public:
-        // The body of a good answer (200) from the server with this place in the list. May ask anew or stop.
+        // Receives the body of a 200 response, or an error. `server` indexes the URL list. May call ask() or stop().
         virtual void on_http_answer(size_t server, Result<std::string> body) = 0;
 
       protected:
         ~Owner() = default;
     };
 
-    // Both must outlive it.
+    // Both arguments must outlive this object.
     HttpQuestions(EventLoop &loop, Owner &owner);
     ~HttpQuestions();
     HttpQuestions(const HttpQuestions &) = delete;
     HttpQuestions &operator=(const HttpQuestions &) = delete;
 
-    // Gives up what is under way. Everybody is heard of within `timeout`.
+    // Cancels pending requests and starts new ones. Each URL yields an answer or an error within `timeout`.
     void ask(const std::vector<std::string> &urls, const HttpAccess &access, std::chrono::milliseconds timeout);
     void stop();
 

@@ -14,9 +14,9 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// A server writes each refusal to its log.
+// The interval between rounds is long, because the server logs each refused login.
 constexpr auto kRoundPeriod = 10s;
-// After a change of some node's role or status, much of what was said before holds no more.
+// How often to look for a change of any node's role or status. A change outdates the answers and starts a new round.
 constexpr auto kLookPeriod = 1s;
 
 std::vector<std::string> row_of(const PGresult &answer, int number) {
@@ -38,7 +38,7 @@ LoginChecker::LoginChecker(EventLoop &loop, SharedState &shared, const AddressBo
                            int index)
     : loop_(loop), shared_(shared), addresses_(addresses), index_(index),
       connection_(loop, "pgbalancer logins", static_cast<NodeConnection::Owner &>(*this)) {
-    // What a predecessor has told need not be told again.
+    // Start from the previous health process's results, so that known problems are not logged again.
     (void)shared_.read_logins(index_, result_);
     configure(config);
 }
@@ -63,7 +63,7 @@ void LoginChecker::configure(const Config &config) {
 
 void LoginChecker::look() {
     if (addresses_.lookup(index_) == NodeTarget::Lookup::pending) {
-        return; // configure() follows
+        return; // configure() is called when the lookup ends
     }
     const bool idle = current_ == attempts_.size();
     const bool due = began_ == 0ns || monotonic_now() - began_ >= kRoundPeriod;
@@ -108,14 +108,14 @@ void LoginChecker::ask(Question question) {
                                                       : right_to_configure_question(connection_.server_version()));
 }
 
-// Only the primary's are the cluster's; the first timeline has no history.
+// Returns true if the timeline history need not be read. Only the primary's history counts, and timeline 1 has none.
 bool LoginChecker::knows_timelines() const {
     TimelineHistory known;
     return result_.standing.timeline <= 1 || shared_.primary_node() != index_ ||
            (shared_.read_timelines(known) && known.timeline == result_.standing.timeline);
 }
 
-// Who may not read the file is not asked again: the server writes each refusal to its log.
+// A failed query publishes an empty history, so that it is not repeated: the server logs each permission error.
 void LoginChecker::note_timelines(const PGresult &answer) {
     TimelineHistory history;
     history.timeline = result_.standing.timeline;
@@ -160,7 +160,7 @@ void LoginChecker::on_connection_failed(const NodeConnection::Failure &failure) 
 
 void LoginChecker::on_timeout() { conclude({}); }
 
-// `unknown`: nothing was learnt, and what was known before still holds.
+// Ends the test of the current login. With the verdict `unknown`, the previous result is kept.
 void LoginChecker::conclude(const LoginOpinion &opinion) {
     const auto &[state, error, is_silent] = opinion;
     timeout_.disarm();
@@ -172,7 +172,7 @@ void LoginChecker::conclude(const LoginOpinion &opinion) {
     }
     if (state != LoginVerdict::unknown) {
         for (const LoginPurpose purpose : attempt.purposes) {
-            // What one may not do as the operator of the cluster is no matter of its other uses.
+            // A missing privilege concerns only the login's last purpose, such as operations. A refusal concerns all.
             const bool bad = state == LoginVerdict::refused || purpose == attempt.purposes.back();
             note(purpose, bad ? state : LoginVerdict::accepted, bad ? error : std::string());
         }

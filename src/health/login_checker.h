@@ -1,8 +1,8 @@
-// login_checker.h: tries now and then whether a server still lets pgbalancer in for all it has to do there.
+// login_checker.h: periodically tests whether a server still accepts each of pgbalancer's logins.
 //
-// Connections that are kept say nothing of that, and what a failover takes is not used before there is one. So each
-// login is tried with a new connection; the one for operations is asked, besides, how far the server has got, which is
-// what a failover would ask. What has changed is said in the log, once. Health process only; one per node.
+// Persistent connections do not show that a login has stopped working, and the login for operations is unused until a
+// failover. So each login is tried on a new connection. The login for operations also runs the failover's query for the
+// WAL position. Each change is logged once. Health process only; one per node.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,10 +20,11 @@ namespace pgbalancer {
 
 class LoginChecker final : private NodeConnection::Owner {
   public:
-    // `index` is the node's place in `config.backends` and in shared memory. All but the configuration must outlive it.
+    // `index` is the node's index in `config.backends` and in shared memory. `config` is copied; the other arguments
+    // must outlive this object.
     LoginChecker(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config, int index);
 
-    // After a change of the configuration or of the node's addresses: tries at once.
+    // Tests all logins at once. Call it after the configuration or the node's addresses have changed.
     void configure(const Config &config);
 
   private:
@@ -48,10 +49,10 @@ class LoginChecker final : private NodeConnection::Owner {
     Config config_;
     int index_;
     std::vector<NeededLogin> attempts_;
-    size_t current_ = 0; // that is under way; attempts_.size(): none
+    size_t current_ = 0; // index of the login being tested; attempts_.size() if there is none
     Question question_ = Question::standing;
     NodeLogins result_;
-    uint64_t nodes_generation_ = 0; // when the last round began
+    uint64_t nodes_generation_ = 0; // SharedState::nodes_generation() when the last round began
     std::chrono::nanoseconds began_{0};
     TimerEvent period_;
     TimerEvent next_;

@@ -21,7 +21,7 @@ void LoginTrial::on_timeout() { finish("a test login timed out"); }
 void LoginTrial::on_connection_open() { finish({}); }
 
 void LoginTrial::on_connection_failed(const NodeConnection::Failure &failure) {
-    // Who is refused by name, or because there are too many, has been heard all the same.
+    // A server that refuses this user, or has too many connections, has still handled the new connection.
     const bool heard =
         failure.needs_password || classify_refusal(find_sqlstate(failure.message)) == ProbeOutcome::alive;
     finish(heard ? std::string() : tidy_message(failure.message), has_too_many_connections(failure.message));

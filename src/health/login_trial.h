@@ -1,7 +1,7 @@
-// login_trial.h: whether a server takes new connections: logs in over one, and ends it.
+// login_trial.h: tests whether a server accepts new connections, by logging in and disconnecting.
 //
-// The connection that checks are made over goes on working when the postmaster hangs or cannot fork. Health process
-// only; one per node.
+// The health check's persistent connection keeps working when the postmaster hangs or cannot fork. Health process only;
+// one per node.
 #pragma once
 
 #include "common/event_loop.h"
@@ -16,7 +16,7 @@ class LoginTrial final : private NodeConnection::Owner {
   public:
     class Owner {
       public:
-        // `refusal`: why the server refuses every connection, or empty. `is_full`: it has too many connections.
+        // `refusal` says why the server refuses every connection, or is empty. `is_full` means too many connections.
         virtual void on_login_tried(const std::string &refusal, bool is_full) = 0;
 
       protected:
@@ -27,9 +27,9 @@ class LoginTrial final : private NodeConnection::Owner {
         : loop_(loop), owner_(owner), connection_(loop, "pgbalancer health", *this) {}
 
     bool running() const { return running_; }
-    // Not while running. The result may come from within.
+    // Starts the test; no other test may be running. May call on_login_tried() before it returns.
     void start(const NodeTarget &target, std::chrono::milliseconds timeout);
-    // Without a result.
+    // Cancels the test without calling on_login_tried().
     void stop();
 
   private:

@@ -19,7 +19,7 @@ NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addr
                          Owner &owner)
     : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index), search_(loop, *this),
       probe_(loop, *this), login_(loop, *this) {
-    // A predecessor's statistics are carried on; its last outcome counts as reported, so that only news is told.
+    // Continue the previous health process's statistics. Its last outcome counts as already reported.
     if (shared_.read_observation(index_, observation_)) {
         reported_ = observation_;
     }
@@ -48,13 +48,13 @@ void NodeChecker::configure(const Config &config) {
     new_targets_ = new_targets_ || (!before.empty() && targets_ != before);
 }
 
-// The files for TLS are read at each login, and may have been replaced.
+// A login is also tried if TLS files are configured. They are read at each login, and may have been replaced.
 void NodeChecker::try_new_settings() {
     const ServerTls &tls = targets_.front().tls;
     const bool changed = std::exchange(new_targets_, false) || !tls.ca_cert.empty() || !tls.cert.empty();
     is_new_ = !checked_;
     if (is_new_) {
-        untried_ = trying_ = true; // its first probe has begun with these settings
+        untried_ = trying_ = true; // a new node's first probe already uses the new settings
     } else if (changed && observation_.outcome != ProbeOutcome::failed) {
         untried_ = true;
         trying_ = tried_ = false;
@@ -108,7 +108,7 @@ void NodeChecker::begin_probe() {
     probe_.start(targets_[target_], timeout_);
 }
 
-// What a server that lets nobody in says to the health check's login is what counts.
+// After a refusal, probes with the next login and returns true. If all are refused, health_check_user's error counts.
 bool NodeChecker::try_next_login(const NodeProbeResult &result) {
     if (result.outcome != ProbeOutcome::alive || refusals_ + 1 >= targets_.size()) {
         return false;
@@ -122,7 +122,7 @@ bool NodeChecker::try_next_login(const NodeProbeResult &result) {
 
 // ---- Other addresses ----
 
-// The search runs beside the probe, so that the loss of a server is known as early as with a single address.
+// The address search runs in parallel with the probe, so a lost server is detected as early as with a single address.
 bool NodeChecker::try_another_address(const NodeProbeResult &result) {
     const bool failed = result.outcome == ProbeOutcome::failed;
     const bool first = !std::exchange(other_address_, false);
@@ -144,7 +144,7 @@ void NodeChecker::on_address_found() {
     move_.arm<&NodeChecker::use_found_address>(loop_, std::chrono::microseconds(0), this);
 }
 
-// A probe that is still running may yet be answered.
+// Switches to the found address, but not while a probe is running: that probe may still get an answer.
 void NodeChecker::use_found_address() {
     if (!probe_.running() && !search_.found().empty()) {
         addresses_.prefer(index_, search_.found());
@@ -153,14 +153,15 @@ void NodeChecker::use_found_address() {
 
 // ---- New connections ----
 
-// A probe without a connection makes one, which says the same.
+// Starts a test login if one is due. A probe without a persistent connection logs in anyway, so it needs none.
 void NodeChecker::try_login(bool suspected) {
     const auto now = monotonic_now();
     if (probe_.keeps_connection() && !login_.running() &&
         login_is_due({.failures = failed_logins_, .since_last = now - login_tried_},
                      suspected || observation_.is_full)) {
         login_tried_ = now;
-        // A full server may still accept one login, because it reserves connections for superusers.
+        // Retest a full server with the first login. Another login may succeed only on a superuser's reserved
+        // connection.
         login_.start(targets_[observation_.is_full ? 0 : target_], timeout_);
     }
 }
@@ -179,7 +180,7 @@ void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
     }
 }
 
-// Over connections that it has accepted earlier, since the last probe began.
+// Returns true if the server has answered on other, existing connections since the last probe began.
 bool NodeChecker::answers_others() const {
     NodePosition position;
     const auto began_us = std::chrono::duration_cast<std::chrono::microseconds>(probe_began_).count();
@@ -275,7 +276,7 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
         observation_.address.set(result.address);
         observation_.system_identifier = result.system_identifier;
         observation_.timeline = result.timeline;
-        // A receiver that may not be looked at works if it outlives a check: one that is refused by its sender ends.
+        // If the WAL receiver's status is hidden, it counts as working once it survives a check. A rejected one exits.
         const bool same = !checked_ || result.receiver_pid == receiver_pid_;
         observation_.receiving = result.receiver_pid != 0 && result.streaming.value_or(same);
         receiver_pid_ = result.receiver_pid;
@@ -287,7 +288,7 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
     owner_.on_check_concluded();
 }
 
-// And tells of what is new.
+// Writes the observation to shared memory, and notifies the owner if it has changed.
 void NodeChecker::publish() {
     shared_.publish_observation(index_, observation_);
     const bool news =

@@ -1,4 +1,4 @@
-// node_checker.h: one node's checks: when, how often again, what came of them.
+// node_checker.h: schedules one node's health checks and their retries, and evaluates the results.
 //
 // Publishes each check's outcome and the node's statistics in shared memory. Health process only; one per node.
 #pragma once
@@ -22,8 +22,8 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
   public:
     class Owner {
       public:
-        // The node's observation in shared memory differs in something that matters from the last one reported. False:
-        // could not be passed on; it is offered again after the next check.
+        // Called when the node's observation in shared memory has changed in a relevant way. Returns false if the
+        // supervisor could not be notified. The call is then repeated after the next check.
         virtual bool report(int node) = 0;
         // A check has ended.
         virtual void on_check_concluded() = 0;
@@ -32,25 +32,25 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
         ~Owner() = default;
     };
 
-    // `index` is the node's place in `config.backends` and in shared memory. Starts the first check at once, or when
-    // its host name has been looked up.
+    // `index` is the node's index in `config.backends` and in shared memory. Starts the first check at once, or when
+    // the node's host name has been resolved.
     NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
                 Owner &owner);
 
-    // After a change of the configuration or of the node's addresses. Takes effect with the next check.
+    // Call this after the configuration or the node's addresses have changed. Takes effect with the next check.
     void configure(const Config &config);
-    // Somebody could not reach the node: looks soon, instead of when the period is over.
+    // Checks the node soon, without waiting for the period. Called when a connection to the node has failed.
     void suspect();
-    // At least one check has ended.
+    // Returns true if at least one check has ended.
     bool concluded() const { return observation_.outcome != ProbeOutcome::none && checked_; }
     const NodeObservation &observation() const { return observation_; }
-    // Published with the observation, until the server may have been restarted.
+    // Publishes `history` with the observation. It is cleared when the server may have been restarted.
     void note_history(const StandbyHistory &history);
 
     // After a reload: tries a login soon, if the reload may have changed whether logins work.
     void try_new_settings();
     bool tries_new_settings() const { return untried_ && (!tried_ || login_.running()); }
-    // Why the server accepts none of the logins; empty = it accepts one, or it was down before the reload.
+    // Returns why the server accepts none of the logins. Empty if it accepts one, or was down before the reload.
     std::string login_problem() const;
 
   private:
@@ -77,32 +77,32 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
     int node_number_ = 0;
     CheckSettings settings_;
     std::chrono::milliseconds timeout_{0};
-    // Each with another login. What the first is refused, the next may learn; the one that did goes on.
+    // One target for each distinct login. If a login is refused, the next is tried. A login that works stays in use.
     std::vector<NodeTarget> targets_;
     size_t target_ = 0;
-    std::optional<NodeProbeResult> refused_; // the present probe, to the first login that it was tried with
-    size_t refusals_ = 0;                    // of the present probe
+    std::optional<NodeProbeResult> refused_; // a refusal in this probe; that of targets_[0] takes precedence
+    size_t refusals_ = 0;                    // number of logins refused in the current probe
 
     NodeObservation observation_;
     NodeObservation reported_;
     bool checked_ = false;
-    int receiver_pid_ = 0;         // at the last answer
-    int retries_ = 0;              // of the check that is going on
-    bool suspected_ = false;       // since the last probe began
-    bool awaited_ = false;         // the present probe's answer: told also if it is nothing new
-    bool suspected_again_ = false; // while a probe was running that may have begun before
+    int receiver_pid_ = 0;         // process ID of the standby's WAL receiver at the last answer
+    int retries_ = 0;              // retries so far in the current check
+    bool suspected_ = false;       // suspect() was called since the last probe began
+    bool awaited_ = false;         // the current probe follows suspect(), so its result is reported even if unchanged
+    bool suspected_again_ = false; // suspect() was called during a probe, which may have begun before the failure
     std::chrono::nanoseconds probe_began_{0};
     std::chrono::nanoseconds check_ended_{0};
     uint64_t answers_before_ = 0; // SharedState::answers() when the last probe began
-    int failed_logins_ = 0;       // without a success since
+    int failed_logins_ = 0;       // consecutive failed test logins
     std::chrono::nanoseconds login_tried_{0};
-    std::chrono::nanoseconds check_began_{0}; // its first attempt
-    bool other_address_ = false;              // the present probe was begun anew at another address
-    bool new_targets_ = false;                // since the last try_new_settings()
+    std::chrono::nanoseconds check_began_{0}; // when the current check's first probe began
+    bool other_address_ = false;              // the current probe was restarted at another address
+    bool new_targets_ = false;                // targets_ has changed since the last try_new_settings()
     bool is_new_ = false;                     // the last reload has added the node
     bool untried_ = false;                    // try_new_settings() wants a probe
-    bool trying_ = false;                     // that probe has begun
-    bool tried_ = false;                      // and has ended
+    bool trying_ = false;                     // the probe for try_new_settings() has begun
+    bool tried_ = false;                      // the probe for try_new_settings() has ended
     TimerEvent next_;
     TimerEvent move_;
     AddressSearch search_;

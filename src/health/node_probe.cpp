@@ -11,9 +11,9 @@ namespace pgbalancer {
 namespace {
 
 constexpr const char *kPlainQuestion = "SELECT pg_catalog.pg_is_in_recovery()";
-// Where a standby's data come from is said by its last restart point, by what was replayed since and, if the user may
-// know, by what it receives. The control file's functions may be called by anybody unless somebody has revoked that. A
-// server that has left recovery does not return to it, so the CASE cannot fail.
+// A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
+// being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
+// that has left recovery does not return to it, so the CASE cannot fail.
 constexpr const char *kQuestion =
     "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
     "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
@@ -39,7 +39,7 @@ std::string_view probed_text(const PGresult &answer, ProbeColumn column) {
 
 void read_history(const PGresult &answer, NodeProbeResult &result) {
     result.system_identifier = number_or_zero<uint64_t>(probed_text(answer, kProbedSystemIdentifier));
-    // A WAL file's name begins with its timeline.
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
     result.timeline = result.in_recovery
                           ? number_or_zero<uint32_t>(probed_text(answer, kProbedTimeline))
                           : number_or_zero<uint32_t>(probed_text(answer, kProbedWalFile).substr(0, 8), 16);
@@ -56,12 +56,12 @@ NodeProbeResult failure_of(std::string error) {
     return result;
 }
 
-// A login that did not succeed.
+// Converts a failed login into a probe result.
 NodeProbeResult refused(const NodeConnection::Failure &failure) {
     NodeProbeResult result;
     result.outcome = classify_refusal(find_sqlstate(failure.message));
     result.error = tidy_message(failure.message);
-    // The server asked for a password that we do not have: it is libpq that refuses.
+    // The server asked for a password that pgbalancer lacks. libpq then fails without a SQLSTATE, but the server lives.
     if (result.outcome == ProbeOutcome::failed && failure.needs_password) {
         result.outcome = ProbeOutcome::alive;
     }
@@ -152,7 +152,7 @@ void NodeProbe::on_connection_failed(const NodeConnection::Failure &failure) {
     case NodeConnection::Stage::connecting: finish(refused(failure)); break;
     case NodeConnection::Stage::asking: give_up_connection(failure_of(tidy_message(failure.message))); break;
     default:
-        // A probe that has just begun finds no connection then, and makes one.
+        // If a probe has just begun, no report is needed: the probe finds the connection closed and opens a new one.
         if (!running_) {
             owner_.on_probe_connection_lost();
         }

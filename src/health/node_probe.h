@@ -1,9 +1,9 @@
-// node_probe.h: asks one server over libpq whether it is in recovery, and which history its data have, without
-// blocking.
+// node_probe.h: asks one server whether it is in recovery, and for its system identifier and timeline. Uses libpq
+// without blocking.
 //
-// Keeps its connection from one probe to the next, and watches it in between: a server that goes away is noticed when
-// its connections close. A kept connection that turns out dead says nothing about the server, so the same probe goes
-// on with a new one. Health process only; one per node.
+// The connection is kept and watched between probes, so a server that exits is noticed when its connections close. A
+// dead kept connection proves nothing about the server, so the same probe continues with a new connection. Health
+// process only; one per node.
 #pragma once
 
 #include "common/event_loop.h"
@@ -18,17 +18,17 @@ namespace pgbalancer {
 
 struct NodeProbeResult {
     ProbeOutcome outcome = ProbeOutcome::none;
-    bool in_recovery = false; // with `answered`
+    bool in_recovery = false; // valid if the outcome is `answered`
     int server_version = 0;   // PQserverVersion(); 0 = not known
-    std::string address;      // with `answered`: see NodeObservation
-    // With `answered`, if the user may know: see NodeObservation.
+    std::string address;      // valid if the outcome is `answered`; see NodeObservation
+    // The next two are set if the outcome is `answered` and the user may read them. See NodeObservation.
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
-    int receiver_pid = 0;               // a standby's WAL receiver; 0 = none
-    std::optional<bool> streaming = {}; // what that one does, if the user may know
-    std::string error;                  // with every other outcome
-    bool new_connection = false;        // the one that it was asked over, or that failed
-    bool login_unanswered = false;      // with `failed`: a new connection came to nothing, and nobody said why
+    int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
+    std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
+    std::string error;                  // set for every outcome except `answered`
+    bool new_connection = false;        // the probe used, or failed to open, a new connection
+    bool login_unanswered = false;      // with `failed`: the login timed out, or was closed without a server's error
     bool admits_nobody = false;         // with `alive`: the login failed for a reason that holds for every user
     bool is_full = false;               // with `alive`: too many connections
 };
@@ -37,9 +37,9 @@ class NodeProbe final : private NodeConnection::Owner {
   public:
     class Owner {
       public:
-        // Ends a probe. A new one may be started from within.
+        // Called when a probe ends. The callback may start a new probe.
         virtual void on_probe_result(const NodeProbeResult &result) = 0;
-        // Between probes: the kept connection was closed.
+        // Called when the kept connection is lost between probes.
         virtual void on_probe_connection_lost() = 0;
 
       protected:
@@ -50,9 +50,9 @@ class NodeProbe final : private NodeConnection::Owner {
         : loop_(loop), owner_(owner), connection_(loop, "pgbalancer health", *this) {}
 
     bool running() const { return running_; }
-    // Has a connection that was made by an earlier probe.
+    // Returns true if a connection from an earlier probe is still open.
     bool keeps_connection() const { return connection_.stage() != NodeConnection::Stage::closed; }
-    // Not while running. The result is delivered through the loop, never from within.
+    // Starts a probe; no other may be running. The result comes through the event loop, never before start() returns.
     void start(const NodeTarget &target, std::chrono::milliseconds timeout);
 
   private:
@@ -63,7 +63,7 @@ class NodeProbe final : private NodeConnection::Owner {
     void on_connection_open() override;
     void on_connection_answer(const PGresult &answer) override;
     void on_connection_failed(const NodeConnection::Failure &failure) override;
-    // The connection is of no use: another one if it was a kept one, else that is the result.
+    // Closes an unusable connection. Reconnects if it was a kept connection; otherwise ends the probe with `result`.
     void give_up_connection(const NodeProbeResult &result);
     void finish(NodeProbeResult result);
 
@@ -72,7 +72,7 @@ class NodeProbe final : private NodeConnection::Owner {
     NodeTarget target_;
     bool running_ = false;
     bool kept_ = false;  // the connection was made by an earlier probe
-    bool plain_ = false; // the user may not know more than the role
+    bool plain_ = false; // the user lacks the privileges for the full query, so only the role is queried
     NodeConnection connection_;
     TimerEvent timeout_;
     TimerEvent first_turn_;

@@ -25,7 +25,7 @@ std::string_view text_at(const json_t *object, const char *name) {
                                  : std::string_view();
 }
 
-// A name or an address: neither a list of them nor a socket's directory on this machine.
+// Returns true for a single host name or address. A list of hosts or a Unix socket directory is rejected.
 bool is_host(std::string_view text) {
     return !text.empty() && text.size() < sizeof MemberBody::host && std::ranges::all_of(text, [](char c) {
         return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
@@ -33,7 +33,7 @@ bool is_host(std::string_view text) {
     });
 }
 
-// Those that can be noted of a node here, as far as there is room.
+// Returns the member's tags as text. Skips tags that a node cannot have, and tags that do not fit into MemberBody.
 std::string read_tags(json_t *object) {
     NodeTags tags;
     std::string text;
@@ -55,7 +55,7 @@ std::string read_tags(json_t *object) {
     return text;
 }
 
-// Nothing: it makes no sense.
+// Parses one member. Returns nullopt if its name, host or port is invalid.
 std::optional<DiscoveredNode> read_member(json_t *object) {
     const std::string_view name = text_at(object, "name");
     if (name.empty() || name.size() >= sizeof MemberBody::name || has_control_character(name)) {
@@ -98,7 +98,7 @@ Result<PatroniAnswer> read_patroni_answer(std::string_view body) {
         }
         const std::string_view role = text_at(object, "role");
         const bool takes_writes = role == "leader" || role == "master" || role == "primary";
-        // The leader of a standby cluster leads, and takes no writes.
+        // The leader of a standby cluster counts as a leader, but takes no writes.
         if (takes_writes || role == "standby_leader") {
             leaders++;
             answer.timeline = json_integer_value(json_object_get(object, "timeline"));

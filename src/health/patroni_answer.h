@@ -1,6 +1,6 @@
-// patroni_answer.h: what Patroni's GET /cluster says, made sense of. Pure.
+// patroni_answer.h: parses the response to Patroni's GET /cluster. Pure.
 //
-// Believes nothing: an answer may come from a Patroni that has lost what it keeps its state in, or from something else.
+// Everything is validated: the response may come from a Patroni that has lost its state store, or from another program.
 #pragma once
 
 #include "common/result.h"
@@ -13,14 +13,14 @@
 namespace pgbalancer {
 
 struct PatroniAnswer {
-    std::vector<DiscoveredNode> members; // without numbers; some without a host: they have no server yet
-    int leader = -1;                     // who takes writes, index; -1: nobody
-    int64_t timeline = 0;                // the leader's; 0 = not known
-    // It makes sense from end to end, with somebody in the lead: who is not in it is gone.
+    std::vector<DiscoveredNode> members; // without node numbers; a member without a host has no server yet
+    int leader = -1;                     // index in `members` of the member that takes writes; -1 if none does
+    int64_t timeline = 0;                // the leader's timeline; 0 if unknown
+    // All members are valid and exactly one is the leader. Only then does a missing member count as removed.
     bool complete = false;
 };
 
-// Error: this is no such answer.
+// Returns an error if `body` is not JSON with a list of members.
 Result<PatroniAnswer> read_patroni_answer(std::string_view body);
 
 } // namespace pgbalancer

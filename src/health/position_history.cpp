@@ -23,7 +23,7 @@ int64_t PositionHistory::time_of(uint64_t lsn) const {
     return beyond == samples_.begin() ? 0 : std::prev(beyond)->time_us;
 }
 
-// Removes the sample that leaves the smallest gap, for its age.
+// Removes the sample whose removal leaves the smallest time gap relative to its age.
 void PositionHistory::thin_out() {
     size_t least = 1;
     double least_gap = 0;

@@ -1,7 +1,7 @@
-// position_history.h: how far the primary had written at which time. Pure.
+// position_history.h: records the primary's WAL position over time. Pure.
 //
-// Bounded: of old samples only some are kept, so that the error made for a standby that is far behind is a small part
-// of its delay.
+// The size is bounded: older samples are thinned out more. So the error for a standby that lags far behind is a small
+// fraction of its lag.
 #pragma once
 
 #include <cstddef>
@@ -12,12 +12,12 @@ namespace pgbalancer {
 
 class PositionHistory {
   public:
-    // Everything that was written at `time_us` ends at or before `lsn`. Times grow. A position below the one before
-    // means that the server has lost what it had not on disk: the history begins anew.
+    // Records that all WAL written by `time_us` ends at or before `lsn`. Times must increase. A lower position than the
+    // previous one means that the server has lost unflushed WAL, and clears the history.
     void add(uint64_t lsn, int64_t time_us);
     void clear() { samples_.clear(); }
 
-    // The latest time at which nothing was written beyond `lsn`; 0 = not known.
+    // Returns the latest time at which no WAL was written beyond `lsn`, or 0 if that is unknown.
     int64_t time_of(uint64_t lsn) const;
 
     static constexpr size_t kMaxSamples = 256;
@@ -30,7 +30,7 @@ class PositionHistory {
     };
     void thin_out();
 
-    std::vector<Sample> samples_; // both members grow
+    std::vector<Sample> samples_; // in ascending order of both lsn and time_us
 };
 
 } // namespace pgbalancer

@@ -74,7 +74,7 @@ void PositionLink::on_settings_answer(const PGresult &answer) {
     question();
 }
 
-// When a position has just come, so that none is late for it.
+// Called right after a position has arrived, so that the details query does not delay the next position.
 void PositionLink::ask_details() {
     const auto now = monotonic_now();
     if (connection_.stage() == NodeConnection::Stage::idle && now >= details_due_) {
@@ -85,7 +85,7 @@ void PositionLink::ask_details() {
     }
 }
 
-// A server that does not let us know is asked again all the same: the right may be given.
+// The details query is repeated even after an error, because a missing privilege may be granted later.
 void PositionLink::on_details_answer(const PGresult &answer) {
     asks_details_ = false;
     const bool answered = PQresultStatus(&answer) == PGRES_TUPLES_OK;
@@ -125,7 +125,7 @@ void PositionLink::on_connection_answer(const PGresult &answer) {
 }
 
 void PositionLink::on_connection_failed(const NodeConnection::Failure &failure) {
-    // That a server does not answer is for the health check to say.
+    // Log only refusals. The health check reports a server that does not answer.
     if (failure.needs_password || classify_refusal(find_sqlstate(failure.message)) == ProbeOutcome::alive) {
         complain(tidy_message(failure.message));
     }

@@ -1,9 +1,9 @@
-// position_link.h: keeps asking one server for its place in the write-ahead log.
+// position_link.h: PositionLink is the connection that repeatedly queries one server's WAL position.
 //
-// At most one question is under way, so a server that does not answer costs nothing but its own sample. A connection
-// that is lost is opened again, at most once a second; where the server keeps refusing the login or the question, every
-// ten seconds, since it writes that to its log. In between, right after an answer, it is asked for what monitoring
-// shows. Before the first position, and then every second, it is asked for its settings.
+// At most one query is pending, so a server that does not answer loses only its own samples. A lost connection is
+// reopened at most once a second. If the server keeps refusing the login or the query, the interval is ten seconds,
+// because the server logs each refusal. Details for monitoring are queried right after a position. The server's
+// settings are queried before the first position, and then every second.
 //
 // The connection has the server's search_path, so its statements must give the schema of each name and operator.
 // Health process only; one per node.
@@ -25,7 +25,7 @@ class PositionLink final : private NodeConnection::Owner {
     class Owner {
       public:
         virtual void on_position(int node, const PositionSample &sample) = 0;
-        // What was known of the server need not hold when it is back.
+        // Called when the connection is lost. Earlier samples may be invalid when the server is back.
         virtual void on_position_lost(int node) = 0;
         virtual void on_details(int node, const NodeDetails &details) = 0;
         virtual void on_settings(int node, ServerSettings settings, int64_t asked_us) = 0;
@@ -34,15 +34,15 @@ class PositionLink final : private NodeConnection::Owner {
         ~Owner() = default;
     };
 
-    // `node` is the node's place in shared memory, `id` its number for people.
+    // `node` is the node's index in shared memory. `id` is its number in messages.
     PositionLink(EventLoop &loop, int node, int id, Owner &owner)
         : node_(node), id_(id), owner_(owner), connection_(loop, "pgbalancer positions", *this) {
         connection_.keep_search_path();
     }
 
-    // Nothing: nobody is to be asked.
+    // Sets the server to query. With nullopt, no server is queried.
     void configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout);
-    // Asks, if nothing is under way; connects first, if need be. The answer comes later.
+    // Sends the query unless one is pending, and connects first if necessary. The answer arrives in on_position().
     void ask();
 
   private:
@@ -61,16 +61,16 @@ class PositionLink final : private NodeConnection::Owner {
     Owner &owner_;
     std::optional<NodeTarget> target_;
     std::chrono::milliseconds timeout_{0};
-    std::chrono::nanoseconds began_{0};      // what is under way, or was last
-    std::chrono::nanoseconds opened_{0};     // the last attempt to connect
-    std::chrono::nanoseconds not_before_{0}; // after a refusal
+    std::chrono::nanoseconds began_{0};      // when the current or last login or query began
+    std::chrono::nanoseconds opened_{0};     // time of the last connection attempt
+    std::chrono::nanoseconds not_before_{0}; // earliest time for the next attempt after repeated refusals
     int64_t asked_us_ = 0;
-    bool prepared_ = false; // on this connection
+    bool prepared_ = false; // the position query is prepared on this connection
     bool asks_details_ = false;
     std::chrono::nanoseconds details_due_{0};
     bool asks_settings_ = false;
     std::chrono::nanoseconds settings_due_{0};
-    std::string complaint_; // the last one; not repeated
+    std::string complaint_; // the last logged error, which is not logged again
     NodeConnection connection_;
 };
 

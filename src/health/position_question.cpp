@@ -11,8 +11,8 @@
 
 namespace pgbalancer {
 
-// A server that has left recovery does not return to it, so no branch of these CASEs can fail. Up to where the primary
-// has flushed is asked last: no sender that has gone by then has received an acknowledged commit from beyond it.
+// A server that has left recovery does not return to it, so no branch of these CASEs can fail. The primary's flush
+// position is read last. So a standby missing from the senders has confirmed no commit beyond that position.
 const char *const kPreparePositionQuestion =
     "PREPARE pgbalancer_positions AS "
     "SELECT p.in_recovery, p.inserted, p.wal_file, p.replayed, p.received, p.replay_age, p.page, p.segment, "
@@ -65,11 +65,11 @@ class Row {
     std::string_view text(Column column) const {
         return {PQgetvalue(&answer_, row_, column), static_cast<size_t>(PQgetlength(&answer_, row_, column))};
     }
-    // NULL is 0 or `otherwise`; what is no number makes the row bad.
+    // Returns the column as a number, or `otherwise` for NULL. Any other text that is not a number makes good() false.
     template <class T> T number(Column column, T otherwise = 0, int base = 10) {
         std::string_view value = text(column);
         if (column == kWalFile) {
-            value = value.substr(0, 8); // timeline, then the segment's number
+            value = value.substr(0, 8); // the first eight digits of a WAL file's name are its timeline
         }
         T result = otherwise;
         if (!value.empty()) {
@@ -119,11 +119,11 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer) {
         sample.lsn = row.lsn(kReplayed);
         sample.received_lsn = without_page_header(row.lsn(kReceived), wal);
         const double age_seconds = row.number<double>(kReplayAge, -1);
-        // A clock that is behind makes it negative; only NULL means none.
+        // The age is negative if the standby's clock is behind. Only NULL means that no transaction was replayed.
         if (!row.text(kReplayAge).empty() && age_seconds < 1e12) {
             sample.replay_age_us = static_cast<int64_t>(std::max(age_seconds, 0.0) * 1e6);
         }
-        // Without the right to see it, the receiver's process id is all there is.
+        // A user without pg_monitor sees only the WAL receiver's process ID, and an empty status.
         if (row.text(kReceiverStatus).empty() || row.text(kReceiverStatus) == "streaming") {
             sample.receiver_pid = row.number<int32_t>(kReceiverPid);
             sample.timeline = row.number<uint32_t>(kReceivedTimeline);

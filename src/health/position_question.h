@@ -1,4 +1,4 @@
-// position_question.h: the statement that asks a server for its place in the write-ahead log, and what it answers.
+// position_question.h: the query for a server's WAL position, and the parser of its result.
 #pragma once
 
 #include "health/position_sample.h"
@@ -8,13 +8,13 @@
 
 namespace pgbalancer {
 
-// The same for primaries and standbys. Takes no right but to connect; the timeline that a standby receives and the rows
-// of pg_stat_replication are shown to members of pg_monitor only.
-// Planning it costs a server several times what answering it does, so it is prepared once per connection.
+// One query serves primaries and standbys. It needs only CONNECT, but only members of pg_monitor see a standby's
+// received timeline and the details in pg_stat_replication.
+// Planning the query costs several times as much as running it, so it is prepared once per connection.
 extern const char *const kPreparePositionQuestion;
 inline constexpr const char *kPositionQuestion = "EXECUTE pgbalancer_positions";
 
-// All but asked_us. Nothing when it is no answer to the question. `answer` has tuples.
+// Parses a PGRES_TUPLES_OK result into all fields except asked_us. Returns nullopt if the result is malformed.
 std::optional<PositionSample> read_position_answer(const PGresult &answer);
 
 } // namespace pgbalancer

@@ -148,7 +148,7 @@ void PositionSampler::note_primary() {
         return;
     }
     nodes_generation_ = generation;
-    // As long as there is none, what the standbys show of the former one's writes stays true.
+    // While there is no primary, the table is kept: the standbys' positions relative to the former primary stay valid.
     if (primary >= 0 && (primary != table_.primary() || snapshot.epoch != table_.epoch())) {
         table_.restart(primary, snapshot.epoch);
         settings_.follow(primary);
@@ -159,8 +159,8 @@ void PositionSampler::note_primary() {
 void PositionSampler::publish() {
     for (size_t i = 0; i < published_.size(); i++) {
         NodePosition now = table_.positions()[i];
-        // Nobody is to take it for a synchronous standby. Whether commits wait for it all the same, note_synchronous()
-        // tells.
+        // A nosync standby is always published as "async". note_synchronous() separately publishes whether commits wait
+        // for it anyway.
         if (nosync_[i] && !now.replication_sync_state.view().empty()) {
             now.replication_sync_state.set("async");
         }

@@ -1,8 +1,8 @@
-// position_sampler.h: where every node stands in the write-ahead log, every sr_check_period, published in shared
+// position_sampler.h: samples every node's WAL position once per sr_check_period, and publishes the positions in shared
 // memory.
 //
-// All servers are asked at the same moment, each over a connection of its own, and each answer is published when it
-// comes. What the answers mean is said in position_table.h. Health process only.
+// All servers are queried at the same moment, each over its own connection. Each answer is published when it arrives.
+// position_table.h interprets the answers. Health process only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,25 +20,25 @@
 
 namespace pgbalancer {
 
-// Where and as whom a node is asked for more than whether it is up. Nothing: there is nobody to log in as.
+// Returns the address and login for monitoring queries. nullopt if the node is removed, unresolved or has no such user.
 std::optional<NodeTarget> target_of_questions(const Config &config, const AddressBook &addresses, int node);
 
 class PositionSampler final : private PositionLink::Owner {
   public:
     class Owner {
       public:
-        // In shared memory.
+        // Called when the set of synchronous standbys in shared memory has changed.
         virtual void on_synchronous_changed() = 0;
 
       protected:
         ~Owner() = default;
     };
 
-    // Begins at once; forgets what a predecessor has published, but for the standbys that commits wait for.
+    // Starts sampling at once. Clears what an earlier sampler has published, except the set of synchronous standbys.
     PositionSampler(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
                     Owner &owner);
 
-    // Also after a change of addresses.
+    // Call this after the configuration or a node's addresses have changed.
     void configure(const Config &config);
 
   private:
@@ -59,9 +59,9 @@ class PositionSampler final : private PositionLink::Owner {
     PositionTable table_;
     SynchronousSet synchronous_;
     SettingsComparison settings_;
-    SynchronousDoubt told_doubt_ = SynchronousDoubt::none; // in the log
+    SynchronousDoubt told_doubt_ = SynchronousDoubt::none; // the last doubt that was logged
     std::vector<NodePosition> published_;
-    std::vector<bool> nosync_; // by node: backend_tagsN
+    std::vector<bool> nosync_; // by node index: whether backend_tagsN has nosync
     std::vector<std::unique_ptr<PositionLink>> links_;
     TimerEvent period_;
 };

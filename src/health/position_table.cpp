@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Enough for a record with the images of three pages.
+// Size limit for an incomplete WAL record. It is enough for a record with three full-page images.
 constexpr uint64_t kLongRecordBytes = 32 << 10;
 
 } // namespace
@@ -26,7 +26,7 @@ void PositionTable::restart(int primary, uint64_t epoch) {
 }
 
 void PositionTable::take(int node, const PositionSample &sample) {
-    // A server in the other role than it is used in: soon there will be another epoch.
+    // Discard the sample if the server's role differs from the role it is used in. A new epoch will follow soon.
     if (sample.in_recovery == (node == primary_)) {
         forget(node);
         return;
@@ -89,7 +89,7 @@ void PositionTable::forget(int node) {
 
 void PositionTable::note_senders(const std::vector<WalSenderRow> &senders) {
     for (size_t node = 0; node < names_.size(); node++) {
-        // Others may bear the same name, such as a base backup; the one that streams is the standby.
+        // Another sender, such as a base backup, may have the same name. The sender that streams is the standby's.
         const WalSenderRow *found = nullptr;
         for (const WalSenderRow &row : senders) {
             if (row.is_from(names_[node]) && (found == nullptr || row.state == "streaming")) {
@@ -101,8 +101,8 @@ void PositionTable::note_senders(const std::vector<WalSenderRow> &senders) {
     }
 }
 
-// A standby whose WAL belongs to another history is refused by its sender, again and again. Where the timeline may not
-// be seen, a receiver that outlives a period is one that was not refused.
+// Returns true if the standby receives the primary's timeline. If the timeline is hidden, a WAL receiver that survives
+// one period counts as accepted: the primary would keep rejecting a standby with a different history.
 bool PositionTable::follows_primary(const Standby &standby) const {
     if (standby.receiver_pid == 0) {
         return false;
@@ -132,15 +132,15 @@ void PositionTable::compare() {
     }
 }
 
-// The primary has flushed the beginning of a record. The standby has received that, and cannot replay it yet.
+// Returns true if the standby lags only by a record that the primary has partly flushed, which cannot be replayed yet.
 bool PositionTable::awaits_end_of_record(const NodePosition &standby) const {
     const uint64_t end = primary_ >= 0 ? positions_[static_cast<size_t>(primary_)].flushed_lsn : 0;
     return end > flushed_record_lsn_ && standby.received_lsn == end && standby.lsn >= flushed_record_lsn_ &&
            standby.lsn + kLongRecordBytes >= end;
 }
 
-// The age of the last transaction says too much where the primary rests for a while and then writes; that the standby
-// was level at some time bounds it.
+// Returns the lag in microseconds, or -1 if unknown. The age of the last replayed transaction is too high when the
+// primary writes after an idle period. So the lag is capped at the time since the standby was last caught up.
 int64_t PositionTable::delay_of(const NodePosition &standby, const Standby &more) const {
     if (standby.lag_bytes == 0 && standby.received_lsn <= standby.lsn) {
         return 0;

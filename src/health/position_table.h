@@ -1,11 +1,11 @@
-// position_table.h: from what single servers say to where every node stands compared with the primary. Pure.
+// position_table.h: computes each node's lag and freshness relative to the primary from the servers' samples. Pure.
 //
-// Holds for one primary and one epoch of it. What may be told of a standby must stay true whatever happens next, since
-// a session's reads are sent there by it:
-// - A standby counts as fresh only while it receives the very timeline that the primary writes. A former primary that
-//   came back with WAL of its own is *ahead* of the present one and would otherwise pass for fresh.
-// - A server whose connection was lost may be another one when it is back: a primary that lost what was not on disk, a
-//   standby that replays from an earlier point. So forget() it.
+// The table is valid for one primary and one epoch of it. Reads are routed by these values, so a standby's values must
+// stay true whatever happens next:
+// - A standby counts as fresh only while it receives the timeline that the primary writes. A former primary that came
+//   back with WAL of its own is *ahead* of the current primary, and would otherwise appear fresh.
+// - A server may be in a different state after a lost connection: a primary may have lost unflushed WAL, and a standby
+//   may replay from an earlier point. So call forget() for that node.
 //
 // Freshness is measured by all that the primary has written, since a commit with synchronous_commit = off is not
 // flushed yet. Lag is measured by what the primary has flushed, since no standby can receive more.
@@ -22,11 +22,11 @@ namespace pgbalancer {
 
 class PositionTable {
   public:
-    // As many nodes as names; a name is the application_name of that node's WAL receiver.
+    // Takes one name per node: the application_name of that node's WAL receiver.
     explicit PositionTable(std::vector<std::string> application_names);
 
     void rename(std::vector<std::string> application_names) { names_ = std::move(application_names); }
-    // Another primary, or the same one in another epoch: nothing is known of any node. -1 = no primary.
+    // Clears all positions, for a new primary or a new epoch of the same primary. `primary` is -1 if there is none.
     void restart(int primary, uint64_t epoch);
     void take(int node, const PositionSample &sample);
     void forget(int node);
@@ -40,9 +40,10 @@ class PositionTable {
     struct Standby {
         uint32_t timeline = 0;
         int32_t receiver_pid = 0;
-        int32_t former_receiver_pid = 0; // in the sample before
+        int32_t former_receiver_pid = 0; // receiver_pid of the previous sample
         int64_t replay_age_us = -1;
-        int64_t level_until_us = 0; // it has replayed all that the primary had flushed at this time; 0 = not known
+        // The standby has replayed all that the primary had flushed at this time; 0 if unknown.
+        int64_t level_until_us = 0;
     };
     NodePosition &position(int node) { return positions_[static_cast<size_t>(node)]; }
     void take_primary(const PositionSample &sample);
@@ -58,7 +59,7 @@ class PositionTable {
     std::vector<Standby> standbys_; // by node; not used for the primary
     int primary_ = -1;
     uint64_t epoch_ = 0;
-    uint32_t timeline_ = 0; // the primary's
+    uint32_t timeline_ = 0; // the primary's timeline
     PositionHistory history_;
     PositionHistory flushes_;
     uint64_t flushed_record_lsn_ = 0; // the last flush position that was seen at the end of a record

@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// So that the remark fits into NodeShm::settings_remark.
+// These limits keep the remark within the size of NodeShm::settings_remark.
 constexpr size_t kMostNamedSettings = 3;
 constexpr size_t kMostValueBytes = 100;
 
@@ -24,14 +24,14 @@ std::string normal_time_zone(std::string_view value) {
     return std::ranges::find(kUtc, name) != std::end(kUtc) ? "utc" : zone;
 }
 
-// language_territory.codeset@modifier. The server converts from the codeset, so that makes no difference.
+// Normalizes language_territory.codeset@modifier. The codeset is dropped, because the server converts from it.
 std::string normal_locale(std::string_view value) {
     const std::string_view modifier = value.substr(std::min(value.find('@'), value.size()));
     const std::string name = lower_case(value.substr(0, value.find_first_of(".@")));
     return (name == "posix" ? "c" : name) + std::string(modifier);
 }
 
-// The names of a list as the server reads them, one in each line.
+// Parses a comma-separated list of identifiers as the server does, and returns one name per line.
 std::string normal_names(std::string_view value) {
     std::string names;
     bool quoted = false;
@@ -49,7 +49,7 @@ std::string normal_names(std::string_view value) {
     return names;
 }
 
-// One spelling for the values that mean the same. The server does this itself for the other settings.
+// Returns a canonical spelling, so that equivalent values compare equal. The server normalizes the other settings.
 std::string normal_value(const ServerSettings &settings, const std::string &name) {
     const std::string &value = settings.values.at(name);
     if (name == "TimeZone") {

@@ -1,7 +1,7 @@
 // settings_comparison.h: compares each standby's settings (settings_question.h) with the primary's.
 //
-// Workers get a digest for each node, and give no reads to a standby whose digest is not the primary's. People get a
-// remark on that standby, and a line in the log when the difference begins and when it ends. Health process only.
+// Workers get a digest for each node, and send no reads to a standby whose digest differs from the primary's. Operators
+// see a remark on that standby, and a log line when the difference begins and when it ends. Health process only.
 #pragma once
 
 #include "config/config.h"
@@ -21,11 +21,12 @@ class SettingsComparison {
     // Clears the remarks that an earlier comparison has left in `shared`.
     SettingsComparison(SharedState &shared, const Config &config);
 
-    // `asked_us`: monotonic, before the question was sent.
+    // Stores the node's settings. `asked_us` is the monotonic time just before the query was sent.
     void take(int node, ServerSettings settings, int64_t asked_us);
-    // The connection is lost. The primary's settings are kept, so that standbys serve reads during a failover.
+    // Forgets a disconnected standby's settings. The primary's are kept, so that standbys serve reads during a
+    // failover.
     void lose(int node);
-    // There is another primary, or the same one has been away.
+    // Call this when the primary has changed, or when the same primary has returned after an outage.
     void follow(int primary);
 
     bool hides_any(int node) const;

@@ -15,7 +15,7 @@ const char *const kSettingsQuestion =
     "lc_monetary, lc_numeric, lc_time, xmlbinary, xmloption, array_nulls, quote_all_identifiers, "
     // What a statement means
     "search_path, default_text_search_config, standard_conforming_strings, backslash_quote, transform_null_equals, "
-    // Which rows it gets
+    // Which rows a statement can see
     "row_security, gin_fuzzy_search_limit, lo_compat_privileges, restrict_nonsystem_relation_kind}')";
 
 ServerSettings read_settings_answer(const PGresult &answer) {
@@ -31,7 +31,7 @@ ServerSettings read_settings_answer(const PGresult &answer) {
         if (source == "default" || source == "environment variable" || source == "configuration file" ||
             source == "command line" || source == "override") {
             settings.values[name] = PQgetvalue(&answer, row, 1);
-        } else if (source != "global") { // ALTER ROLE ALL SET holds for every client, on every node
+        } else if (source != "global") { // "global" is ALTER ROLE ALL SET, which applies to every client on every node
             settings.hidden.emplace_back(name);
         }
     }

@@ -1,5 +1,5 @@
-// settings_question.h: the statement that asks a server for the settings that change the answer of a read, and what the
-// server answers. These settings come from each server's own files, so they are not replicated.
+// settings_question.h: the query for the server settings that change the result of a read, and the parser of its
+// result. These settings come from each server's own files, so they are not replicated.
 #pragma once
 
 #include <functional>
@@ -11,19 +11,20 @@
 namespace pgbalancer {
 
 struct ServerSettings {
-    // By name. A setting that the server lacks, or that the asking role or database overrides, is missing.
+    // Values by setting name. A setting is missing if the server lacks it, or the querying role or database overrides
+    // it.
     std::map<std::string, std::string, std::less<>> values;
-    // The missing settings that clients may still get from the server's files.
+    // Settings that the querying role or database overrides. Clients may still get their unknown value from the files.
     std::vector<std::string> hidden;
     std::string refusal; // the server's error; empty if it has answered
 
     bool operator==(const ServerSettings &) const = default;
 };
 
-// Any role may ask, by default. The connection must not set any of these settings, not even search_path.
+// By default any role may run this query. The connection must not set any of these settings, not even search_path.
 extern const char *const kSettingsQuestion;
 
-// `answer` may be an error.
+// Parses the result. If the result is an error, its text is returned in `refusal`.
 ServerSettings read_settings_answer(const PGresult &answer);
 
 } // namespace pgbalancer

@@ -10,14 +10,14 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
     Present now{.primary = primary,
                 .timeline = sample.timeline,
                 .members = {.nodes = std::vector<bool>(count), .num_sync = sample.num_sync}};
-    if (sample.num_sync == 0) { // nobody is waited for
+    if (sample.num_sync == 0) { // replication is asynchronous
         members_ = now.members;
         present_ = now;
         doubt_ = SynchronousDoubt::none;
         return;
     }
     std::vector<uint64_t> flushed(count);
-    uint32_t strangers = 0; // may have received a commit as well, but cannot be asked
+    uint32_t strangers = 0; // synchronous standbys that are not nodes: they confirm commits, but cannot be queried
     for (const WalSenderRow &sender : sample.senders) {
         if (sender.sync_state != "sync" && sender.sync_state != "quorum") {
             continue;

@@ -1,8 +1,9 @@
-// synchronous_set.h: which standbys have what a primary with synchronous replication has acknowledged. Pure.
+// synchronous_set.h: tracks which standbys hold the commits that a synchronously replicating primary acknowledged.
+// Pure.
 //
-// A commit is acknowledged when so many of them have received it. One that is lost may be the only one that has the
-// last commits, however long ago that was: it counts until enough of the others have all that the primary had written
-// by then. The same holds for every other change of who is waited for, and for a new primary.
+// A commit is acknowledged when `num_sync` standbys have received it. A lost standby may be the only one with the last
+// commits, however long ago it was lost. So it stays in the set until enough other standbys have all WAL that the
+// primary had written by then. The same applies to any other change of the synchronous standbys, and to a new primary.
 #pragma once
 
 #include "health/position_sample.h"
@@ -18,22 +19,22 @@ namespace pgbalancer {
 class SynchronousSet {
   public:
     struct Members {
-        std::vector<bool> nodes; // by place
-        uint32_t num_sync = 0;   // any acknowledged commit is on at least so many of them; 0 = not known
+        std::vector<bool> nodes; // by node index: whether the node is in the set
+        uint32_t num_sync = 0;   // every acknowledged commit is on at least this many members; 0 if unknown
         bool operator==(const Members &) const = default;
     };
 
-    // `before`: as it was when a predecessor ended.
+    // `before` is the set that the previous sampler left in shared memory.
     explicit SynchronousSet(Members before) : members_(std::move(before)) {}
 
-    // What the primary says. `application_names` are those of the nodes, by place.
+    // Updates the set from a sample of the primary. `application_names` holds the nodes' names, by node index.
     void take(int primary, const PositionSample &sample, const std::vector<std::string> &application_names);
 
     const Members &members() const { return members_; }
     SynchronousDoubt doubt() const { return doubt_; }
 
   private:
-    // Whom commits wait for now.
+    // The standbys that commits wait for now.
     struct Present {
         int primary = -1;
         uint32_t timeline = 0;
@@ -43,7 +44,8 @@ class SynchronousSet {
 
     Members members_;
     Present present_;
-    uint64_t changed_lsn_ = 0; // the primary had acknowledged nothing beyond it when `present_` became what it is
+    // The primary's flush position when present_ last changed. Commits acknowledged before that end at or below it.
+    uint64_t changed_lsn_ = 0;
     SynchronousDoubt doubt_ = SynchronousDoubt::none;
 };
 

@@ -25,8 +25,8 @@ enum StandbyWalColumn : size_t {
 enum PrimaryWalColumn : size_t {
     kSourceFlushed,
     kSourceLastBytes,
-    kSourceRecord,     // at the position of the standby's checkpoint
-    kSourceCheckpoint, // at the position of its own
+    kSourceRecord,     // the primary's record at the position of the standby's checkpoint
+    kSourceCheckpoint, // the primary's record at the position of its own checkpoint
     kSourceHasSegment,
     kSourceHasSlot,
     kSourceColumns
@@ -38,7 +38,7 @@ constexpr const char *kWalFiles =
 
 std::string lsn_number(const std::string &lsn) { return "pg_wal_lsn_diff(" + lsn + ", '0/0')::int8"; }
 
-// The files of all timelines for the segment in which the position `at` lies.
+// Returns a FROM clause for the WAL files, of all timelines, whose segment contains the position `at`.
 std::string files_at(const std::string &at) {
     return " FROM files WHERE substr(name, 9) = upper(lpad(to_hex(" + at + " >> 32), 8, '0') || lpad(to_hex((" + at +
            " & 4294967295) / segment), 8, '0'))";
@@ -49,16 +49,16 @@ std::string hex_at(const std::string &at, int bytes) {
            ", true), 'hex')";
 }
 
-// A segment may end with zeros, and begins with a header. Neither says anything about a history.
+// SQL for the 64 bytes before `at`. It skips a segment's start, where a header or padding would not identify a history.
 std::string last_bytes_before(const std::string &at, const std::string &before, const std::string &after) {
     return "(SELECT " + before + hex_at("(" + at + " - 64)", 64) + after + files_at(at) + " AND " + at +
            " % segment >= 128";
 }
 
-// In the segment where a timeline begins, its file starts as a copy of the former timeline's file.
+// Selects the newest timeline's file. In a timeline's first segment, that file starts as a copy of the former one.
 constexpr const char *kNewestFile = " ORDER BY name DESC LIMIT 1)";
 
-// The header of a record and the byte after it, unless the header of a page interrupts them.
+// SQL for the record header at `at` and the byte after it. Yields NULL if a page header interrupts these bytes.
 std::string record_at(const std::string &at) {
     return "(SELECT " + hex_at(at, 25) + files_at(at) + " AND " + at + " % page <= page - 32" + kNewestFile;
 }

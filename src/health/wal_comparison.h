@@ -14,35 +14,35 @@
 
 namespace pgbalancer {
 
-// The statements name functions without their schema.
+// The statements use unqualified function names, so the connection sets search_path.
 inline constexpr const char *kWalComparisonOptions = "-c search_path=pg_catalog";
 
 struct StandbyWal {
     uint64_t replayed_lsn = 0;
-    uint64_t received_lsn = 0; // 0 = it has not asked any server for WAL since its start
+    uint64_t received_lsn = 0; // 0 if the standby has not requested WAL from any server since its start
     uint64_t checkpoint_lsn = 0;
-    uint32_t timeline = 0; // of its newest WAL file
+    uint32_t timeline = 0; // the timeline of the standby's newest WAL file
     // The bytes before replayed_lsn in hexadecimal, from each timeline's file of that segment. Empty: none were read.
     std::string last_bytes = {};
     std::string conninfo = {};
     std::string slot = {};
     bool has_archive = false;  // restore_command is set
-    bool replay_waits = false; // it is paused or delayed, and has WAL left to replay
+    bool replay_waits = false; // replay is paused or delayed, and the standby has WAL left to replay
 };
 std::string standby_wal_question();
-// Nothing if `row` is no answer to the question, or the server is no standby.
+// Parses the result of standby_wal_question(). Returns nullopt if `row` is malformed or the server is not a standby.
 std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row);
 
 struct WalComparison {
     bool differs = false;  // the standby has replayed WAL that the primary has not written
-    bool level = false;    // it has replayed exactly what the primary has flushed
+    bool level = false;    // the standby has replayed exactly what the primary has flushed
     bool wal_gone = false; // the primary has removed the segment that the standby needs next
     bool slot_missing = false;
 };
-// Takes the values of primary_wal_values().
+// Returns the query for the primary. Its parameters come from primary_wal_values().
 std::string primary_wal_question();
 std::vector<std::string> primary_wal_values(const StandbyWal &standby);
-// Nothing if `row` is no answer to the question.
+// Compares the standby's WAL with the result of primary_wal_question(). Returns nullopt if `row` is malformed.
 std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row);
 
 } // namespace pgbalancer

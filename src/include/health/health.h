@@ -1,9 +1,9 @@
 // health.h: the health process: is each node alive, and is it a primary or a standby?
 //
-// Forked by the supervisor, which hands over everything in a HealthContext. Probes every node over libpq,
-// asynchronously, in one event loop; publishes what it saw in shared memory and says so over the control channel.
-// It decides nothing: what an observation means for a node's state is the supervisor's to say. Returns the process's
-// exit code: 0 after an ordered shutdown, 1 when the supervisor is gone or something broke (it will be replaced).
+// The supervisor forks this process and passes it a HealthContext. The process probes every node with libpq,
+// asynchronously, in one event loop. It publishes its observations in shared memory and notifies the supervisor, which
+// alone decides each node's state. run_health() returns the exit code: 0 after a requested shutdown, or 1 if the
+// supervisor is gone or an error occurred (the process is then replaced).
 #pragma once
 
 #include "common/unique_fd.h"
