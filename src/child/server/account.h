@@ -1,4 +1,4 @@
-// account.h: what all server connections of one database and user have in common, to whichever node they lead.
+// account.h: Account holds the state shared by all server connections of one database and user, on all nodes.
 #pragma once
 
 #include "child/state/database.h"
@@ -25,17 +25,18 @@ class Account {
     Database &known() { return known_; }
     const Database &known() const { return known_; }
 
-    // What a server reported for a session that started with these settings; null if not seen yet.
+    // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
     ParameterSetRef told_for(const ParameterSetRef &startup) const;
     void remember_told(const ParameterSetRef &startup, const ParameterSetRef &told);
     void forget_told_with(std::string_view startup_setting);
 
-    // No connection differs from another: no custom settings, no sequences moved, none born with settings or wanted so.
+    // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
+    // startup settings, and no session needs a connection with startup settings.
     bool plain() const { return plain_; }
     void not_plain() { plain_ = false; }
 
-    // default_transaction_isolation as its sessions start with it, by role, database and server: what the primary says.
-    // Unspecified: not known yet.
+    // The default_transaction_isolation that the account's sessions start with, as read from the primary. The value is
+    // `unspecified` until the primary has answered.
     TransactionIsolation default_isolation() const { return default_isolation_; }
     bool wants_default_isolation() const {
         return default_isolation_ == TransactionIsolation::unspecified && asked_ == nullptr;
@@ -43,17 +44,18 @@ class Account {
     void ask_default_isolation(const ServerConnection &of) { asked_ = &of; }
     void take_default_isolation(const ServerConnection &from, std::string_view value);
 
-    // When what its sessions begin with was changed last, monotonic: a standby has to show that; 0 = not that we know.
+    // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A standby
+    // must have replayed that change.
     int64_t defaults_us() const { return defaults_us_; }
     void note_defaults_changed(int64_t when_us);
-    // What servers say to new sessions has changed.
+    // Drops the cached defaults, because the servers now give other values to new sessions.
     void forget_defaults();
     void forget(const ServerConnection &closed) { asked_ = asked_ == &closed ? nullptr : asked_; }
 
-    // ProbeResult::watched. Which settings a role may read depends on its rights.
+    // Names of the settings that a probe reads (ProbeResult::watched). The list depends on the role's privileges.
     std::string &watched_settings() { return watched_settings_; }
 
-    // A server has ended one of its connections by idle_session_timeout.
+    // True if a server has ended one of the account's connections because of idle_session_timeout.
     bool has_idle_timeout() const { return has_idle_timeout_; }
     void note_idle_timeout() { has_idle_timeout_ = true; }
 
@@ -75,7 +77,7 @@ class Account {
     std::vector<Told> told_;
     std::string watched_settings_;
     TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
-    const ServerConnection *asked_ = nullptr; // for it
+    const ServerConnection *asked_ = nullptr; // the connection that is reading the default isolation level
     int64_t defaults_us_ = 0;
     bool plain_ = true;
     bool has_idle_timeout_ = false;

@@ -27,7 +27,7 @@ bool CancelCourier::start(int peer, uint32_t pid, uint32_t secret, TlsConnectorR
     sockaddr_storage storage{};
     socklen_t size = sizeof storage;
     if (getpeername(peer, reinterpret_cast<sockaddr *>(&storage), &size) != 0) {
-        return false; // it is going down by itself
+        return false; // the connection is already broken
     }
     UniqueFd fd(socket(storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
     if (!fd) {
@@ -70,7 +70,7 @@ void CancelCourier::Errand::on_io(short) {
     if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
-    courier->finish(*this); // closed by the server: the signal has been sent
+    courier->finish(*this); // the server closes the socket after it has sent the signal
 }
 
 void CancelCourier::Errand::encrypt() {
@@ -101,7 +101,7 @@ void CancelCourier::Errand::write() {
     const ssize_t n =
         tls != nullptr ? tls->write({&all, 1}) : ::send(fd.get(), packet.data(), packet.size(), MSG_NOSIGNAL);
     if (n != static_cast<ssize_t>(packet.size())) {
-        courier->finish(*this); // 16 bytes into an empty socket buffer: it is broken
+        courier->finish(*this); // an empty socket buffer takes 16 bytes unless the socket is broken
         return;
     }
     sent = true;
@@ -134,7 +134,7 @@ bool CancelCourier::all_sent() const {
 void CancelCourier::tick(int64_t now_ms) {
     for (Errand &errand : errands_) {
         if (!errand.done && now_ms >= errand.deadline_ms) {
-            // Whether the request arrives some day is unknown: the connection it is meant for may serve nobody else.
+            // The request may still arrive later, so the target connection must not serve another session.
             if (errand.server != nullptr) {
                 errand.server->mark_stale();
             }

@@ -1,9 +1,9 @@
-// cancel.h: cancel requests on their way to a server (manual: Message Flow, Cancelling Requests in Progress).
+// cancel.h: CancelCourier sends cancel requests to servers (manual: Message Flow, Cancelling Requests in Progress).
 //
-// Each travels on a connection of its own, which the server closes when it has passed the signal on. Until then the
-// server connection it is meant for is not given to another session, so that a late signal can hit nobody else's
-// query. Its answers wait, too, so that the signal cannot hit the session's own next statement. Worker process;
-// asynchronous; bounded by connect_timeout.
+// Each request uses its own socket, which the server closes after it has sent the signal. Until then the target server
+// connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies
+// are held back too, so the signal cannot cancel the same session's next statement. Runs asynchronously in the worker;
+// connect_timeout limits each request.
 #pragma once
 
 #include "child/protocol/tls_opening.h"
@@ -28,16 +28,16 @@ class CancelCourier {
     CancelCourier(const CancelCourier &) = delete;
     CancelCourier &operator=(const CancelCourier &) = delete;
 
-    // True: the request is on its way, and Worker::on_cancel_done() follows when the server has acted on it.
+    // Returns true if the request was started. Worker::on_cancel_done() is then called when the request has ended.
     bool send(ServerConnection &server, const CancelSender &sender = {});
-    // To the server at the other end of `peer`, for a process that serves nobody any more. `connector`: the request is
-    // to be encrypted, as that connection is; null: it is not.
+    // Cancels a server process that no longer has a session. The request goes to the remote address of socket `peer`.
+    // `connector` encrypts the request; it is null if the process's own connection is not encrypted.
     void send(int peer, uint32_t pid, uint32_t secret, TlsConnectorRef connector) {
         (void)start(peer, pid, secret, std::move(connector), nullptr);
     }
-    // The server connection is gone: its couriers have nobody to tell.
+    // Detaches pending requests from a server connection that is being closed.
     void forget(const ServerConnection &server);
-    // Nothing waits to be sent.
+    // Returns true if no request is waiting to be sent.
     bool all_sent() const;
     void tick(int64_t now_ms);
     void reap();
@@ -53,8 +53,8 @@ class CancelCourier {
         IoEvent io;
         int64_t deadline_ms = 0;
         TlsConnectorRef connector;
-        std::unique_ptr<TlsOpening> encryption; // under way
-        std::unique_ptr<TlsStream> tls;         // null: plain
+        std::unique_ptr<TlsOpening> encryption; // set during the TLS negotiation
+        std::unique_ptr<TlsStream> tls;         // null if the request is not encrypted
         bool sent = false;
         bool done = false;
         void on_io(short what);

@@ -12,8 +12,8 @@ namespace pgbalancer {
 
 namespace {
 
-// A cancel request that comes before the server has begun is lost on it, and what was sent behind a cancelled statement
-// begins after it.
+// Interval for repeating a cancel request. A request has no effect if it arrives before the statement starts, and the
+// next pipelined statement starts after the cancelled one.
 constexpr int64_t kCancelAgainMs = 500;
 
 } // namespace

@@ -1,9 +1,9 @@
-// departures.h: server connections that were given up while the server was still working for them.
+// departures.h: Departures tracks server connections that were closed while their server process was still busy.
 //
-// A server process does not notice that nobody listens any more before it has finished. Until it has ended it counts as
-// one of the worker's connections, and its slot stays taken. It is told that nothing more will come, what it sends is
-// thrown away, and the end of the connection is its own: PostgreSQL leaves that to the kernel, when the process is
-// gone. Where nothing would come of its work, that is cancelled. Worker process; nothing blocks.
+// A server process notices a closed connection only after it has finished its work. Until the process exits, it counts
+// as one of the worker's connections and keeps its slot. The worker shuts down the sending side, discards all input and
+// waits for end of file: PostgreSQL leaves the socket open until the process exits. Work that would not be committed is
+// cancelled. Runs in the worker; nothing blocks.
 #pragma once
 
 #include "common/event_loop.h"
@@ -27,13 +27,13 @@ class Departures {
         int node;
         uint32_t pid;
         uint32_t secret;
-        bool cancelled; // its work is to be
+        bool cancelled; // the process's work must be cancelled
         bool encrypted = false;
     };
     void add(int slot, const Process &process, UniqueFd fd);
     bool holds(int slot) const { return places_[static_cast<size_t>(slot)] != nullptr; }
     int count() const { return count_; }
-    // Nobody can say when a server ends that is lost.
+    // Frees the slots of a lost node, whose processes may never be seen to exit.
     void forget_node(int node);
     void tick(int64_t now_ms);
 
@@ -51,8 +51,8 @@ class Departures {
     void finish(int slot);
 
     Lender &lender_;
-    std::vector<std::unique_ptr<Departure>> places_; // by slot
-    std::vector<std::unique_ptr<Departure>> over_;   // until the end of the turn
+    std::vector<std::unique_ptr<Departure>> places_; // indexed by slot
+    std::vector<std::unique_ptr<Departure>> over_;   // finished entries, kept until the next tick()
     int count_ = 0;
 };
 

@@ -1,7 +1,7 @@
-// drawn_here.h: whose numbers of sequences a server connection knows.
+// drawn_here.h: DrawnHere records which session owns the sequence values of a server connection.
 //
-// PostgreSQL's currval() and lastval() answer with what was drawn on their connection last, whoever asks. So it is
-// noted who that was. If there were several, none may see the others'. Pure.
+// currval() and lastval() return the values last drawn on their connection, whichever session asks. So the session that
+// drew them is recorded as the owner. If several sessions drew values, none may see the others' values. Pure.
 #pragma once
 
 #include "sql/sequence_questions.h"
@@ -13,21 +13,21 @@
 
 namespace pgbalancer {
 
-// Sessions are told apart by what is never used again; 0 is none.
+// A session that draws sequence values. `identity` is never reused; 0 means no session.
 struct SequenceUser {
     uint64_t identity;
-    uint32_t index; // among those of the worker
-    uint32_t draws; // so many of its transactions may have moved a sequence, wherever
+    uint32_t index; // the session's index in the worker
+    uint32_t draws; // how many of the session's transactions may have advanced a sequence, on any connection
 };
 
-// What a server process is being asked for the numbers of who drew there: see Pools::ask_for_numbers().
+// A pending query for the sequence values of a server process: see Pools::ask_for_numbers().
 struct NumbersAsked {
     std::string sources;
-    std::vector<uint32_t> sequences; // if they are sure
+    std::vector<uint32_t> sequences; // the sequences to read, if `sure` is set
     bool searched = false;
     bool sure = false;
-    bool partly = false;             // of a sequence that was moved before the open transaction nothing is asked
-    Asked restored = Asked::nothing; // instead of being asked, it is told them: see Pools::restore_numbers()
+    bool partly = false;             // the query runs in a transaction, and omits sequences advanced earlier
+    Asked restored = Asked::nothing; // if set, the query restores values instead: see Pools::restore_numbers()
 };
 
 class DrawnHere {
@@ -36,32 +36,32 @@ class DrawnHere {
         if (owner_ != by.identity) {
             forget_restored();
         }
-        // What somebody else's statement may have left there is not the session's.
+        // Values left by another session may remain, so the connection then has no single owner.
         owner_ = owner_ == 0 || owner_ == by.identity ? by.identity : kSeveral;
         index_ = by.index;
         draws_ = by.draws;
     }
-    // It knows none any more.
+    // Records that the connection no longer holds sequence values.
     void forget() {
         owner_ = 0;
         forget_restored();
     }
-    // It knows them, and nobody is to see them.
+    // Records that the connection holds sequence values that no session may see.
     void disown() {
         owner_ = kSeveral;
         forget_restored();
     }
 
     bool any() const { return owner_ != 0; }
-    // 0: nobody, or several.
+    // Returns the owner's identity, or 0 if there is no owner or there are several.
     uint64_t owner() const { return owner_ == kSeveral ? 0 : owner_; }
     uint32_t owner_index() const { return index_; }
-    // And the session has drawn nothing elsewhere since.
+    // Returns true if the session owns the values here and has drawn none on another connection since.
     bool are_last_of(const SequenceUser &session) const {
         return owner_ == session.identity && draws_ == session.draws;
     }
 
-    // It was told what the owner had drawn elsewhere, as far as that can be had for such questions.
+    // Records that the values which the owner drew elsewhere were restored here, as far as the calls in `asked` need.
     void note_restored(const SequenceUser &by, Asked asked, bool all) {
         note_draw(by);
         restored_ = asked;
@@ -72,21 +72,21 @@ class DrawnHere {
         knows_all_ = false;
     }
     bool has_restored(Asked asked) const { return restored_ >= asked; }
-    // No question of the owner's needs an answer but the server's.
+    // True if the server itself can answer every currval() and lastval() call of the owner.
     bool knows_all() const { return knows_all_; }
-    // The temporary sequence for that is there, whatever becomes of the open transaction.
+    // Records whether the temporary sequence used to restore values exists and would survive a rollback.
     void note_temporary(bool stays) { has_temporary_ = stays; }
     bool has_temporary() const { return has_temporary_; }
-    // It could not be told them all: one statement has to do without, and the next tries again.
+    // Records an incomplete restore. One statement runs without the missing values, and the next statement retries.
     void note_attempt(const SequenceUser &by) { attempted_for_ = by.identity; }
     bool take_attempt(const SequenceUser &by) { return std::exchange(attempted_for_, 0) == by.identity; }
 
-    // Who changed rows here last; 0: nobody who counts. A table that was made elsewhere may draw numbers of which the
-    // catalog's facts do not know yet.
+    // Records the session that last changed rows here; 0 clears the record. A table that was created elsewhere may use
+    // a sequence that the cached catalog facts do not list yet.
     void note_writer(uint64_t identity) { writer_ = identity; }
     bool written_by_another(uint64_t identity) const { return writer_ != 0 && writer_ != identity; }
 
-    // While they are asked for.
+    // Remembers a query for sequence values until its answer arrives.
     void note_asked(NumbersAsked asked) { asked_ = std::move(asked); }
     NumbersAsked take_asked() { return std::exchange(asked_, {}); }
 

@@ -30,7 +30,7 @@ ParameterSet::Entries Established::settings_of_session(ParameterSet::Entries fou
         const auto is_it = [&at_login](const ParameterSet::Entry &entry) { return entry.name == at_login.name; };
         const auto now = std::ranges::find_if(found, is_it);
         if (now == found.end()) {
-            if (at_start.find(at_login.name) == nullptr) { // else the reset leads to the client's startup value
+            if (at_start.find(at_login.name) == nullptr) { // otherwise RESET restores the client's startup value
                 found.push_back({at_login.name, reset_statement(at_login.name)});
             }
         } else if (now->value == at_login.value && now_->find(at_login.name) == nullptr) {

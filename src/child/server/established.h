@@ -1,10 +1,10 @@
-// established.h: what is set on one server connection, and so whom it can serve.
+// established.h: Established holds the settings of one server connection, and decides which sessions it can serve.
 //
-// Custom settings (names with a dot) once set on a connection stay visible there as empty strings. A session that has
-// not set them itself must not see them; nor may one started with other settings than the connection was, or one that
-// needs a connection of its own kind get another.
-// A server process makes its temporary schema once, and PostgreSQL treats the transaction that makes it as one that has
-// used temporary objects: who names pg_temp in search_path gets a process that has none yet.
+// A custom setting (a name with a dot) stays visible as an empty string once it was set on a connection. A session that
+// has not set it must not see it. A connection that logged in with startup settings serves only sessions with the same
+// startup settings, and a session that needs such a connection gets no other.
+// A server process creates its temporary schema once, and PostgreSQL treats the creating transaction as having used
+// temporary objects. So a session with pg_temp in its search_path gets a process without a temporary schema.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -24,10 +24,10 @@ class Established {
     explicit Established(const ParameterSetRef &none) : now_(none), born_with_(none) {}
 
     const ParameterSetRef &now() const { return now_; }
-    // The startup settings in its own startup packet: what RESET restores there. Empty if it serves anybody.
+    // The settings in the connection's own startup packet, which RESET restores. Empty for a general connection.
     const ParameterSetRef &born_with() const { return born_with_; }
     void be_born_with(const ParameterSetRef &birth) { born_with_ = birth; }
-    // True: it differs from other connections since then.
+    // Both functions return true if they record a new setting that makes this connection differ from others.
     bool set(ParameterSetRef settings);
     bool note_custom(const std::string &name);
     void note_temp_schema() { has_temp_schema_ = true; }
@@ -37,39 +37,39 @@ class Established {
         trusted_settings_ = SIZE_MAX;
     }
 
-    // -- What a login trigger has set (PostgreSQL 17). Every session starts with these values, so they are not among
-    // now(). A session that changes or resets one has it among its own settings from then on, and the connection fits
-    // only such sessions.
+    // -- Settings made by a login trigger (PostgreSQL 17). Every session starts with these values, so now() omits them.
+    // If a session changes or resets such a setting, it becomes one of the session's own settings, and the connection
+    // then fits only sessions that have it too.
     void note_login_settings(ParameterSet::Entries found) { login_settings_ = std::move(found); }
     const ParameterSet::Entries &login_settings() const { return login_settings_; }
     bool has_login_settings() const { return !login_settings_.empty(); }
 
-    // A function was changed past pgbalancer, and an earlier session may have called it here. Only the first `count`
-    // of the database's custom settings were probed then: the value of a later one may be that session's.
+    // Called when a function was changed without pgbalancer seeing it, and an earlier session may have called it here.
+    // Only the first `count` of the database's custom settings were probed then, so later ones may be that session's.
     void distrust_settings_after(size_t count) { trusted_settings_ = std::min(trusted_settings_, count); }
     bool distrusts_settings() const { return trusted_settings_ != SIZE_MAX; }
 
-    // Turns the settings that a probe has found into those that belong to the session. `asked`: the database's custom
-    // settings.
+    // Returns the session's own settings, given the settings that a probe has found. `asked` lists the database's
+    // custom settings.
     ParameterSet::Entries settings_of_session(ParameterSet::Entries found, const ParameterSet &at_start,
                                               const std::vector<std::string> &asked) const;
 
     struct Needs {
-        const ParameterSetRef &birth;    // what it must have been born with; empty: any that fits otherwise will do
-        const ParameterSetRef &at_start; // what the client has started with
+        const ParameterSetRef &birth; // required startup settings of the connection; empty if there is no requirement
+        const ParameterSetRef &at_start; // the client's startup settings
         const ParameterSetRef &now;
-        bool no_temp_schema; // there must be none yet
+        bool no_temp_schema; // the connection must not have a temporary schema yet
     };
     bool fits(const Needs &needs) const;
 
-    // What the server has said in ParameterStatus, now and before anybody used the connection.
+    // The server's ParameterStatus values: the current ones, and those at login.
     const ParameterSetRef &reported() const { return reported_; }
     const ParameterSetRef &reported_first() const { return reported_first_; }
     void log_in(const ParameterSetRef &reported) { reported_ = reported_first_ = reported; }
     void report(ParameterSetRef reported) { reported_ = std::move(reported); }
 
-    // Digests of what the server had for its settings when all were asked for: the same one again means that nothing
-    // has been set since. Null: not known.
+    // Returns the digest of the server's settings from the last full probe with the current now(), or null if there is
+    // none. If the server returns the same digest again, no setting has changed.
     const std::string *digest() const;
     void note_digest(std::string digest);
 

@@ -1,4 +1,4 @@
-// input_copy.h: what a client has sent since its lease began, kept until the server answers.
+// input_copy.h: a copy of what a client has sent since its lease began, kept until the server answers.
 //
 // With idle_session_timeout, PostgreSQL may end a pooled connection while a statement is on its way there. It checks
 // the timeout before it acts on a message, so nothing has run, and the session handles the same bytes again on another
@@ -19,20 +19,20 @@ namespace pgbalancer {
 
 class InputCopy {
   public:
-    // A lease begins.
+    // Called when a lease begins, to say whether its input should be copied.
     void want(bool wanted) { state_ = wanted ? State::wanted : State::off; }
     bool is_wanted() const { return state_ == State::wanted; }
     bool is_on() const { return state_ == State::on; }
     void give_up() { state_ = State::off; }
 
-    // `first`: the lease's first message, within the bytes that the next add() gets.
+    // Starts copying. `first` points to the lease's first message, inside the bytes that the next add() receives.
     void begin(const char *first, const VirtualTransaction &transaction) {
         state_ = State::on;
         first_ = first;
         bytes_.clear();
         transaction_ = transaction;
     }
-    // `handled`: bytes of the client that the session is done with.
+    // Appends client bytes that the session has handled. Gives up copying beyond kMostBytes.
     void add(std::string_view handled) {
         if (const char *first = std::exchange(first_, nullptr)) {
             handled.remove_prefix(static_cast<size_t>(first - handled.data()));
@@ -45,7 +45,7 @@ class InputCopy {
     }
 
     const std::string &bytes() const { return bytes_; }
-    // As it was before the first message: a deferred BEGIN has to be sent again, too.
+    // The transaction state before the first message. A retry needs it to send a deferred BEGIN again.
     const VirtualTransaction &transaction() const { return transaction_; }
 
   private:

@@ -1,6 +1,6 @@
-// lender.h: whoever owns the server connections of a worker and lends them out, as far as they know: Pools.
+// lender.h: Lender is the interface through which a server connection calls its owner, the worker's Pools.
 //
-// What each of them needs now and then is here, too: addresses, cancel requests, news of their servers.
+// Lender also holds the services that connections share: name lookup, cancel requests and server survival checks.
 #pragma once
 
 #include "child/server/cancel.h"
@@ -31,32 +31,32 @@ class Lender {
     SurvivalCheck &survival() { return survival_; }
     Unannounced &unannounced() { return unannounced_; }
 
-    // The node that takes writes, or did so last: what is connected to it goes on being used until another is known.
+    // The primary, or the last known primary. Connections to that node stay in use until a new primary is known.
     int primary() const { return primary_; }
-    // Null: the slot is empty.
+    // Returns null if the slot is empty.
     virtual ServerConnection *at(int slot) = 0;
 
-    // -- From server connections.
+    // -- Calls from server connections.
     virtual void on_opened(ServerConnection &server) = 0;
-    // `report_body` is an ErrorResponse body. `unreachable`: the server could not be asked; it may come back.
+    // `report_body` is an ErrorResponse body. `unreachable` means that the server was not reached; a retry may succeed.
     virtual void on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable) = 0;
-    // It is idle, or nothing is on the way to it any more.
+    // Called when the connection becomes idle, or when the last cancel request for an idle connection has ended.
     virtual void give_back(ServerConnection &server) = 0;
     virtual void on_closed(ServerConnection &server) = 0;
-    // It is given up while the server works for it: before on_closed().
+    // Called before on_closed() if the server is still busy. Its work is cancelled unless `finishes` is set.
     virtual void depart(ServerConnection &server, UniqueFd fd, bool finishes) = 0;
     virtual void on_departed(int slot) = 0;
-    // One to the primary was lost while in use: perhaps all are, and some only do not show it yet. None is lent out any
-    // more, and new ones are made when the server has had time to know what is going on.
+    // Called when a connection to the primary was lost while in use. The others may be broken without showing it yet,
+    // so none is lent again. New connections are opened after a delay, when the server's state is clearer.
     virtual void doubt() = 0;
-    // What the server connection has been asked for before it is made to forget; null: it could not be had. False: it
-    // is asked again.
+    // Receives the sequence values read from the connection before they are discarded; `numbers` is null if the query
+    // failed. Returns false if another query for them was sent.
     virtual bool on_numbers(ServerConnection &server, const std::string *numbers) = 0;
     virtual void on_numbers_lost() = 0;
     virtual void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) = 0;
-    // The answer to the question with Purpose::rights.
+    // Receives the answer to a Purpose::rights query: whether the pool's role may still log in.
     virtual void on_login_rights(ServerConnection &server, bool may_log_in) = 0;
-    // The answer to Purpose::inspection is complete, or `error` says why there is none.
+    // Called when a Purpose::inspection query has ended. `error` is null if the query succeeded.
     virtual void on_inspected(ServerConnection &server, const Error *error) = 0;
 
   protected:

@@ -1,7 +1,7 @@
-// lessee.h: whoever has leased a server connection, as far as that knows him: Session.
+// lessee.h: Lessee is the interface through which a server connection calls the Session that has leased it.
 //
-// What it asks and tells him goes up by functions that are declared here and defined where Session is
-// (session_served.cpp): direct calls, for there are some in each message.
+// The functions are declared here and defined with Session (session_served.cpp). They are not virtual, because several
+// of them are called for every message.
 #pragma once
 
 #include "child/protocol/endpoint.h"
@@ -26,75 +26,76 @@ class ServerConnection;
 class Lessee : public Endpoint {
   public:
     uint32_t index() const { return index_; }
-    // Unlike the index never used again; not 0.
+    // Identifies the session. Unlike the index, the identity is never reused, and it is never 0.
     uint64_t identity() const { return identity_; }
     const ParameterSetRef &settings() const { return settings_.now(); }
     const ParameterSetRef &startup_settings() const { return settings_.at_start(); }
-    // What a server connection must have been born with to serve it; empty: any that fits otherwise will do.
+    // The startup settings that a server connection needs to serve this session; empty if there is no requirement.
     const ParameterSetRef &needed_birth() const;
     bool searches_temp_schema() const { return settings_.searches_temp_schema(); }
     SequenceUser sequence_user() const { return {.identity = identity_, .index = index_, .draws = draws_}; }
-    // As they will be when all that was sent is done.
+    // The client's prepared statements, as they will be once the server has run all messages sent so far.
     ClientStatements &statements() { return statements_; }
-    uint32_t told_pid() const;                                  // in BackendKeyData
+    uint32_t told_pid() const;                                  // the process ID sent to the client in BackendKeyData
     uint32_t most_row_bytes() const { return most_row_bytes_; } // see ClientWishes
 
-    // -- For operators.
+    // -- Information shown to operators.
     uint16_t pins() const { return pins_; }
     bool logged_in() const;
     std::string client_address() const;
-    // As whom it has logged in; null: as the user of its server connections.
+    // The name that the client logged in with, or null if it equals the user of the server connections.
     const std::string *client_user() const { return client_user_.get(); }
     const std::string *application_name() const { return settings_.told()->find("application_name"); }
 
-    // -- What it has under way.
-    // Something not proven a read.
+    // -- The session's work in progress.
+    // True if the lease has run a statement that is not known to be a read.
     bool changes_data() const { return lease_.changes; }
     // Statements of the open transaction may leave state behind.
     bool unsettled() const { return lease_.footprint.effects() != 0; }
-    // What the session did to its server connection cannot be undone by DISCARD ALL, or leaves visible traces.
+    // True if DISCARD ALL cannot undo what the session did to its server connection, or would leave visible traces.
     bool leaves_unknown_state() const;
-    // The server has got only a part of the client's message.
+    // True if the server has received only part of the client's current message.
     bool mid_message() const;
-    // Something will come of what is under way there, though the client has gone.
+    // True if the running work should finish although the client has disconnected, because it will be committed.
     bool is_worth_finishing(const ServerConnection &server) const;
     bool outlives_server() const;
 
-    // -- What it is told of the replies.
-    // True: pass ReadyForQuery on now. Otherwise it is sent when what is under way is finished.
+    // -- Notifications about the server's replies.
+    // Returns true if ReadyForQuery is to be forwarded now. Otherwise the session sends it after its pending work.
     bool on_ready(char status);
     void on_command_complete(std::string_view tag);
     void on_error(const ServerReport &report);
-    // What to tell the client besides; empty: nothing.
+    // Returns a hint to add to this error for the client, or an empty string.
     std::string_view hint_on(const ServerReport &report) const;
-    // The server needs a Sync of ours to go on. False: it is sent when the client's message is complete.
+    // Returns true if pgbalancer may send the Sync that the server waits for. Otherwise the session sends that Sync
+    // once the client's current message is complete.
     bool may_send_sync();
-    // The server answers nothing any more before the client's next Sync.
+    // Called when the server skips all messages until the client's next Sync.
     void on_skipping();
-    // The server takes CopyData.
+    // Called when the server starts to accept CopyData.
     void on_copy_in();
-    // True: pass the ParameterStatus on.
+    // Returns true if the ParameterStatus is to be forwarded to the client.
     bool on_parameter_status(std::string_view name, std::string_view value);
     void on_exchange_done(Purpose purpose, const Error *error, std::string_view report_body);
     void on_ticket(const std::string *answer, const Error &error);
-    // The answer to a question of Purpose::check. Null: it has failed, as `error` says.
+    // Receives the answer to a Purpose::check query. If the query failed, `answer` is null and `error` says why.
     void on_check(const std::string *answer, const Error &error);
-    // The transaction that has just ended was rolled back.
+    // Called when the transaction that has just ended was rolled back.
     void on_rollback();
-    // The standby has refused the read, and nothing of it was passed on.
+    // Called when a standby has refused a read, and the client has received no part of the reply.
     void on_read_refused();
     void on_replies_drained();
 
-    // -- And of the connection.
-    // All replies owed have been passed on and the lease need not go on.
+    // -- Notifications about the connection.
+    // True if all pending replies have been forwarded and the lease can end.
     bool lease_ends() const { return lease_.ends; }
     void finish_lease();
     void on_server_blocked();
     void on_server_unblocked();
-    // Its process has ended, and it will turn out what that means: nothing more is sent there.
+    // Called when the server process has exited and the cause is still being checked. The session must stop sending.
     void on_server_ending();
     void on_server_closed(ServerConnection &server, std::string_view why);
-    // Ends the session: an ErrorResponse with severity FATAL, then close.
+    // Ends the session: sends an ErrorResponse with severity FATAL, then closes the client connection.
     void end(const ClientError &error);
 
   protected:
@@ -102,7 +103,7 @@ class Lessee : public Endpoint {
         : settings_(no_settings), identity_(identity), index_(index) {}
     ~Lessee() = default;
 
-    Lease lease_; // as new while there is none
+    Lease lease_; // has its default values between leases
     ClientSettings settings_;
     ClientStatements statements_;
     std::unique_ptr<const std::string> client_user_;

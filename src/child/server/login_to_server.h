@@ -1,7 +1,7 @@
-// login_to_server.h: what passes between a new server connection and its server, from the startup packet to the first
-// ReadyForQuery (manual: Message Flow, Start-up).
+// login_to_server.h: the login exchange of a new server connection, from the startup packet to the first ReadyForQuery
+// (manual: Message Flow, Start-up).
 //
-// Messages in, answers out; neither socket nor clock. One object per login. Nothing in the messages is trusted.
+// Takes messages and returns answers, without a socket or a clock. One object per login. No message is trusted.
 #pragma once
 
 #include "child/auth/auth_scram.h"
@@ -21,25 +21,25 @@ class KeyCache;
 class LoginToServer {
   public:
     enum class Outcome : uint8_t {
-        go_on,     // with an answer to send, or none
-        done,      // ReadyForQuery
-        refused,   // by the server: the message is its ErrorResponse
-        failed,    // pgbalancer cannot give what is asked for: failure()
-        violation, // of the protocol: failure().message
+        go_on,     // the login continues; send the answer if it is not empty
+        done,      // ReadyForQuery has arrived
+        refused,   // the server refused the login; the message is its ErrorResponse
+        failed,    // pgbalancer cannot complete the authentication; see failure()
+        violation, // the server violated the protocol; see failure().message
     };
 
-    // `secret` null: there is none. `keys` must outlive the login.
+    // `secret` is null if no password is known for the user. `keys` must outlive the login.
     LoginToServer(std::string user, const Secret *secret, KeyCache &keys)
         : user_(std::move(user)), secret_(secret != nullptr ? std::optional(*secret) : std::nullopt), keys_(keys) {}
 
-    // Instead of that secret.
+    // Replaces the secret that was given to the constructor.
     void use_password(const SecretText &password) { secret_ = PlainSecret{password}; }
 
-    // `answer`, a whole message, may be a secret.
+    // Handles one message of the server. `answer` receives a whole message, which may contain a secret.
     Outcome take(char type, std::string_view body, std::string &answer);
     const Error &failure() const { return failure_; }
 
-    // What the server has said of itself.
+    // Returns the ParameterStatus values that the server sent during the login.
     ParameterSet::Entries take_reported() { return std::move(reported_); }
     uint32_t process_id() const { return process_id_; }
     uint32_t cancel_secret() const { return cancel_secret_; }
@@ -49,7 +49,7 @@ class LoginToServer {
     Outcome on_sasl(uint32_t code, std::string_view data, std::string &answer);
     Outcome fail(std::string message, std::string_view sqlstate);
     Outcome violate(std::string_view what);
-    // A server that was asked for a proof must have given it.
+    // True if a SCRAM exchange has begun and the server has not yet proved that it knows the password.
     bool lacks_proof() const { return scram_ != nullptr && !scram_->server_verified(); }
 
     std::string user_;

@@ -1,4 +1,4 @@
-// opening.h: what a server connection needs until it has logged in.
+// opening.h: the state that a server connection needs only until it has logged in.
 #pragma once
 
 #include "child/protocol/tls_opening.h"
@@ -14,27 +14,27 @@
 namespace pgbalancer {
 
 struct Opening {
-    // As LoginToServer.
+    // `user`, `secret` and `keys` are passed to LoginToServer.
     Opening(const std::string &user, const Secret *secret, KeyCache &keys, std::string packet = {})
         : startup_packet(std::move(packet)), login(user, secret, keys) {}
 
-    // -- The password, where password_command prints it.
-    std::string host; // by its name, if it has one
+    // -- The password, if it comes from password_command.
+    std::string host; // the node's host name, if it has one
     AskedPassword password;
     IssuedPassword issued;
-    bool renewed = false; // the server has refused one before
-    IoEvent asking;       // armed while it is waited for
+    bool renewed = false; // the server has already refused one password in this login
+    IoEvent asking;       // armed while the connection waits for the password
 
     ResolverTicket resolving;
     std::string startup_packet;
     LoginToServer login;
 
-    // -- Whether it is encrypted.
-    TlsConnectorRef connector; // null: what the configuration names cannot be used
+    // -- Encryption.
+    TlsConnectorRef connector; // null if the configured TLS files cannot be used
     bool encrypts = false;
-    bool second = false;                    // the other way has been tried before
-    std::string refusal;                    // of an attempt before: what the server said, body of an ErrorResponse
-    std::unique_ptr<TlsOpening> encryption; // under way
+    bool second = false;                    // this is the second attempt, with `encrypts` reversed
+    std::string refusal;                    // ErrorResponse body with which the server refused an earlier attempt
+    std::unique_ptr<TlsOpening> encryption; // set during the TLS negotiation
 };
 
 } // namespace pgbalancer

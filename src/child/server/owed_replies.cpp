@@ -4,8 +4,8 @@ namespace pgbalancer {
 
 namespace {
 
-// By the tag of a statement that has ended, empty where it has none. ROLLBACK may be to a savepoint: only what was
-// sent, or ReadyForQuery, tells.
+// Returns the new ToldEnd after a statement with this command tag (empty if it has none). The tag ROLLBACK may also
+// mean a rollback to a savepoint; only the statement's text or ReadyForQuery shows the difference.
 OwedReplies::ToldEnd told_end_by(std::string_view tag, OwedReplies::ToldEnd before) {
     using ToldEnd = OwedReplies::ToldEnd;
     if (tag.starts_with("COMMIT") || tag.starts_with("ROLLBACK") || tag.starts_with("PREPARE TRANSACTION")) {
@@ -19,7 +19,7 @@ OwedReplies::ToldEnd told_end_by(std::string_view tag, OwedReplies::ToldEnd befo
 
 } // namespace
 
-// -- As messages are sent.
+// -- Called when messages are sent.
 
 uint32_t OwedReplies::add_note(Note note) {
     if (++last_note_ == kBoundNote) {
@@ -30,7 +30,7 @@ uint32_t OwedReplies::add_note(Note note) {
 }
 
 void OwedReplies::copy_in_ended() {
-    // Until here the server ignores Sync; its place in the order must be known if CopyInResponse is still to come.
+    // The server ignores Sync up to the end of the COPY. Mark that position, in case CopyInResponse is still to come.
     copying_in_ = false;
     expected_.push({Reply::copy_end, Purpose::client, 0});
     if (expected_.size() == 1) {
@@ -38,7 +38,7 @@ void OwedReplies::copy_in_ended() {
     }
 }
 
-// -- As the server answers.
+// -- Called when replies arrive.
 
 void OwedReplies::confirm(uint32_t note, ClientStatements *client) {
     if (note == kUnnamedNote) {
@@ -72,7 +72,7 @@ OwedReplies::Violation OwedReplies::describe(char type, std::string_view body, C
         return nullptr;
     }
     if (described.reply == Reply::query && type == 'T') {
-        return nullptr; // of its result
+        return nullptr; // RowDescription of a simple Query's result
     }
     if (described.reply != Reply::describe_statement) {
         return "description out of order";
@@ -102,7 +102,7 @@ void OwedReplies::note_shape(const Expectation &described, uint64_t shape, Clien
         unnamed_.shape = shape;
     }
     if (described.purpose == Purpose::compare) {
-        return; // the client was shown another one
+        return; // the client keeps the description that it received earlier
     }
     if (note.unnamed) {
         unnamed_changes_.set_shape(note.statement, shape);
@@ -155,7 +155,7 @@ size_t OwedReplies::take_local(ClientStatements *client) {
 }
 
 bool OwedReplies::begin_copy_in() {
-    // The server ignores Sync until the copy has ended: those sent before will not be answered.
+    // The server ignores Sync until the COPY has ended, so remove the Syncs that were sent before that end.
     size_t end = 0;
     while (end < expected_.size() && expected_.at(end).reply != Reply::copy_end) {
         end++;
@@ -175,7 +175,7 @@ bool OwedReplies::take_rolled_back() {
     return was;
 }
 
-// -- As it fails.
+// -- Called when the server reports an error.
 
 Expectation OwedReplies::fail_first() {
     const Expectation failed = expected_.front();
@@ -205,8 +205,8 @@ bool OwedReplies::skip_to_sync(ClientStatements *client) {
     for (; skipped < expected_.size() && expected_.at(skipped).reply != Reply::sync; skipped++) {
         Expectation &e = expected_.at(skipped);
         if (only_ours && e.purpose == Purpose::client && ends_with_ready(e.reply)) {
-            // The client's Query came right behind our BEGIN or Parse and was skipped with it; only a Sync of ours
-            // makes the server go on, and its ReadyForQuery is the Query's.
+            // The server skipped the client's Query together with pgbalancer's failed BEGIN or Parse, and waits for a
+            // Sync. pgbalancer sends that Sync, and its ReadyForQuery answers the Query.
             e.reply = Reply::sync;
             needs_sync = true;
             break;
@@ -221,9 +221,8 @@ bool OwedReplies::skip_to_sync(ClientStatements *client) {
     return needs_sync;
 }
 
-// The first message that was not answered has failed, and the others of the first `count` were skipped. What was
-// assumed when they were sent is taken back, the last first. `query_too`: the client's Query behind them was skipped as
-// well, but the client will not learn that.
+// Undoes what the first `count` entries assumed, in reverse order. The first entry has failed, and the server skipped
+// the others. `query_too` means that the client's Query after them was skipped too, which the client will not learn.
 void OwedReplies::undo_first(size_t count, bool query_too, ClientStatements *client) {
     size_t changes = 0;
     for (size_t i = count; i-- > 0;) {
@@ -243,7 +242,8 @@ void OwedReplies::undo_first(size_t count, bool query_too, ClientStatements *cli
     if (changes == 0) {
         return;
     }
-    // Parse drops the unnamed statement before it fails. One of ours was about the statement that the client has.
+    // A failing Parse still drops the server's unnamed statement. If pgbalancer sent that Parse, the client keeps its
+    // own unnamed statement.
     const bool dropped = expected_.front().note == kUnnamedNote;
     const bool by_client = expected_.front().purpose == Purpose::client;
     ClientStatement nobodys;
@@ -251,7 +251,7 @@ void OwedReplies::undo_first(size_t count, bool query_too, ClientStatements *cli
                                client != nullptr ? client->unnamed() : nobodys, unnamed_);
 }
 
-// The server never came to this message.
+// Undoes what was assumed for one message that failed or was skipped.
 void OwedReplies::undo(const Expectation &skipped, ClientStatements *client) {
     const auto at = notes_.find(skipped.note);
     if (at == notes_.end()) {
@@ -292,7 +292,7 @@ void OwedReplies::take_back_all(ClientStatements *client) {
 void OwedReplies::end_account() {
     rolled_back_ = false;
     if (!notes_.empty()) {
-        notes_.clear(); // each may be large; the next pipeline makes its own
+        notes_.clear(); // a note can be large, and the next lease creates its own
     }
 }
 

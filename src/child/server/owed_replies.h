@@ -1,8 +1,8 @@
-// owed_replies.h: what a server has still to answer on one connection, and what its answers will change.
+// owed_replies.h: the replies that a server still owes on one connection, and the state that they will change.
 //
-// Which statements the client and the server have is assumed when a message is sent, confirmed when it is answered, and
-// taken back when the server fails or skips it. Of the transaction it is known what the server has said last. Base of
-// ServerConnection, which sends the messages and hears the answers. Pure: no I/O.
+// A change to the client's or the server's prepared statements is assumed when its message is sent. The change is
+// confirmed by the reply, or undone if the server fails or skips the message. The transaction status is the one that
+// the server reported last. Base class of ServerConnection, which sends and receives the messages. Pure: no I/O.
 #pragma once
 
 #include "child/protocol/expectation.h"
@@ -25,14 +25,14 @@ class OwedReplies {
     OwedReplies(const OwedReplies &) = delete;
     OwedReplies &operator=(const OwedReplies &) = delete;
 
-    // -- As messages are sent.
+    // -- Called when messages are sent.
     void expect(Reply reply, Purpose purpose = Purpose::client, uint32_t note = 0) {
         expected_.push({reply, purpose, note});
         open_batch_ = !ends_with_ready(reply);
         asked_to_flush_ = false;
         batch_ += open_batch_ ? 0 : 1;
     }
-    // A reply pgbalancer gives itself, at this place in the order.
+    // Queues a reply that pgbalancer itself gives, at this position among the server's replies.
     void expect_locally(Reply reply, uint32_t note) { expected_.push({reply, Purpose::client, note}); }
     void copy_in_ended();
     void note_flush() { asked_to_flush_ = true; }
@@ -40,52 +40,53 @@ class OwedReplies {
     // The number of the batch that the next message belongs to.
     uint32_t batch() const { return batch_; }
     uint32_t add_note(Note note);
-    // What the Bind of the client's statement of this name is to be expected with.
+    // Records the client's statement name for a Bind. Returns the note to pass to expect() for that Bind.
     uint32_t add_bound(std::string_view name) {
         bound_.push(name);
         return kBoundNote;
     }
 
-    // -- What is owed.
+    // -- Pending replies.
     const ExpectationQueue &expected() const { return expected_; }
     bool queue_full() const { return expected_.size() >= kMaxExpected; }
-    // Nothing is owed, and no batch was begun that only a Sync will commit.
+    // True if no reply is pending and no batch is waiting for its Sync.
     bool quiet() const { return expected_.empty() && !skipping_ && !open_batch_; }
-    // Messages of the extended protocol were sent since the last Sync.
+    // True if extended-protocol messages were sent since the last Sync.
     bool open_batch() const { return open_batch_; }
-    // Since the last message that will be answered.
+    // True if Flush was sent after the last message that expects a reply.
     bool asked_to_flush() const { return asked_to_flush_; }
-    // Something is under way, and a ReadyForQuery will be its end.
+    // True if replies are pending and will end with ReadyForQuery without more input from the client.
     bool ends_by_itself() const { return !copying_in_ && !expected_.empty() && expected_.ends_with_ready(); }
-    // The server ignores everything up to the next Sync.
+    // True while the server ignores all messages up to the next Sync.
     bool skipping() const { return skipping_; }
-    // The server takes CopyData.
+    // True while the server accepts CopyData.
     bool copying_in() const { return copying_in_; }
 
-    // -- What the server has said.
+    // -- What the server has reported.
     char transaction_status() const { return transaction_status_; } // as of the last ReadyForQuery
-    // Whether the client was told since then that a transaction has ended, or was rolled back to a savepoint: as the
-    // last thing, or before something else.
+    // Whether a command tag since the last ReadyForQuery told the client that a transaction has ended or was rolled
+    // back to a savepoint. `last` means that it was the latest tag, and `before` that other statements followed.
     enum class ToldEnd : uint8_t { no, last, before };
     ToldEnd told_end() const { return told_end_; }
-    // Statements of the Query under way that were answered to their end.
+    // The number of statements of the current Query that have completed.
     uint32_t completed() const { return completed_; }
 
-    // -- The statements that the server will have.
+    // -- The server's prepared statements, as they will be once all sent messages have run.
     ServerStatements &statements() { return statements_; }
     void forget_statements() { statements_.clear(); }
-    // Perhaps another session's.
+    // The server's unnamed statement, which may belong to another session.
     const Unnamed &unnamed() const { return unnamed_; }
-    // The unnamed statement is in doubt: an earlier batch changes it, which has not been answered yet.
+    // True if an earlier batch changes the unnamed statement and has not been answered yet.
     bool unnamed_undecided() const { return unnamed_changes_.in_doubt(batch_); }
-    // For good: the server will come to it whatever happens.
+    // Sets the unnamed statement without a way to undo it. Only for messages that the server cannot skip.
     void set_unnamed(Unnamed now) { unnamed_ = std::move(now); }
-    // By the message sent next, which is to be expected with what is returned. `before`: the client's until then.
+    // Records that the next message changes the unnamed statement, and returns the note to pass to expect() for it.
+    // `before` is the client's unnamed statement up to that message.
     uint32_t change_unnamed(const ClientStatement &before, Unnamed now) {
         unnamed_changes_.add(before, std::exchange(unnamed_, std::move(now)), batch_);
         return kUnnamedNote;
     }
-    // Neither the client nor the server has one, whatever becomes of what is under way.
+    // True if neither the client nor the server has an unnamed statement, however the pending messages end.
     bool surely_no_unnamed(const ClientStatement &clients) const {
         return !clients.statement && !clients.materialised && !unnamed_.exists && unnamed_changes_.empty();
     }
@@ -94,14 +95,14 @@ class OwedReplies {
     explicit OwedReplies(size_t most_statements) : statements_(most_statements) {}
     ~OwedReplies() = default;
 
-    // -- As the server answers. `client`: the statements of whoever has the connection; null: nobody has.
+    // -- Called when replies arrive. `client` points to the leasing session's statements; null if there is no session.
 
-    // Whom the next answer is for.
+    // Returns the purpose of the next reply, or Purpose::client if no reply is pending.
     Purpose next_purpose() const { return expected_.empty() ? Purpose::client : expected_.front().purpose; }
 
-    // What is wrong with the answer; null: it was owed, and what it says is noted.
+    // Describes a protocol violation. Null means that the reply was expected and has been recorded.
     using Violation = const char *;
-    // ParseComplete, BindComplete, CloseComplete.
+    // Handles ParseComplete, BindComplete and CloseComplete.
     [[nodiscard]] Violation complete(Reply reply, ClientStatements *client) {
         if (expected_.empty() || expected_.front().reply != reply) {
             return "reply out of order";
@@ -109,43 +110,43 @@ class OwedReplies {
         confirm_first(client);
         return nullptr;
     }
-    // ParameterDescription, RowDescription, NoData.
+    // Handles ParameterDescription, RowDescription and NoData.
     [[nodiscard]] Violation describe(char type, std::string_view body, ClientStatements *client);
-    // CommandComplete; EmptyQueryResponse and PortalSuspended, which have no tag.
+    // Handles CommandComplete, and EmptyQueryResponse and PortalSuspended, for which `tag` is empty.
     [[nodiscard]] Violation end_statement(std::string_view tag);
-    // ReadyForQuery.
+    // Handles ReadyForQuery.
     [[nodiscard]] Violation end_batch(std::string_view body, ClientStatements *client);
 
-    // Answers that pgbalancer gives itself are due, as the next.
+    // True if the next pending reply is one that pgbalancer gives itself.
     bool local_due() const { return !expected_.empty() && is_local(expected_.front().reply); }
-    // So many CloseComplete.
+    // Removes pgbalancer's own replies from the front of the queue. Returns how many CloseComplete messages to send.
     size_t take_local(ClientStatements *client);
-    // CopyInResponse. False: the client has sent all of the copy already.
+    // Handles CopyInResponse. Returns false if the client has already sent all of the COPY data.
     bool begin_copy_in();
-    // Of the client's batch that has just ended: it was the end of a transaction, which was rolled back.
+    // Returns true if the client's batch that has just ended finished a transaction with a rollback.
     bool take_rolled_back();
 
-    // ErrorResponse: what was to be answered next has failed. Something is owed.
+    // Handles ErrorResponse: returns the first queue entry, which has failed. The queue must not be empty.
     Expectation fail_first();
-    // Of that: what the client is told instead, a whole ErrorResponse; null: the server's words.
+    // Returns the whole ErrorResponse that replaces the server's error for the failed entry, or null if there is none.
     const std::string *told_instead() const;
-    // The client's name of the statement that it was about; empty: none.
+    // Returns the client's name for the statement of the failed entry, or an empty string.
     std::string_view failed_name() const;
-    // It was a message of the extended protocol: the server skips all up to the next Sync. True: that has to be one of
-    // ours.
+    // After an extended-protocol error, drops the entries that the server skips up to the next Sync. Returns true if
+    // pgbalancer must send that Sync itself.
     bool skip_to_sync(ClientStatements *client);
 
-    // Nothing of what is owed will come.
+    // Undoes the assumptions of all pending entries, because their replies will never arrive.
     void take_back_all(ClientStatements *client);
     void forget_owed() { expected_.clear(); }
-    // The next client's affairs are others.
+    // Clears the state of the finished lease, so that it does not affect the next session.
     void end_account();
 
   private:
     static constexpr size_t kMaxExpected = 4096;
 
     static bool is_local(Reply reply) { return reply == Reply::close_locally || reply == Reply::copy_end; }
-    // The first was answered as was expected of it.
+    // Removes the first entry, which got its expected reply, and confirms what it assumed.
     void confirm_first(ClientStatements *client) {
         const uint32_t note = expected_.front().note;
         expected_.pop();
@@ -164,7 +165,7 @@ class OwedReplies {
     Unnamed unnamed_;
     UnnamedChanges unnamed_changes_;
     BoundNames bound_;
-    std::optional<ShapeHash> shape_; // ParameterDescription came, RowDescription or NoData follows
+    std::optional<ShapeHash> shape_; // set from ParameterDescription until RowDescription or NoData
     uint32_t last_note_ = 0;
     uint32_t batch_ = 0;
     uint32_t completed_ = 0;
@@ -174,7 +175,7 @@ class OwedReplies {
     bool open_batch_ = false;
     bool skipping_ = false;
     bool copying_in_ = false;
-    bool rolled_back_ = false; // the transaction has failed, or the client has given it up
+    bool rolled_back_ = false; // the client's transaction has failed, or the client has sent ROLLBACK
 };
 
 } // namespace pgbalancer

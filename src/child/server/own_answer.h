@@ -1,4 +1,4 @@
-// own_answer.h: what a server has answered to pgbalancer itself, as far as it has come.
+// own_answer.h: collects a server's answer to one of pgbalancer's own queries.
 #pragma once
 
 #include "child/protocol/expectation.h"
@@ -19,18 +19,18 @@ void append_columns(std::string_view body, std::string &text);
 
 class OwnAnswer {
   public:
-    // A question is sent; what was answered to the one before has been taken.
+    // Called when a query is sent. The previous answer must have been taken.
     void begin(Purpose purpose);
-    // Body of a DataRow. Facts go where they belong at once.
+    // Adds the body of a DataRow. Rows of catalog facts are stored directly in `known`.
     void add_row(Purpose purpose, std::string_view body, Database &known);
-    // `body`: of the ErrorResponse.
+    // Records that the query failed. `body` is the body of the ErrorResponse.
     void note_error(const ServerReport &report, std::string_view body);
 
-    // At its end. The question has failed, or its answer makes no sense.
+    // Called at the end of the answer. Returns true if the query failed or its answer is malformed.
     bool take_failed() { return std::exchange(failed_, false); }
     const Error &error() const { return error_; }
     std::string take_report() { return std::exchange(report_, {}); } // body of the ErrorResponse
-    std::string take_value() { return std::exchange(value_, {}); } // columns end with kNextColumn where there are many
+    std::string take_value() { return std::exchange(value_, {}); }   // several columns each end with kNextColumn
     ProbeResult take_probe() { return std::move(probe_); }
 
   private:

@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The parameters in the text of others are not those of the statement itself: PREPARE.
+// True if $n in this kind of statement is a parameter of the statement itself. In PREPARE, for example, it is not.
 bool takes_parameters(StatementKind kind) {
     switch (kind) {
     case StatementKind::read:
@@ -23,7 +23,7 @@ bool takes_parameters(StatementKind kind) {
     }
 }
 
-// Whether the server gives values to its literals when it parses it. It does not for COMMIT, SET or most DDL.
+// True if the server evaluates the statement's literals at Parse. It does not for COMMIT, SET or most DDL.
 bool is_analyzed(const Classification &what) { return what.runs_query || takes_parameters(what.kind); }
 
 void send_parse(ServerConnection &server, std::string_view name, const PreparedStatementRef &statement, Purpose purpose,
@@ -44,7 +44,7 @@ void send_close(ServerConnection &server, std::string_view name, Purpose purpose
     server.expect(Reply::close, purpose, note);
 }
 
-// One that is not among the server connection's statements any more.
+// Sends Close for a statement that was already removed from the server connection's list.
 void evict(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
     Note note;
     note.statement = statement;
@@ -58,7 +58,7 @@ void make_room(ServerConnection &server) {
     }
 }
 
-// A statement of the client's or of pgbalancer's, which the server connection lacks. Returns the note for its Parse.
+// Adds a client's or pgbalancer's statement to the server connection's list. Returns the note for its Parse.
 uint32_t add_statement(ServerConnection &server, const PreparedStatementRef &statement, uint32_t version) {
     Note note;
     note.statement = statement;
@@ -112,13 +112,13 @@ ClientStatement *Preparing::find(std::string_view name, bool &wait) {
     return wait || (named->undecided != 0 && named->closed) ? nullptr : named;
 }
 
-// Whether the server connection has the statement depends on an earlier batch.
+// True if the statement's existence on the server connection depends on an earlier, unanswered batch.
 bool Preparing::is_undecided(const PreparedStatement &statement) const {
     const auto *there = server_.statements().touch(statement);
     return there != nullptr && there->undecided != 0 && there->batch != server_.batch();
 }
 
-// -- The client's messages.
+// -- Forwarding the client's Parse and Close messages.
 
 Preparing::Parsed Preparing::parse_unnamed(const PreparedStatementRef &statement, std::string_view message) {
     const uint32_t note = server_.change_unnamed(client_.unnamed(), {true, statement, statement->version()});
@@ -154,14 +154,14 @@ Preparing::Parsed Preparing::parse_named(std::string_view name, const PreparedSt
         return Parsed::to_stay;
     }
     if (old != nullptr) {
-        // Only what is fit to be prepared is told that its name is taken.
+        // Parse the text first: an error in the statement takes precedence over the duplicate name.
         send_parse(server_, kNoStatement, statement, Purpose::prepare, 0);
         send_close(server_, kNoStatement, Purpose::evict, 0);
         force_error(server_, "42P05", "prepared statement \"" + std::string(name) + "\" already exists");
         return Parsed::sent;
     }
     if (const auto *there = server_.statements().touch(*statement)) {
-        // Parsed anew, as the client asked: what it refers to may have changed.
+        // Parse the statement again, as the client asked: the objects that it refers to may have changed.
         const uint32_t version = there->version;
         server_.statements().remove(*statement);
         evict(server_, statement, version);
@@ -202,7 +202,7 @@ void Preparing::close(std::string_view name, bool exists, std::string_view messa
     server_.send(message);
 }
 
-// -- Before the client's message.
+// -- Work needed before a client's message is forwarded.
 
 Preparing::Ready Preparing::prepare(std::string_view name, const ClientStatement &known) {
     if (known.materialised) {
@@ -286,7 +286,7 @@ bool Preparing::refuse_parameters(std::string_view name, const PreparedStatement
         return false;
     }
     FieldReader fields(values);
-    (void)fields.bytes(size_t{2} * fields.u16()); // formats
+    (void)fields.bytes(size_t{2} * fields.u16()); // skip the format codes
     const uint32_t given = fields.u16();
     const uint32_t typed = FieldReader(statement.types()).u16();
     const uint32_t in_text = parameter_count(statement.text(), rules);
@@ -330,11 +330,11 @@ Preparing::Made Preparing::materialise(const Classification &what) {
             send_parse(server_, named.name, named.statement, Purpose::prepare, server_.add_note(std::move(note)));
             named.materialised = true;
             made.any = true;
-            made.to_stay |= what.kind != StatementKind::deallocate; // else it is gone in a moment: see settle()
+            made.to_stay |= what.kind != StatementKind::deallocate; // DEALLOCATE removes it at once; see settle()
         }
     };
     if (here_.deallocating) {
-        made.to_stay = true; // the one before was skipped
+        made.to_stay = true; // the previous DEALLOCATE was skipped
         here_.deallocating.reset();
     }
     if (what.kind == StatementKind::deallocate || what.kind == StatementKind::execute ||
@@ -351,7 +351,7 @@ Preparing::Made Preparing::materialise(const Classification &what) {
             return made;
         }
     }
-    // A statement that looks at all of them must see the client's and no others.
+    // A statement that can see all prepared statements must see the client's and no others.
     for (auto shared = server_.statements().take_any(); shared.statement; shared = server_.statements().take_any()) {
         evict(server_, shared.statement, shared.version);
     }

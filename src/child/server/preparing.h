@@ -1,9 +1,9 @@
-// preparing.h: a client's prepared statements on the server connection that it has leased.
+// preparing.h: Preparing makes a client's prepared statements available on its leased server connection.
 //
-// They are prepared there under names of ours when they are used, so that sessions share them, and closed when others
-// need the room. What SQL is to find is prepared under the client's own name. What the client is to be refused is
-// refused by the server, at its place in the order: it is made to fail there, and the client is told why in our words.
-// Made for one message: it sends, and notes what to expect, but waits for nothing.
+// A statement is prepared on first use under a name chosen by pgbalancer, so that sessions can share it. It is closed
+// when other statements need the room. A statement that SQL refers to is prepared under the client's own name. To
+// refuse a message, pgbalancer makes the server fail at that position and replaces the error with its own.
+// A Preparing object lives for one client message. It sends messages and queues their replies, but never waits.
 #pragma once
 
 #include "child/protocol/expectation.h"
@@ -18,11 +18,11 @@ namespace pgbalancer {
 
 class ServerConnection;
 
-// The server fails here, so that it skips what it would skip.
+// Makes the server fail at this position and skip the rest of the batch. The client receives the given error.
 void force_error(ServerConnection &server, std::string_view sqlstate, std::string_view message,
                  std::string_view detail = {}, std::string_view hint = {});
 
-// Bind and Execute of a statement without parameters, through the unnamed portal.
+// Sends Bind and Execute for a statement without parameters, using the unnamed portal.
 void send_execute(ServerConnection &server, std::string_view name);
 // Runs a statement of pgbalancer's own, without a Sync. It is prepared first if the connection lacks it, and is kept
 // among the clients' statements there.
@@ -33,45 +33,45 @@ class Preparing {
     Preparing(ServerConnection &server, ClientStatements &client, StatementsHere &here)
         : server_(server), client_(client), here_(here) {}
 
-    // The client's statement of this name; null if there is none. `wait`: that depends on an earlier batch which has
-    // not been answered yet.
+    // Returns the client's statement with this name, or null if there is none. Sets `wait` and returns null if the
+    // result depends on an earlier batch that has not been answered yet.
     ClientStatement *find(std::string_view name, bool &wait);
 
-    // -- The client's messages about a statement, to be sent on.
+    // -- Forwarding the client's Parse and Close messages.
     enum class Parsed : uint8_t {
         sent,
-        waits,   // as in find()
-        to_stay, // it exists on this server connection only
+        waits,   // not sent: an earlier batch must be answered first
+        to_stay, // sent; the statement exists only on this server connection
     };
     Parsed parse(std::string_view name, const PreparedStatementRef &statement, std::string_view message) {
         return name.empty() ? parse_unnamed(statement, message) : parse_named(name, statement, message);
     }
-    // `exists`: find() has found it.
+    // `exists` says whether find() has found the statement.
     void close(std::string_view name, bool exists, std::string_view message);
 
-    // -- Before the client's message.
+    // -- Work needed before a client's message is forwarded.
     enum class Ready : uint8_t {
         yes,
-        comparing, // what the client was shown with what it returns here: the message has to wait
-        refused,   // that is not the same
+        comparing, // the message must wait while the result type here is compared with the one the client knows
+        refused,   // the result type has changed, and the client gets an error
     };
     Ready prepare(std::string_view name, const ClientStatement &known);
-    // The client has no statement of this name: it must not meet another session's, nor one of ours. True: it is
-    // refused.
+    // Called for a name that the client has not prepared. Keeps the client from using another session's statement or
+    // one of pgbalancer's. Returns true if the message was refused.
     bool hide(std::string_view name);
-    // In a failed transaction nothing can be prepared any more, and PostgreSQL would say first that the number of
-    // values is wrong. `values`: what follows the names in a Bind. True: it has said so.
+    // Refuses a Bind with the wrong number of parameters in a failed transaction, and returns true if it did. Nothing
+    // can be prepared there, but PostgreSQL would report this error first. `values` is the Bind after its two names.
     bool refuse_parameters(std::string_view name, const PreparedStatement &statement, std::string_view values,
                            const LexRules &rules);
-    // By a Query or Close, which is to be expected with what is returned.
+    // Records that the next Query or Close drops the unnamed statement. Returns the note to pass to expect().
     uint32_t drop_unnamed();
-    // It is about to use the unnamed portal and has not bound one: it must not meet that of our BEGIN.
+    // Closes the unnamed portal of pgbalancer's BEGIN, before the client uses that portal without having bound it.
     void drop_begin_portal();
 
-    // EXECUTE and DEALLOCATE mean statements by the client's names, which exist on no server: they are made to.
+    // SQL such as EXECUTE and DEALLOCATE uses the client's statement names. materialise() prepares those on the server.
     struct Made {
-        bool any = false;     // should that fail, the server skips whatever is there up to a Sync
-        bool to_stay = false; // they exist on this server connection only
+        bool any = false;     // messages may have been sent; if one fails, the server skips everything up to a Sync
+        bool to_stay = false; // the statements exist only on this server connection
     };
     Made materialise(const Classification &what);
 

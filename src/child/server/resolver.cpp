@@ -16,7 +16,7 @@ namespace pgbalancer {
 struct Question {
     Resolver *resolver;
     ServerConnection *asker;
-    ResolverTicket *ticket; // null once withdrawn
+    ResolverTicket *ticket; // null once the lookup is cancelled
     std::string key;
     evdns_getaddrinfo_request *request = nullptr;
 };
@@ -55,7 +55,7 @@ void ResolverTicket::cancel() {
     if (Question *question = std::exchange(question_, nullptr)) {
         question->ticket = nullptr;
         if (question->request != nullptr) {
-            evdns_getaddrinfo_cancel(question->request); // answered with EVUTIL_EAI_CANCEL
+            evdns_getaddrinfo_cancel(question->request); // libevent calls on_answer() with EVUTIL_EAI_CANCEL
         }
     }
 }
@@ -114,7 +114,7 @@ void Resolver::resolve(const std::string &host, uint16_t port, ServerConnection 
     ticket.question_ = question;
     evdns_getaddrinfo_request *request =
         evdns_getaddrinfo(dns, host.c_str(), std::to_string(port).c_str(), &hints, &on_answer, question);
-    if (ticket.question_ == question) { // else it was answered already, and the question is gone
+    if (ticket.question_ == question) { // otherwise on_answer() has already run and freed the question
         question->request = request;
     }
 }

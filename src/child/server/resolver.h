@@ -1,4 +1,4 @@
-// resolver.h: from a node's host name to an address, without blocking the loop.
+// resolver.h: resolves a node's host name to an address without blocking the event loop.
 //
 // Numeric addresses and socket directories are answered at once; names go to libevent's resolver, which reads
 // /etc/hosts and /etc/resolv.conf. Answers are kept for kKeep, so a burst of connections asks once or a few times. One
@@ -26,8 +26,8 @@ struct ResolvedAddress {
     int family() const { return storage.ss_family; }
 };
 
-// Whoever waits for an answer owns one; destroying it withdraws the question. The question itself lives until
-// libevent has answered it, withdrawn or not.
+// Handle of a pending lookup, owned by the caller that waits. Destroying the ticket cancels the lookup. The Question
+// itself lives until libevent calls back, even after a cancellation.
 class ResolverTicket {
   public:
     ResolverTicket() = default;
@@ -57,7 +57,7 @@ class Resolver {
     static void on_answer(int result, addrinfo *list, void *question) noexcept;
 
     NameLookup names_;
-    std::unordered_map<std::string, Known> known_; // "host:port"; as many as there are nodes
+    std::unordered_map<std::string, Known> known_; // keyed by "host:port"; one entry per node
 };
 
 } // namespace pgbalancer

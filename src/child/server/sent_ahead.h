@@ -24,12 +24,12 @@ struct NumbersAhead {
     std::vector<uint32_t> sequences;
     std::string answer = {}; // each column ends with kNextColumn
     bool failed = false;
-    bool nothing_drawn = false; // that is why it has failed
+    bool nothing_drawn = false; // the query failed because no value had been drawn
 };
 
 struct SentAhead {
-    std::unique_ptr<NumbersAhead> numbers; // until its ReadyForQuery
-    uint32_t settings = 0;                 // statements that have not completed
+    std::unique_ptr<NumbersAhead> numbers; // set until that query's ReadyForQuery arrives
+    uint32_t settings = 0;                 // number of statements of the settings batch that have not completed
 
     bool any() const { return numbers != nullptr || settings != 0; }
 };

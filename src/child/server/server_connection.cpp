@@ -23,7 +23,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A connection that was idle for less is not expected to meet idle_session_timeout, unless one of its account has.
+// A connection idle for less time is assumed safe from idle_session_timeout, unless its account has hit that timeout.
 constexpr int64_t kShortIdleMs = 10;
 
 FunctionFilter name_filter(const std::vector<std::string> &expressions) {
@@ -67,7 +67,7 @@ void ServerConnection::on_io(short what) {
         if (worker_.write_lease().watched()) {
             worker_.write_lease().look();
             if (state_ == State::closed || frozen()) {
-                return; // the primary may be none any more
+                return; // the node may no longer be the primary
             }
         }
         if (!write_pending()) {
@@ -89,7 +89,7 @@ void ServerConnection::on_io(short what) {
     worker_.to_servers().flush();
 }
 
-// What OpenSSL has read ahead no socket calls for.
+// Schedules a read of bytes that OpenSSL has read ahead, because the socket raises no event for them.
 void ServerConnection::read_more_soon() {
     if (tls_ != nullptr && tls_->has_unread() && (io_.interest() & EV_READ) != 0) {
         unread_.arm<&ServerConnection::on_unread>(worker_.loop(), std::chrono::microseconds(0), this);
@@ -103,7 +103,7 @@ void ServerConnection::on_unread() {
 }
 
 void ServerConnection::change_interest(short what) {
-    if (what == 0 || frozen() || end_ == End::awaited) { // its end would be there to be read again and again
+    if (what == 0 || frozen() || end_ == End::awaited) { // a closed socket would stay readable forever
         io_.disarm();
     } else {
         io_.arm<&ServerConnection::on_io>(worker_.loop(), fd_.get(), what, this);
@@ -115,13 +115,13 @@ void ServerConnection::on_blocked() {
     if (state_ == State::closed) {
         return;
     }
-    // A broken connection is left to the read side: what the server said last may still be there.
+    // On a broken connection, only read: the server's last message may still be in the socket.
     wait_for(broken() ? EV_READ : EV_READ | EV_WRITE);
 }
 
 void ServerConnection::read_some() {
     if (lessee_ != nullptr && lessee_->blocked()) {
-        // The client does not take its replies: leave them with the kernel, and so with the server.
+        // The client is not reading its replies. Stop reading too, so that the kernel slows down the server.
         wait_for(blocked() ? EV_WRITE : short{0});
         return;
     }
@@ -159,7 +159,7 @@ void ServerConnection::on_nothing_read(ssize_t n) {
 
 void ServerConnection::take_in(std::string_view fresh) {
     if (cancel_in_flight() && state_ == State::leased) {
-        // The answer waits for cancel_finished(): with it the client would send a statement that the signal could hit.
+        // Hold the reply until cancel_finished(). Otherwise the signal could cancel the client's next statement.
         in_.append(fresh);
         wait_for(blocked() ? EV_WRITE : short{0});
         return;
@@ -167,7 +167,7 @@ void ServerConnection::take_in(std::string_view fresh) {
     if (worker_.write_lease().watched()) {
         worker_.write_lease().look();
         if (state_ == State::closed) {
-            return; // nobody is to be told what a primary says that may be none any more
+            return; // the node may no longer be the primary, so its replies must not reach a client
         }
         if (frozen() || must_wait_for_others()) {
             in_.append(fresh);
@@ -177,7 +177,8 @@ void ServerConnection::take_in(std::string_view fresh) {
     read_buffered(fresh);
 }
 
-// What has been read may acknowledge a change of which other pgbalancers must know first. go_on() follows.
+// Returns true if the input must be held, because it may acknowledge a write that other pgbalancers must know of first.
+// go_on() is called once they know.
 bool ServerConnection::must_wait_for_others() {
     if (lessee_ == nullptr || !lessee_->changes_data() || !worker_.announces() || worker_.announcement().stands()) {
         return false;
@@ -205,7 +206,7 @@ void ServerConnection::freeze() {
     }
     frozen_ = true;
     worker_.turn_sends().take_back(*this);
-    worker_.to_servers().flush(); // to what is pending
+    worker_.to_servers().flush(); // moves the gathered output to the pending buffer
     wait_for(0);
     lessee_->on_server_blocked();
 }
@@ -237,20 +238,20 @@ bool ServerConnection::has_undelivered() const {
 }
 
 bool ServerConnection::is_unheard() const {
-    constexpr unsigned kAgain = 2; // after some 0.6 s in a local network
+    constexpr unsigned kAgain = 2; // two retransmissions take about 0.6 s in a local network
     tcp_info info{};
     socklen_t size = sizeof info;
     if (!fd_ || address_.family() == AF_UNIX || getsockopt(fd_.get(), IPPROTO_TCP, TCP_INFO, &info, &size) != 0) {
         return false;
     }
-    return info.tcpi_retransmits >= (state_ == State::connecting ? 1 : kAgain); // who connects waits 1 s before
+    return info.tcpi_retransmits >= (state_ == State::connecting ? 1 : kAgain); // a SYN is first repeated after 1 s
 }
 
 void ServerConnection::read_buffered(std::string_view fresh) {
     if (in_.empty()) {
         const size_t taken = process(fresh);
         if (state_ != State::closed && taken < fresh.size()) {
-            in_.append(fresh.substr(taken)); // process() has flushed what it passed on from there
+            in_.append(fresh.substr(taken)); // process() has already flushed what it forwarded from `fresh`
         }
         return;
     }
@@ -277,12 +278,12 @@ void ServerConnection::on_broken() {
         log_at(LogLevel::warning, "node %d: server connection (process %u) lost while in use", node_number(),
                server_pid_);
         worker_.report_suspect(node_);
-        if (node_ == lender_.primary()) { // a standby's reads are run again without a word
+        if (node_ == lender_.primary()) { // reads on a lost standby are simply retried
             lender_.doubt();
         }
     }
     if (end_ == End::told) {
-        close(); // the client was told by the server itself
+        close(); // the server's fatal error has already been handled
         return;
     }
     if (!ask_survival()) {
@@ -292,8 +293,8 @@ void ServerConnection::on_broken() {
 
 void ServerConnection::lose() {
     end_ = std::max(end_, End::lost);
-    // What the kernel has not delivered yet is forgotten: a primary that was cut off, and replaced meanwhile, would do
-    // it when the network is whole again.
+    // Make the kernel discard undelivered bytes. Otherwise a primary that was cut off and replaced would execute them
+    // when the network recovers.
     constexpr linger kAtOnce{.l_onoff = 1, .l_linger = 0};
     setsockopt(fd_.get(), SOL_SOCKET, SO_LINGER, &kAtOnce, sizeof kAtOnce);
     close();
@@ -312,7 +313,7 @@ void ServerConnection::protocol_violation(const char *what) {
 
 void ServerConnection::close(std::string_view why) { close_after(lessee_, why); }
 
-// `last`: who had it last, if the server may still work for him.
+// Closes the connection. `last` is the session for which the server may still be working, or null.
 void ServerConnection::close_after(const Lessee *last, std::string_view why) {
     if (state_ == State::closed) {
         return;
@@ -435,7 +436,7 @@ void ServerConnection::abandon() {
     }
     const bool settled = quiet() && ahead_.settings == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
     if (pass_through_ || !settled || broken() || lessee == nullptr || lessee->mid_message()) {
-        // Something is under way: closing is what the server would see if the client had been connected to it.
+        // Work is in progress, so close the connection. The server would see the same with a directly connected client.
         close_after(lessee, {});
         return;
     }
@@ -444,7 +445,7 @@ void ServerConnection::abandon() {
     resume_reading();
     const bool discards = lessee->pins() != 0 || lessee->unsettled() || !(settings() == lessee->settings());
     if (lessee->leaves_unknown_state() || (discards && established_.has_login_settings())) {
-        close(); // nothing can be sent that takes it back
+        close(); // no statement can undo the session's state
         return;
     }
     if (transaction_status() != 'I') {
@@ -469,7 +470,7 @@ void ServerConnection::cancel_finished() {
         return;
     }
     if (worker_.write_lease().watched()) {
-        worker_.write_lease().look(); // as in take_in()
+        worker_.write_lease().look(); // check the write lease before forwarding, as in take_in()
     }
     go_on();
 }
@@ -481,7 +482,7 @@ void ServerConnection::send_internal_query(std::string_view sql, Purpose purpose
     append_query(message, sql);
     send_copy(message);
     expect(Reply::query, purpose);
-    set_unnamed({}); // a Query destroys it
+    set_unnamed({}); // a Query destroys the unnamed statement
     begin_own_question(purpose);
 }
 
@@ -526,7 +527,7 @@ void ServerConnection::begin_own_question(Purpose purpose) {
     if (purpose == Purpose::facts) {
         account_.known().facts.begin(name_filter(worker_.config().stateless_function_list));
     }
-    if (state_ == State::idle) { // nobody's: it is for the pool
+    if (state_ == State::idle) { // no session holds the connection, so the query is the pool's
         state_ = State::internal;
         publish_lease();
     }

@@ -1,13 +1,11 @@
 // server_connection.h: one connection of a worker to one node, leased to one session at a time.
 //
-// Knows the protocol towards the server: connects and logs in, passes replies on to the session's client without
-// copying them, and keeps to itself what pgbalancer asked for its own purposes. What is sent and comes it tells its
-// parts, which know what the server owes (owed_replies.h) and what is set there (established.h). Owned by the worker's
-// Pools; never deletes itself inside a callback (Pools reaps it at the end of the turn). Everything a server sends is
-// checked before it is believed; nonsense ends the connection.
+// ServerConnection speaks the protocol to the server. It connects, logs in, forwards replies to the session's client
+// without copying them, and keeps the replies to pgbalancer's own queries. Its parts track the pending replies
+// (owed_replies.h) and the settings (established.h). The worker's Pools owns the connection and frees it at the end of
+// the turn, never inside a callback. All input from the server is checked; invalid input closes the connection.
 //
-// It has more members than most: what can be understood by itself is a part of its own, the rest is the life of one
-// socket.
+// The class has many members. State that makes sense alone has its own class; the rest is the life cycle of one socket.
 #pragma once
 
 #include "child/protocol/endpoint.h"
@@ -44,13 +42,13 @@ class Worker;
 
 // The function checks and the login probe of one connection (pool_inspection.cpp).
 struct Inspection {
-    int64_t next_ms = 0;            // until then the connection is lent without a look at what is due
-    FunctionQuestion question;      // the function check under way, alone or with a probe
-    bool under_way = false;         // the pool waits for an answer
-    bool numbers_wanted = false;    // meanwhile, a session has asked for the sequence values that the connection holds
-    int64_t replace_ms = INT64_MAX; // then it is closed as if it had reached connection_max_age
-    bool discard_due = false;       // a changed function may have left something there
-    bool just_checked = false;      // it is lent now, even if more DDL has passed: sessions must not wait for its end
+    int64_t next_ms = 0;         // until this time the connection is lent without checking whether an inspection is due
+    FunctionQuestion question;   // the running function check, alone or with a probe
+    bool under_way = false;      // the pool waits for an answer
+    bool numbers_wanted = false; // a session asked for the connection's sequence values during the inspection
+    int64_t replace_ms = INT64_MAX; // at this time the connection is closed, as if by connection_max_age
+    bool discard_due = false;       // a changed function may have left state on the connection
+    bool just_checked = false;      // lend it even if more DDL has run, so that sessions do not wait for the DDL to end
     bool login_probed = false;
     bool login_left_state = false; // a login trigger has left more than settings: only one session may use it
 };
@@ -59,36 +57,36 @@ class ServerConnection final : public Endpoint, public OwedReplies {
   public:
     enum class State : uint8_t { resolving, connecting, encrypting, authenticating, idle, leased, internal, closed };
 
-    // The slot of a connection that only shows whether the server accepts a login. It is neither lent nor shown.
+    // The slot of a connection that only tests whether the server accepts a login. It is never lent or listed.
     static constexpr int kNoSlot = -1;
 
     ServerConnection(Lender &lender, Account &account, int slot, int node);
     ~ServerConnection();
 
-    // Starts to connect and log in; the pool hears of the outcome. `birth`: startup settings of the sessions it is made
-    // for, as statements (setting_statement), or none. `startup_packet`: a replication connection's own.
+    // Both functions start to connect and log in, and report the outcome to the pool. `birth` holds the startup
+    // settings to log in with, as statements (setting_statement); it may be empty. `startup_packet` is sent as it is.
     void open(const NodeSnapshot &node, const ParameterSetRef &birth);
     void open_replication(const NodeSnapshot &node, std::string startup_packet);
-    // Replication: whose connection this will be, from the start.
+    // Assigns a replication connection to its session before the connection is open.
     void bind_replication(Lessee &lessee) { lessee_ = &lessee; }
-    // From the pool, when opening failed: nobody is told.
+    // Called by the pool after a failed login. Closes the connection without notifying a session.
     void close_unopened();
-    // While it is being opened: that has failed.
+    // Makes the login fail with this reason. Does nothing if the connection has already logged in.
     void give_up_login(const char *why);
-    // Ends it now; the session that has it is told `why` (a whole ErrorResponse, may be empty).
+    // Closes the connection now. Its session receives `why`, a whole ErrorResponse or an empty string.
     void close(std::string_view why = {});
-    // The server has gone, or counts as gone: the session that has the connection finds out for itself what that means
-    // (session_loss.cpp).
+    // Closes the connection because its server is down or is treated as down. The session decides what that means for
+    // its client (session_loss.cpp).
     void lose();
-    // The same, but it is pgbalancer that does not want it any more: nothing speaks for the server's having died of
-    // what is under way.
+    // Like lose(), but pgbalancer itself drops the connection. So there is no reason to suspect that the running
+    // statement has crashed the server.
     void give_up() {
         end_ = End::given_up;
         lose();
     }
     bool given_up() const { return end_ == End::given_up; }
     bool lost() const { return end_ >= End::lost; }
-    // What the server process said when it was told to end, and whether its server goes on (survival.h).
+    // Whether the server process was terminated, and whether its server is still running (survival.h).
     Farewell farewell() const { return farewell_; }
     const std::string &last_words() const { return last_words_; } // body of the ErrorResponse
     void on_survival(bool goes_on);
@@ -99,21 +97,21 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     int slot() const { return slot_; }
     bool is_login_check() const { return slot_ == kNoSlot; }
     int node() const { return node_; }
-    // As people know it: its place may be another after a change.
+    // The node's number as users see it. It can differ from node(), the index, after a configuration change.
     int node_number() const;
     Lessee *lessee() const { return lessee_; }
     uint32_t server_pid() const { return server_pid_; }
     uint32_t server_secret() const { return server_secret_; }
     int64_t opened_ms() const { return opened_ms_; }
     int64_t idle_since_ms() const { return idle_since_ms_; }
-    // To be closed instead of reused.
+    // True if the connection must be closed instead of reused.
     bool stale() const { return reuse_ == Reuse::no; }
     void mark_stale() { reuse_ = Reuse::no; }
-    // To be made anew as soon as another can take its place: it was opened at a standby that had not come to the
-    // defaults of its role or database yet, or its server lets nobody in.
+    // True if the connection is to be replaced as soon as a new one can be opened. Either its standby had not replayed
+    // the latest defaults of the role or database at login, or it has expired while its server refuses logins.
     bool unwanted() const { return reuse_ == Reuse::until_replaced; }
     void set_unwanted() { reuse_ = stale() ? Reuse::no : Reuse::until_replaced; }
-    // Of the greatest age: between three quarters and all of it, so that those opened together do not end together.
+    // Returns this connection's age limit, 75 to 100 % of `most`, so that connections do not all expire together.
     int64_t share_of(int64_t most) const { return most - most / 4 * age_share_ / 256; }
     const std::string &host() const { return node_host_; }
     bool encrypted() const { return tls_ != nullptr; }
@@ -123,70 +121,71 @@ class ServerConnection final : public Endpoint, public OwedReplies {
 
     // -- The lease.
     void lease_to(Lessee &lessee);
-    // The session is done and nothing ties it: idle again, and to be given back to the lender.
+    // Ends the lease and makes the connection idle. The caller must then give it back to the lender.
     void end_lease();
-    // Idle again after an inspection, which does not count as use for connection_life_time.
+    // Makes the connection idle after an inspection, which does not count as use for connection_life_time.
     void end_inspection();
-    // The session has gone, whatever the state: clean up and become idle, or close.
+    // Called when the session has ended, in any state. Cleans the connection for reuse, or closes it.
     void abandon();
 
     // -- Sending, while leased.
-    // `bytes` must stay valid until the gatherer is flushed.
+    // `bytes` must stay valid until the worker's Outgoing is flushed.
     void send(std::string_view bytes) { out_.add(*this, bytes); }
     void send_copy(std::string_view bytes) { out_.add_copy(*this, bytes); }
     void send_sync();
     void send_flush();
-    // A Query or batch of the client's is about to be sent: its duration counts from now, or from the end of the one
-    // before it.
+    // Called before a client's Query or batch is sent. Its duration is measured from now or, if an earlier batch is
+    // still running, from the end of that batch.
     void note_batch_begin(int64_t turn_ms) { batch_began_ms_ = batch_began_ms_ == 0 ? turn_ms : batch_began_ms_; }
-    // The local replies at the front are due now (Flush).
+    // Sends the client the replies that pgbalancer gives itself and that are next in the queue. Used for Flush.
     void deliver_local_replies();
-    // Something is under way, or a transaction is open.
+    // True if the server is running something, or a transaction is open.
     bool busy() const {
         return state_ == State::internal ||
                (state_ == State::leased && !pass_through_ && (!quiet() || transaction_status() != 'I'));
     }
-    // It runs a query of the pool that may be given up. Such a query may wait for a lock. A session's sequence values
-    // are worth waiting for.
+    // True if the connection runs a query of the pool that may be abandoned; such a query may be waiting for a lock. A
+    // query for a session's sequence values is never dispensable.
     bool runs_dispensable_query() const { return state_ == State::internal && !expected().owes(Purpose::numbers); }
-    // The client has got only part of a message: whatever is told to it now is taken for the rest.
+    // True if the client has received only part of a message, so it would misread any other message sent now.
     bool mid_reply() const { return pass_through_ || (rest_bytes_ > 0 && forward_rest_); }
 
-    // -- A read on a standby that can still be run again elsewhere (read_guard.h).
-    // `batch`: all that the client sent of it, before any of it is sent on.
+    // -- Reads that can still be retried on another node (read_guard.h).
+    // Starts a read on a standby. `batch` is the client's whole request; none of it may have been forwarded yet.
     ReadGuard &begin_read(std::string_view batch);
-    // A read on the primary: kept as long as nothing has been answered.
+    // Keeps a copy of a read on the primary, for a retry as long as the server has not answered.
     void keep_read(std::string_view batch) {
         kept_read_ = batch;
         unanswered_ = true;
     }
-    // Null if there is none, or the client has heard something of it.
+    // Returns the kept read, or null if there is none or the client has received part of its reply.
     const std::string *unanswered_read() const { return unanswered_ && !kept_read_.empty() ? &kept_read_ : nullptr; }
-    // Null if none is under way.
+    // Returns null if no guarded read is running.
     ReadGuard *read_guard() { return guard_ != nullptr && guard_->active() ? guard_.get() : nullptr; }
 
     // -- The server's idle_session_timeout (input_copy.h).
-    // The connection was idle for a while before this lease, and the client has sent nothing on it yet.
+    // True if the connection was idle for a while before this lease, and the client has sent nothing on it yet.
     bool may_time_out() const { return input_.is_wanted(); }
-    // `first`: the message that is about to be sent. `is_read`: keep_read() has been called for it.
+    // `first` is the message about to be sent. `is_read` says that keep_read() has been called for it.
     void begin_input_copy(const char *first, const VirtualTransaction &transaction, bool is_read);
     bool copies_input() const { return input_.is_on(); }
     void copy_input(std::string_view handled);
-    // Null unless the timeout has ended the connection before the server read any of this.
+    // Returns the copied input if the timeout ended the connection before the server read any of it; otherwise null.
     const InputCopy *unread_input() const { return timed_out_ && unanswered_ && input_.is_on() ? &input_ : nullptr; }
 
     // Sends a Query of pgbalancer's own.
     void send_internal_query(std::string_view sql, Purpose purpose);
-    // The same for prepared statements, as one batch. They cost the server a fraction of a Query.
+    // Runs pgbalancer's own prepared statements as one batch. They cost the server a fraction of a Query.
     void send_internal_batch(std::span<const PreparedStatementRef> statements, Purpose purpose);
-    // See sent_ahead.h. The connection is quiet. False: a statement is not prepared here, and nothing was sent.
+    // Sends a query for sequence values ahead of the session's messages (sent_ahead.h). The connection must be quiet().
+    // Returns false and sends nothing if a statement is not prepared here, or earlier replies sent ahead are pending.
     bool ask_numbers_ahead(std::span<const PreparedStatementRef> statements, NumbersAhead question);
     const NumbersAhead *numbers_ahead() const { return ahead_.numbers.get(); }
     void send_settings_ahead(const std::vector<std::string> &statements);
     // Rows (kind, name, value) collected by the last probe.
     ProbeResult take_probe() { return own_answer_.take_probe(); }
 
-    // -- What is established on this connection (established.h).
+    // -- The settings of this connection (established.h).
     const ParameterSetRef &settings() const { return established_.now(); }
     void set_settings(ParameterSetRef settings);
     const ParameterSetRef &born_with() const { return established_.born_with(); }
@@ -196,7 +195,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const std::string *digest() const { return established_.digest(); }
     void note_digest(std::string digest) { established_.note_digest(std::move(digest)); }
     const ParameterSetRef &reported() const { return established_.reported(); }
-    // What it reported of a setting before anybody used it; null: nothing.
+    // Returns the value that the server reported for a setting at login, or null if it reported none.
     const std::string *reported_at_login(std::string_view name) const {
         return established_.reported_first()->find(name);
     }
@@ -207,41 +206,40 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // The client user of the last lease if server_user_map gave it another server user; else empty.
     std::string &mapped_user() { return mapped_user_; }
 
-    // Whose numbers of sequences it knows.
     ChangedTables &changed_tables() { return changed_tables_; }
-    DrawnHere &drawn_here() { return drawn_here_; }
+    DrawnHere &drawn_here() { return drawn_here_; } // which session owns the connection's sequence values
     const DrawnHere &drawn_here() const { return drawn_here_; }
     bool has_numbers_of(const Lessee &lessee) const;
 
     // -- Shown to operators.
     void publish_info(std::string_view pinned_reason) { shown_.show(*this, pinned_reason); }
     void publish_lease() { shown_.show_lease(*this); }
-    // From time to time: whose lease it is, if that has changed.
+    // Called periodically. Publishes the leasing session's details if the session has changed.
     void publish_lessee();
 
-    // The client can take bytes again.
+    // Resumes reading from the server, once the client can take bytes again.
     void resume_reading();
-    // What has been read and kept is looked at again.
+    // Processes input that was received earlier and held back.
     void go_on();
-    // While it is in use: nothing passes, in either direction, before thaw(). Both may be called at any time.
+    // freeze() stops a leased connection's traffic in both directions until thaw(). Both may be called at any time.
     void freeze();
     void thaw();
-    // The server's machine has not confirmed all that was written.
+    // True if the server's host has not yet acknowledged all bytes written to the socket.
     bool has_undelivered() const;
-    // It has not confirmed what the kernel has sent it again and again. A server that is busy does not matter.
+    // True if the server's host does not acknowledge TCP retransmissions. A server that is only busy still does.
     bool is_unheard() const;
-    // What is under way there is a read, and another server can answer it.
+    // True if the running request is a read that another server can still answer.
     bool can_be_read_elsewhere() const {
         return unanswered_read() != nullptr || (guard_ != nullptr && guard_->may_run_again());
     }
 
   private:
     enum class Reuse : uint8_t { yes, until_replaced, no };
-    // How it comes to its end.
+    // How the connection ends.
     enum class End : uint8_t {
         none,
-        told,    // the server has said why, to the client as well
-        awaited, // the process is gone; the session is told when it is known why
+        told,    // the server has sent a fatal error, which was forwarded or refused a read
+        awaited, // the process has exited; the session is notified after the survival check
         lost,
         given_up,
     };
@@ -263,7 +261,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     size_t process(std::string_view data);
     void protocol_violation(const char *what);
     void close_after(const Lessee *last, std::string_view why);
-    void return_to_lender(); // what pgbalancer itself has done there is done
+    void return_to_lender(); // called when pgbalancer's own queries have finished
     void on_broken();
     bool ask_survival();
     bool left_unread() const;
@@ -277,7 +275,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void read_more_soon();
     void on_unread();
 
-    // Until it has logged in (server_opening.cpp)
+    // Connecting and logging in (server_opening.cpp)
     void begin_opening(const NodeSnapshot &node);
     std::unique_ptr<Opening> make_opening(std::string startup_packet) const;
     std::unique_ptr<Opening> make_opening_again(std::string_view refusal);
@@ -292,12 +290,12 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void login_refused(std::string_view report);
     void logged_in();
 
-    // Replies (server_replies.cpp). Once for each message: inline, though longer than g++ would think it worth.
+    // Replies (server_replies.cpp). These run for every message, so they are marked inline despite their length.
     inline size_t take_message(std::string_view data);
     inline size_t let_pass(MessageHeader header, std::string_view data, bool for_client);
     inline size_t pass_rest(std::string_view data);
     inline void take_whole(char type, std::string_view message, bool for_client);
-    // Whether the message is passed on. `for_client`: it is, if it says nothing that pgbalancer must know.
+    // These return true if the message is to be forwarded. `for_client` says that the reply belongs to the client.
     bool on_message(char type, std::string_view body, bool for_client);
     bool on_error(std::string_view body, bool for_client);
     bool on_last_words(const ServerReport &report, std::string_view body);
@@ -314,7 +312,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void count_batch();
     bool is_last_warning(std::string_view body) const;
     void settle_local_replies();
-    ClientStatements *clients() const; // null: nobody has the connection
+    ClientStatements *clients() const; // the leasing session's statements; null if there is no session
 
     // Reads (server_reads.cpp)
     bool holding() const { return guard_ != nullptr && guard_->holding(); }
@@ -324,7 +322,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool refuse_read(const ServerReport &report, bool ours = false);
     std::string_view told_value(std::string_view name, std::string_view value) const;
 
-    // Answers to pgbalancer itself (server_own_replies.cpp)
+    // Replies to pgbalancer's own queries (server_own_replies.cpp)
     void begin_own_question(Purpose purpose);
     bool take_reply_ahead(char type, std::string_view body);
     void take_numbers_ahead(char type, std::string_view body);
@@ -334,15 +332,15 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void on_facts(bool failed);
     void on_numbers(bool failed);
 
-    // Whose it is
+    // Owners
     Lender &lender_;
     Worker &worker_;
-    Outgoing &out_; // the worker's, to servers
+    Outgoing &out_; // the worker's buffer for output to servers
     Account &account_;
     Lessee *lessee_ = nullptr;
     int slot_;
 
-    // Where it leads to
+    // The server
     int node_;
     uint16_t node_port_ = 0;
     std::string node_host_;
@@ -350,7 +348,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     uint32_t server_pid_ = 0;
     uint32_t server_secret_ = 0;
 
-    // Its life
+    // Life cycle
     State state_ = State::resolving;
     Reuse reuse_ = Reuse::yes;
     End end_ = End::none;
@@ -361,21 +359,21 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     int64_t idle_since_ms_ = 0;
     std::string last_words_;
 
-    // What passes
-    bool pass_through_ = false;  // replication: no account is kept
-    bool forward_rest_ = false;  // of the message whose body is passing through
-    bool unanswered_ = false;    // kept_read_, input_
-    bool timed_out_ = false;     // by the server's idle_session_timeout
-    uint64_t rest_bytes_ = 0;    // of the message passing through
-    int64_t batch_began_ms_ = 0; // 0: nothing of a client is under way
+    // Traffic
+    bool pass_through_ = false;  // replication: bytes are forwarded without tracking replies
+    bool forward_rest_ = false;  // the rest of the current message goes to the client
+    bool unanswered_ = false;    // the client has no reply yet to kept_read_ or input_
+    bool timed_out_ = false;     // the server's idle_session_timeout has ended the connection
+    uint64_t rest_bytes_ = 0;    // bytes of the current message that are still to come
+    int64_t batch_began_ms_ = 0; // 0 if no batch of a client is running
     SentAhead ahead_;
     Buffer in_;
     std::string kept_read_;
     InputCopy input_;
-    int64_t copies_after_ms_; // of idleness
+    int64_t copies_after_ms_; // a lease's input is copied if the connection was idle for this long
     std::unique_ptr<ReadGuard> guard_;
 
-    // What is there
+    // State on the server
     Established established_;
     Inspection inspection_;
     std::string mapped_user_;
@@ -383,8 +381,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     ChangedTables changed_tables_;
     OwnAnswer own_answer_;
     ShownConnection shown_;
-    std::unique_ptr<Opening> opening_; // until it has logged in
-    TimerEvent unread_;                // with TLS
+    std::unique_ptr<Opening> opening_; // null after the login
+    TimerEvent unread_;                // triggers a read of bytes that OpenSSL has buffered
 };
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// server_opening.cpp: ServerConnection until it has logged in: from a host name to the first ReadyForQuery.
+// server_opening.cpp: how a ServerConnection connects and logs in, from the host name to the first ReadyForQuery.
 #include "child/base/worker_state.h"
 #include "child/server/account.h"
 #include "child/server/lender.h"
@@ -20,8 +20,8 @@ namespace {
 
 constexpr size_t kMaxLoginMessageBytes = 65536;
 
-// What stands for something else than a setting in a startup packet. A client can give a setting such a name by way of
-// `options`; unlike these, names of settings are compared without case.
+// True for names that are not settings in a startup packet. A client can still give a setting such a name through
+// `options`. The caller then sends it in upper case: these fields are case-sensitive, but setting names are not.
 bool is_startup_field(std::string_view name) {
     return name == "user" || name == "database" || name == "options" || name == "replication" ||
            name.starts_with("_pq_.");
@@ -51,7 +51,7 @@ std::unique_ptr<Opening> ServerConnection::make_opening(std::string startup_pack
                                      worker_.keys(), std::move(startup_packet));
 }
 
-// The same login anew, from the first packet on.
+// Abandons the current attempt and returns the state for repeating the login from the first packet.
 std::unique_ptr<Opening> ServerConnection::make_opening_again(std::string_view refusal) {
     auto again = make_opening(std::move(opening_->startup_packet));
     again->connector = opening_->connector;
@@ -98,7 +98,7 @@ void ServerConnection::on_password(short) {
         return;
     }
     if (opening_->renewed && (!*answer || (*answer)->number == opening_->issued.number)) {
-        login_refused(std::string(opening_->refusal)); // there is no other
+        login_refused(std::string(opening_->refusal)); // password_command has no newer password
         return;
     }
     if (!*answer) {
@@ -110,7 +110,7 @@ void ServerConnection::on_password(short) {
     lender_.resolver().resolve(node_host_, node_port_, *this, opening_->resolving);
 }
 
-// What was printed a while ago may have been replaced since. Once for each login.
+// Retries a refused login with a new password from password_command, at most once. The cached one may be outdated.
 bool ServerConnection::try_another_password(std::string_view sqlstate, std::string_view refusal) {
     if (opening_->issued.number == 0 || opening_->renewed || (sqlstate != "28P01" && sqlstate != "28000")) {
         return false;
@@ -125,7 +125,7 @@ bool ServerConnection::try_another_password(std::string_view sqlstate, std::stri
 void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &birth) {
     begin_opening(node);
     MessageWriter w(opening_->startup_packet);
-    // Neutral parameters as a rule: whoever leases the connection sets his own.
+    // Usually only the user and the database are sent. Each session applies its own settings when it gets the lease.
     w.begin_untyped().u32(3 << 16);
     w.string("user").string(account_.user()).string("database").string(account_.database());
     for (const auto &entry : birth->entries()) {
@@ -183,7 +183,7 @@ void ServerConnection::start_connect(const ResolvedAddress &address) {
         on_connected();
         return;
     }
-    // A Unix-domain socket whose queue is full says EAGAIN: tried again by the pool.
+    // A Unix-domain socket with a full listen queue returns EAGAIN. The pool retries such a login.
     if (errno != EINPROGRESS) {
         fail_login(std::string("could not connect to server: ") + strerror(errno), "08001");
         return;
@@ -219,7 +219,7 @@ void ServerConnection::encrypt() {
     case TlsOpening::Step::failed: break;
     }
     if (!opening_->refusal.empty()) {
-        login_refused(opening_->refusal); // which says more
+        login_refused(opening_->refusal); // the server's earlier refusal explains more than the TLS error
     } else if (!try_otherwise()) {
         fail_login(opening_->encryption->problem(), "08004");
     }
@@ -233,7 +233,7 @@ void ServerConnection::log_in() {
     worker_.to_servers().flush();
 }
 
-// With sslmode allow and prefer a server that does not let it in one way is tried the other way, once.
+// With sslmode allow or prefer, retries a failed login once with the opposite encryption. Returns true if it does.
 bool ServerConnection::try_otherwise(std::string_view refusal) {
     if (opening_->second || address_.family() == AF_UNIX || !opening_->connector->has_choice()) {
         return false;
@@ -260,7 +260,7 @@ void ServerConnection::fail_login(const std::string &message, std::string_view s
            cause.c_str());
     std::string report;
     append_error(report, "FATAL", sqlstate, message, as_sentence(cause), hint);
-    // Only what the network said puts the node under suspicion: a secret we lack is our own trouble.
+    // Only a network failure makes the node suspect. A missing password is pgbalancer's own problem.
     const bool unreachable = sqlstate == "08001" || sqlstate == "08006";
     if (unreachable) {
         worker_.report_suspect(node_);
@@ -302,7 +302,7 @@ size_t ServerConnection::process_login(std::string_view data) {
             break;
         case LoginToServer::Outcome::done: logged_in(); return pos;
         case LoginToServer::Outcome::refused: {
-            // 28000: no line of its pg_hba.conf lets it in like this.
+            // SQLSTATE 28000 may mean that pg_hba.conf has no line for this kind of encryption.
             const std::string sqlstate(read_report(body).sqlstate);
             if ((sqlstate != "28000" || !try_otherwise(body)) && !try_another_password(sqlstate, body)) {
                 login_refused(body);

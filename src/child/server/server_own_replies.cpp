@@ -1,5 +1,5 @@
-// server_own_replies.cpp: ServerConnection taking the answers to pgbalancer's own statements, of which clients hear
-// nothing.
+// server_own_replies.cpp: how a ServerConnection handles the replies to pgbalancer's own statements, which clients
+// never see.
 #include "child/base/worker_state.h"
 #include "child/server/account.h"
 #include "child/server/lender.h"
@@ -12,9 +12,9 @@
 
 namespace pgbalancer {
 
-// -- To what was sent ahead (sent_ahead.h).
+// -- Replies to statements that were sent ahead (sent_ahead.h).
 
-// False: the message is no reply to those statements, and is handled like any other.
+// Returns false if the message is not a reply to a statement sent ahead. The caller then handles it as usual.
 bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
     const std::string_view replies = ahead_.numbers != nullptr ? "2DCNEZ" : "12DCNE";
     if (replies.find(type) == std::string_view::npos || (type == 'E' && read_report(body).fatal())) {
@@ -47,7 +47,7 @@ void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
     }
 }
 
-// The server skips what the session has sent, and is in a failed transaction.
+// Handles an error in the settings sent ahead. The server skips the session's messages and is in a failed transaction.
 void ServerConnection::on_settings_refused(const ServerReport &report, std::string_view body) {
     if (lessee_ == nullptr || report.sqlstate == "57014") { // a cancel request must not end the session
         give_up();
@@ -58,7 +58,7 @@ void ServerConnection::on_settings_refused(const ServerReport &report, std::stri
     close();
 }
 
-// -- To questions that a session or the pool waits for.
+// -- Replies to queries that a session or the pool waits for.
 
 void ServerConnection::on_own_answer(Purpose purpose) {
     const bool failed = own_answer_.take_failed();
@@ -69,7 +69,7 @@ void ServerConnection::on_own_answer(Purpose purpose) {
         account_.take_default_isolation(*this, failed ? std::string() : own_answer_.take_value());
         return_to_lender();
         return;
-    case Purpose::rights: // a role that may not read the catalog is not locked out for that
+    case Purpose::rights: // a role that cannot read the catalog still counts as allowed to log in
         lender_.on_login_rights(*this, own_answer_.take_value() != "f");
         return_to_lender();
         return;
@@ -102,7 +102,7 @@ void ServerConnection::on_own_answer(Purpose purpose) {
 
 void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
     if (!failed && !expected().empty()) {
-        return; // DISCARD ALL comes behind ROLLBACK
+        return; // wait for the DISCARD ALL that follows the ROLLBACK
     }
     if (failed || transaction_status() != 'I') {
         close();

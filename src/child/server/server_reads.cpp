@@ -1,5 +1,5 @@
-// server_reads.cpp: ServerConnection to a standby: replies to a read held back as long as it can still be run again on
-// the primary (read_guard.h), and what a client is not told about where it was.
+// server_reads.cpp: a ServerConnection to a standby. Holds back the replies to a read while it can still be retried on
+// the primary (read_guard.h), and hides from the client that the server is a standby.
 #include "child/base/worker_state.h"
 #include "child/server/account.h"
 #include "child/server/lender.h"
@@ -17,7 +17,7 @@ ReadGuard &ServerConnection::begin_read(std::string_view batch) {
     return *guard_;
 }
 
-// To the client, now or with what is held back. There is a session.
+// Forwards a message to the client, or adds it to the replies that are held back. Requires a session.
 void ServerConnection::pass(char type, std::string_view message) {
     if (holding() && type != 'S') {
         if (guard_->hold(message)) {
@@ -36,8 +36,8 @@ void ServerConnection::release_held() {
     guard_->let_go();
 }
 
-// The standby's error is not passed on if the primary can do better. Otherwise what was held back goes before it.
-// `ours`: pgbalancer's own words, which are about what this client knows.
+// Returns true if the standby's error is withheld, because the read will be retried on the primary. Otherwise releases
+// the held replies ahead of the error. `ours` means that pgbalancer raised the error, which concerns only this client.
 bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
     if (!holding()) {
         return muted();
@@ -53,7 +53,8 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
     return true;
 }
 
-// That a server connection leads to a standby is pgbalancer's affair: a client must not take it for its session's.
+// Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
+// the server connection and not the session.
 std::string_view ServerConnection::told_value(std::string_view name, std::string_view value) const {
     return name == "in_hot_standby" && node_ != lender_.primary() ? std::string_view("off") : value;
 }

@@ -1,5 +1,5 @@
-// server_replies.cpp: ServerConnection taking what the server answers. A message either passes through as it is, piece
-// by piece, or has to be understood and is looked at whole; replies to pgbalancer's own messages stay here.
+// server_replies.cpp: how a ServerConnection handles the server's replies. A message is either streamed to the client
+// unchanged, or buffered whole and parsed. Replies to pgbalancer's own messages are not forwarded.
 #include "child/base/worker_state.h"
 #include "child/server/account.h"
 #include "child/server/lender.h"
@@ -13,14 +13,14 @@ namespace pgbalancer {
 
 namespace {
 
-// Of messages that must be looked at whole. PostgreSQL's largest is a RowDescription of 1600 columns.
+// Size limit for messages that must be parsed whole. PostgreSQL's largest is a RowDescription of 1600 columns.
 constexpr size_t kMaxWholeBytes = 1 << 20;
 constexpr size_t kMaxErrorHead = 65536;
 constexpr uint32_t kMaxMessageLength = 0x40000000;
 
 constexpr char kSync[] = {'S', 0, 0, 0, 4};
 
-// Says nothing that pgbalancer must know, unless it answers pgbalancer itself.
+// True for messages that pgbalancer need not parse, unless they answer one of its own queries.
 bool is_payload(char type) {
     switch (type) {
     case 'd': // CopyData
@@ -32,7 +32,7 @@ bool is_payload(char type) {
     }
 }
 
-// Comes without being asked for: NoticeResponse.
+// True for NoticeResponse, which can arrive while no request is pending.
 bool is_news(char type) { return type == 'N'; }
 
 // CommandComplete, EmptyQueryResponse, PortalSuspended.
@@ -40,7 +40,7 @@ bool ends_statement(char type) { return type == 'C' || type == 'I' || type == 's
 
 } // namespace
 
-// -- Messages as they come.
+// -- Splitting the input into messages.
 
 size_t ServerConnection::process(std::string_view data) {
     size_t pos = 0;
@@ -64,7 +64,7 @@ size_t ServerConnection::process(std::string_view data) {
             return pos;
         }
         if (taken == 0) {
-            break; // more of the message must be there
+            break; // wait for more of the message
         }
         pos += taken;
     }
@@ -75,7 +75,7 @@ size_t ServerConnection::process(std::string_view data) {
     return pos;
 }
 
-// Returns how much of the data has been dealt with.
+// Handles the message at the start of `data`. Returns the bytes consumed, or 0 if more input is needed.
 size_t ServerConnection::take_message(std::string_view data) {
     if (data.size() < kHeaderBytes) {
         return 0;
@@ -98,7 +98,7 @@ size_t ServerConnection::take_message(std::string_view data) {
     if (!ours && holding()) {
         if (!may_be_held(header.type) || header.total() > ReadGuard::kMaxHeldBytes) {
             release_held();
-        } else if (header.type == 'N') { // waits with the others
+        } else if (header.type == 'N') { // hold the notice together with the other replies
             if (whole) {
                 pass(header.type, data.substr(0, header.total()));
             }
@@ -108,13 +108,13 @@ size_t ServerConnection::take_message(std::string_view data) {
     if (header.type == 'N' && !ours && whole && is_last_warning(data.substr(kHeaderBytes, header.body()))) {
         return header.total();
     }
-    // What began before the lease is not the session's, even if it ends within it.
+    // A message that began before the lease is not forwarded, even if it ends during the lease.
     const bool for_client = lessee_ != nullptr && !ours && !muted();
     if (is_payload(header.type) && !(ours && header.type == 'D')) {
         return let_pass(header, data, for_client);
     }
     if (header.type == 'E' && header.total() > kMaxErrorHead) {
-        // It may quote anything. What matters of it comes first, the rest passes through.
+        // An error can quote text of any length. Parse only its start, which has the needed fields; stream the rest.
         if (data.size() < kMaxErrorHead) {
             return 0;
         }
@@ -173,8 +173,8 @@ void ServerConnection::take_whole(char type, std::string_view message, bool for_
     }
 }
 
-// A crash elsewhere or an immediate shutdown ends every server process, with a warning first; it speaks of the
-// connection, and the client's goes on.
+// True for the warning that each server process sends before it exits after a crash or an immediate shutdown. The
+// warning is not forwarded if the session survives, because the client's own connection stays open.
 bool ServerConnection::is_last_warning(std::string_view body) const {
     if (lessee_ == nullptr || !lessee_->outlives_server()) {
         return false;
@@ -183,7 +183,7 @@ bool ServerConnection::is_last_warning(std::string_view body) const {
     return report.sqlstate == "57P02" || report.routine == "quickdie";
 }
 
-// -- What they say. Each returns whether the message is passed on.
+// -- Handlers of whole messages. Each returns true if the message is to be forwarded.
 
 bool ServerConnection::on_message(char type, std::string_view body, bool for_client) {
     switch (type) {
@@ -199,7 +199,7 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case 'T':
     case 'n': return on_description(type, body) && for_client;
     case 'C':
-        // A statement without effects is none whose tag would tell anything.
+        // The session needs the command tag only if a statement may have left state behind.
         if (lessee_ != nullptr && lessee_->unsettled() && next_purpose() == Purpose::client) {
             lessee_->on_command_complete(until_nul(body));
         }
@@ -291,7 +291,7 @@ bool ServerConnection::on_ready(std::string_view body) {
     return lessee_->on_ready(transaction_status());
 }
 
-// For the metrics: one has ended, and the next may have been sent already.
+// Updates the metrics when a client's batch has ended. The next batch may already have been sent.
 void ServerConnection::count_batch() {
     if (batch_began_ms_ != 0) {
         const int64_t now = worker_.turn_ms();
@@ -300,7 +300,7 @@ void ServerConnection::count_batch() {
             .durations.add(static_cast<uint64_t>(now - batch_began_ms_));
         batch_began_ms_ = expected().empty() ? 0 : now;
     }
-    if (take_rolled_back() && !muted()) { // what is run again elsewhere is counted there
+    if (take_rolled_back() && !muted()) { // a read that is retried is counted on the other node
         bump(worker_.counters().rollbacks);
         if (lessee_ != nullptr) {
             lessee_->on_rollback();
@@ -326,14 +326,14 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
         if (report.sqlstate == "26000") {
             mark_stale(); // a function has deallocated statements
         }
-        (void)skip_to_sync(clients()); // send_internal_batch() has sent one
+        (void)skip_to_sync(clients()); // send_internal_batch() has already sent a Sync
         return false;
     }
     return ends_with_ready(failed.reply) ? on_query_failed(failed.purpose, report, body) && for_client
                                          : on_batch_failed(report, body);
 }
 
-// Whatever was going on, this is the last thing the server says.
+// Handles a FATAL or PANIC error, which is the server process's last message.
 bool ServerConnection::on_last_words(const ServerReport &report, std::string_view body) {
     timed_out_ = report.sqlstate == "57P05";
     if (timed_out_) {
@@ -345,12 +345,12 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
         worker_.shared().note_termination(account_.database());
     }
     if (lessee_ == nullptr) {
-        close(); // before anybody leases it
+        close(); // close now, before a session leases the connection
         return false;
     }
-    // The connection was idle in the pool, which is no fault of the session's or of the node's.
+    // The timeout hit while the connection was idle in the pool, so neither the session nor the node is at fault.
     if (timed_out_ && (lessee_->outlives_server() || !lessee_->logged_in())) {
-        farewell_ = Farewell::with_its_server; // what has not been answered is not committed
+        farewell_ = Farewell::with_its_server; // marks unanswered work as not committed
         lose();
         return false;
     }
@@ -362,12 +362,12 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
                static_cast<int>(report.message.size()), report.message.data());
     }
     if (outlived && report.sqlstate == "57P01") {
-        farewell_ = Farewell::with_its_server; // unless that is seen to go on
+        farewell_ = Farewell::with_its_server; // unless the survival check finds the server running
         last_words_ = body;
         return false;
     }
     const bool refused = refuse_read(report);
-    if (refused || !outlived) { // else it is something else for the client
+    if (refused || !outlived) { // otherwise the session handles the end as a lost connection
         end_ = End::told;
     }
     if (refused || outlived) {
@@ -377,7 +377,7 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
     return true;
 }
 
-// ReadyForQuery follows, and nothing was skipped.
+// Handles an error in a Query, FunctionCall or Sync. ReadyForQuery follows, and the server skips nothing.
 bool ServerConnection::on_query_failed(Purpose purpose, const ServerReport &report, std::string_view body) {
     if (purpose != Purpose::client) {
         own_answer_.note_error(report, body);
@@ -393,10 +393,10 @@ bool ServerConnection::on_query_failed(Purpose purpose, const ServerReport &repo
     return !tell_with_hint(report, body);
 }
 
-// In the extended protocol the server skips what follows.
+// Handles an error in the extended protocol. The server skips the following messages up to Sync.
 bool ServerConnection::on_batch_failed(const ServerReport &report, std::string_view body) {
     const bool as_it_is = tell_failure(report, body);
-    // A session that compares has sent nothing since.
+    // A session that waits for a comparison of result types has sent nothing after it, so that entry is the last.
     const bool comparing = expected().back().purpose == Purpose::compare;
     if (skip_to_sync(clients()) && (lessee_ == nullptr || lessee_->may_send_sync())) {
         send_sync();
@@ -410,8 +410,8 @@ bool ServerConnection::on_batch_failed(const ServerReport &report, std::string_v
     return as_it_is;
 }
 
-// Also when the failed message was ours (BEGIN, a lazy Parse), the error is the answer to what the client asked for.
-// True: in the server's words.
+// Reports a batch's error to the client, even if pgbalancer sent the failed message (BEGIN, a lazy Parse). Returns true
+// if the caller must forward the server's error unchanged.
 bool ServerConnection::tell_failure(const ServerReport &report, std::string_view body) {
     const std::string *instead = told_instead();
     const bool refused = instead == nullptr
@@ -427,7 +427,8 @@ bool ServerConnection::tell_failure(const ServerReport &report, std::string_view
     return instead == nullptr && !tell_renamed(body) && !tell_with_hint(report, body);
 }
 
-// The server cannot know what would help against an error that a direct connection would not give.
+// Sends the error with the session's hint added, and returns true if it did. Such hints explain errors that a direct
+// connection would not get.
 bool ServerConnection::tell_with_hint(const ServerReport &report, std::string_view body) {
     const std::string_view hint = lessee_->hint_on(report);
     if (hint.empty() || !body.ends_with('\0')) {
@@ -440,7 +441,7 @@ bool ServerConnection::tell_with_hint(const ServerReport &report, std::string_vi
     return true;
 }
 
-// An error that names a statement by our name is told with the client's, which the failed message was about.
+// If the error contains pgbalancer's name of a statement, sends it with the client's name instead and returns true.
 bool ServerConnection::tell_renamed(std::string_view body) {
     const size_t at = body.find(kServerStatementPrefix);
     if (at == std::string_view::npos || body.size() + kHeaderBytes >= kMaxErrorHead) {
@@ -457,7 +458,7 @@ bool ServerConnection::tell_renamed(std::string_view body) {
     return true;
 }
 
-// -- What pgbalancer answers itself.
+// -- Replies that pgbalancer gives itself.
 
 void ServerConnection::settle_local_replies() {
     for (size_t closed = take_local(clients()); closed > 0 && lessee_ != nullptr; closed--) {

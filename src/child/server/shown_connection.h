@@ -1,4 +1,4 @@
-// shown_connection.h: what operators are shown of one server connection, in shared memory: SHOW POOL_PROCESSES, the
+// shown_connection.h: publishes the state of one server connection in shared memory, for SHOW POOL_PROCESSES and the
 // REST API.
 #pragma once
 
@@ -17,21 +17,21 @@ class ShownConnection {
   public:
     ShownConnection(Worker &worker, int slot);
 
-    // What it is, and whose. Written rarely: it takes long.
+    // Publishes the connection's details and its session. This is slow, so it is called rarely.
     void show(const ServerConnection &server, std::string_view pinned_reason);
-    // As it was shown last; 0: nobody's.
+    // The identity of the session that show() last published, or 0 if there was none.
     uint64_t lessee() const { return lessee_; }
-    // What it does, each time that changes.
+    // Publishes the lease state. Called whenever that state changes.
     void show_lease(const ServerConnection &server);
     void clear() { slot_.clear(); }
 
-    // How often it was lent before.
+    // Counts a new lease, and returns the number of earlier leases.
     uint64_t count_lease() { return leases_++; }
     bool was_leased() const { return leases_ > 0; }
 
   private:
     Worker &worker_;
-    std::unique_ptr<ConnectionSlotShm> unseen_; // written instead by a connection that has no slot
+    std::unique_ptr<ConnectionSlotShm> unseen_; // private stand-in for a connection that has no slot
     ConnectionSlotShm &slot_;
     const int64_t created_us_;
     uint64_t lessee_ = 0;

@@ -16,7 +16,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Of an error only the SQLSTATE matters, which stands at its beginning.
+// Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
 constexpr size_t kLongestAnswer = 4096;
 
 std::string startup_packet(const Account &account) {
@@ -54,7 +54,7 @@ void SurvivalCheck::begin(std::vector<ServerConnection *> asking) {
     }
     if (!visit.fd) {
         unreachable_.arm<&SurvivalCheck::on_unreachable>(worker_.loop(), std::chrono::milliseconds(0), this);
-        return; // who asks is in the middle of something
+        return; // the timer reports the failure, because the caller is not ready for a callback
     }
     visit.io.arm<&Visit::on_io>(worker_.loop(), visit.fd.get(), EV_WRITE, &visit);
 }
@@ -83,7 +83,7 @@ void SurvivalCheck::Visit::on_io(short) {
         return;
     }
     if (n <= 0 || heard[0] != 'E') {
-        check->finish(*this, n > 0); // it asks for a password, or for none
+        check->finish(*this, n > 0); // an authentication message means that the server is running
         return;
     }
     const MessageHeader header = read_header(heard.data());
@@ -100,7 +100,7 @@ void SurvivalCheck::finish(Visit &visit, bool goes_on) {
         visit.asking.insert(visit.asking.end(), visit.late.begin(), visit.late.end());
         visit.late.clear();
     }
-    // Whoever is told may close others that ask.
+    // Remove one connection at a time, because on_survival() may close other connections in the list.
     while (!visit.asking.empty()) {
         ServerConnection *server = visit.asking.back();
         visit.asking.pop_back();
@@ -116,7 +116,7 @@ void SurvivalCheck::forget(const ServerConnection &server) {
         std::erase(visit.asking, &server);
         std::erase(visit.late, &server);
         if (!visit.done && visit.asking.empty() && visit.late.empty()) {
-            visit.done = true; // nobody wants to know any more
+            visit.done = true; // no connection is waiting for the result any more
             visit.io.disarm();
             visit.fd.reset();
         }
@@ -145,10 +145,10 @@ void SurvivalCheck::reap() {
     }
 }
 
-// -- Who asks: a server connection whose process was told to end while a client waits for its answer.
+// -- ServerConnection's side, used when its process is terminated while a client waits for a reply.
 
-// The kernel tells by a reset that not all was read which was sent. Then the process was told to end before the
-// client's statement came, with which that has nothing to do.
+// True if the connection was reset, which shows that the server did not read all input. The process was then terminated
+// before the client's statement arrived, so the statement was not the reason.
 bool ServerConnection::left_unread() const {
     int error = 0;
     socklen_t size = sizeof error;
@@ -156,7 +156,7 @@ bool ServerConnection::left_unread() const {
     return broken() || error != 0;
 }
 
-// False: the answer would not depend on it.
+// Starts a survival check. Returns false if its result would make no difference to the session.
 bool ServerConnection::ask_survival() {
     if (farewell_ == Farewell::none || lessee_ == nullptr || !expected().owes(Purpose::client) || left_unread()) {
         return false;
@@ -172,7 +172,7 @@ void ServerConnection::on_survival(bool goes_on) {
     if (goes_on) {
         farewell_ = Farewell::alone;
         if (holding()) {
-            release_held(); // somebody wanted the read to end: the primary is not to run it either
+            release_held(); // the read was terminated on purpose, so it must not be retried on the primary
         }
     }
     lose();

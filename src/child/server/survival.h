@@ -1,9 +1,8 @@
-// survival.h: whether a server goes on when one of its processes was told to end.
+// survival.h: SurvivalCheck finds out whether a server is still running after one of its processes was terminated.
 //
-// pg_terminate_backend() and a shutdown have the same last words (57P01). But a server that is shut down lets nobody in
-// any more before it tells its processes (postmaster.c), so a connection that is tried behind those words tells: on one
-// of its own, at most one at a time to each node. Worker process; asynchronous; what does not answer within kPatience
-// counts as going down.
+// pg_terminate_backend() and a shutdown send the same error (57P01). But a server that shuts down refuses new logins
+// before it signals its processes (postmaster.c). So a test connection opened after the error shows the difference.
+// At most one test runs per node, asynchronously in the worker. No answer within kPatienceMs counts as a shutdown.
 #pragma once
 
 #include "child/server/resolver.h"
@@ -26,7 +25,7 @@ class SurvivalCheck {
     SurvivalCheck(const SurvivalCheck &) = delete;
     SurvivalCheck &operator=(const SurvivalCheck &) = delete;
 
-    // It hears on_survival(), later; and is to be forgotten when it is closed before.
+    // Calls server.on_survival() later. If the connection closes before that, forget() must be called.
     void ask(ServerConnection &server);
     void forget(const ServerConnection &server);
     void tick(int64_t now_ms);
@@ -39,7 +38,7 @@ class SurvivalCheck {
         SurvivalCheck *check;
         int node;
         std::vector<ServerConnection *> asking;
-        std::vector<ServerConnection *> late; // they asked when it was under way: the server may have changed its mind
+        std::vector<ServerConnection *> late; // asked during this test, so they need a new test if it succeeds
         UniqueFd fd;
         IoEvent io;
         int64_t deadline_ms = 0;

@@ -25,7 +25,7 @@ void Unannounced::on_bell(short) {
 void Unannounced::go_on() {
     for (const int slot : std::exchange(held_, {})) {
         if (ServerConnection *server = lender_.at(slot)) {
-            server->go_on(); // it may be another one by now, for which that changes nothing
+            server->go_on(); // harmless if another connection has taken the slot by now
         }
     }
 }

@@ -1,5 +1,5 @@
-// unannounced.h: server connections whose answers wait until other pgbalancers know that this one writes
-// (announcement.h). One worker's; nothing blocks.
+// unannounced.h: Unannounced lists server connections whose replies are held until the other pgbalancers know that this
+// one is writing (announcement.h). One per worker; nothing blocks.
 #pragma once
 
 #include "common/event_loop.h"
@@ -13,11 +13,11 @@ class ServerConnection;
 
 class Unannounced {
   public:
-    // `bell`: rings when the announcement stands; -1: there is none.
+    // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
     Unannounced(Lender &lender, int bell) : lender_(lender), bell_(bell) {}
     void start();
 
-    // It is told when the announcement stands: ServerConnection::go_on(). At most one call for each connection.
+    // Calls server.go_on() once the announcement is in force. Call hold() at most once for each connection.
     void hold(const ServerConnection &server);
     void go_on();
 
