@@ -1,7 +1,7 @@
-// batch_reader.h: the messages of an extended-protocol batch, looked at before any of them is handled.
+// batch_reader.h: looks ahead at the messages of an extended-protocol batch, before any of them is handled.
 //
-// Pure: a view of what a client has sent so far, from a message's first byte on; nothing is consumed. The batch ends
-// with Sync. Only so much is looked at: what a read may have to be sent a second time is kept whole (read_guard.h).
+// Pure: reads a view of the client's input that starts at a message boundary, and consumes nothing. A batch ends with
+// Sync. At most kMaxBytes are examined, because a read that may be retried must be kept whole (read_guard.h).
 #pragma once
 
 #include "child/protocol/wire.h"
@@ -17,9 +17,9 @@ class BatchReader {
     static constexpr size_t kMaxBytes = 65536;
 
     enum class Step : uint8_t {
-        message,    // type() and body() are the next one's
-        incomplete, // more of it must come first
-        unfit,      // it is longer than kMaxBytes, or no client may send such a message
+        message,    // type() and body() describe the next message
+        incomplete, // the next message has not fully arrived
+        unfit,      // the batch exceeds kMaxBytes, or the message is not valid from a client
     };
 
     explicit BatchReader(std::string_view data) : data_(data) {}
@@ -27,7 +27,7 @@ class BatchReader {
     Step next();
     char type() const { return type_; }
     std::string_view body() const { return body_; }
-    // From the beginning to the end of the present message.
+    // The number of bytes from the start of the batch to the end of the current message.
     size_t bytes() const { return pos_; }
 
   private:

@@ -26,7 +26,7 @@ void Buffer::append(std::string_view bytes) {
         const size_t grown = std::max({needed, size_t{capacity_} * 2, size_t{kFirstCapacity}});
         char *moved = grown > UINT32_MAX ? nullptr : static_cast<char *>(realloc(data_, grown));
         if (moved == nullptr) {
-            abort(); // callers bound what they put here far below this
+            abort(); // out of memory; callers keep buffers far below the 4 GiB limit
         }
         data_ = moved;
         capacity_ = static_cast<uint32_t>(grown);

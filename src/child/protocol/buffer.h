@@ -1,7 +1,7 @@
 // buffer.h: bytes that could not be processed or written at once.
 //
-// A session or server connection owns a Buffer only while it holds something: an empty one has no
-// memory. Contiguous, so that a message in it can be viewed as one span. Single-threaded.
+// A Buffer allocates memory only while it holds bytes, so idle sessions and server connections cost none. The bytes are
+// contiguous, so that a message can be viewed as one span. Single-threaded.
 #pragma once
 
 #include <cstddef>
@@ -21,7 +21,7 @@ class Buffer {
     size_t size() const { return end_ - begin_; }
     std::string_view view() const { return {data_ + begin_, end_ - begin_}; }
     void append(std::string_view bytes);
-    // Drops bytes from the front; the memory goes back when nothing is left.
+    // Drops `n` bytes from the front, and frees the memory if nothing is left.
     void consume(size_t n) {
         begin_ += static_cast<uint32_t>(n);
         if (begin_ == end_) {

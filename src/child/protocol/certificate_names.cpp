@@ -61,7 +61,7 @@ bool certificate_names_host(const X509 &certificate, const std::string &host) {
         }
         has_kind_of_host = has_kind_of_host || kind == kind_of_host;
     }
-    // The first common name counts only if no alternative name is of the host's kind.
+    // The first common name is checked only if no alternative name has the host's type (DNS name or IP address).
     const X509_NAME *subject = X509_get_subject_name(&certificate);
     const int place = has_kind_of_host ? -1 : X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
     return place >= 0 && name_fits_host(bytes_in(X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, place))), host);

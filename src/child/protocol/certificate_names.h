@@ -9,7 +9,7 @@
 
 namespace pgbalancer {
 
-// `host`: a host name or an IP address.
+// `host` is a host name or an IP address.
 bool certificate_names_host(const X509 &certificate, const std::string &host);
 
 } // namespace pgbalancer

@@ -15,7 +15,7 @@ struct EncodingName {
     std::string_view iconv;
 };
 
-// Those that iconv knows by another name, apart from WIN….
+// Encodings that have another name in iconv. The WIN encodings are handled in iconv_name().
 constexpr EncodingName kNames[] = {
     {"EUC_CN", "EUC-CN"},
     {"EUC_JIS_2004", "EUC-JISX0213"},
@@ -53,7 +53,7 @@ class Converter {
     Converter(const Converter &) = delete;
     Converter &operator=(const Converter &) = delete;
 
-    // Of one character. Empty: it cannot be converted.
+    // Converts one character. Returns an empty string if the character cannot be converted.
     std::string convert(std::string character) {
         char converted[16];
         char *from = character.data();

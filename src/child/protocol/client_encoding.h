@@ -1,5 +1,4 @@
-// client_encoding.h: text of pgbalancer's own in the encoding that a client has asked for (manual: Character Set
-// Support).
+// client_encoding.h: converts pgbalancer's own text to the client's encoding (manual: Character Set Support).
 #pragma once
 
 #include <string>
@@ -9,8 +8,8 @@ namespace pgbalancer {
 
 inline bool is_ascii(char c) { return static_cast<unsigned char>(c) < 0x80; }
 
-// `text` is UTF-8, as far as it is valid. `encoding`: as a server reports client_encoding. What is not valid, and what
-// the encoding lacks, becomes '?'. For a text that is not ASCII the C library may read a file of its own.
+// Converts `text` from UTF-8 to `encoding`, a value of client_encoding as a server reports it. Invalid bytes and
+// characters that the encoding lacks become '?'. For non-ASCII text, the C library may read a file from disk.
 std::string in_client_encoding(std::string_view text, std::string_view encoding);
 
 } // namespace pgbalancer

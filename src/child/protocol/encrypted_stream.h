@@ -1,9 +1,9 @@
-// encrypted_stream.h: what an Endpoint's bytes go through where its connection is encrypted.
+// encrypted_stream.h: the interface through which an Endpoint reads and writes an encrypted connection.
 //
-// By OpenSSL (tls_stream.h), or by the kernel (kernel_tls.h). Reads and writes as recv() and send() would: -1 with
-// errno, of which EAGAIN means that the socket must be readable or writable first. Once it seals it leaves the socket
-// to the endpoint, and only turns bytes into records and back. Belongs to an Endpoint and goes before its descriptor,
-// which it does not close.
+// OpenSSL (tls_stream.h) or the kernel (kernel_tls.h) does the encryption. read() and write() behave like recv() and
+// send(): they return -1 and set errno, and EAGAIN means to wait for the socket. In "sealing" mode the stream only
+// converts between bytes and TLS records, and the endpoint does the socket I/O. The Endpoint owns the stream and
+// destroys it before the descriptor, which the stream does not close.
 #pragma once
 
 #include "shm/values.h"
@@ -15,11 +15,11 @@
 
 namespace pgbalancer {
 
-// "protocol=TLSv1.3, cipher=…, bits=256", as PostgreSQL logs it. The longest name that OpenSSL has fits in.
+// "protocol=TLSv1.3, cipher=…, bits=256", as PostgreSQL logs it. Large enough for OpenSSL's longest cipher name.
 using EncryptionTerms = FixedText<72>;
 
-// Most bytes of data in a record that is sent, as with PostgreSQL. libpq may have room for no more. Older versions
-// leave the rest of a longer record inside OpenSSL, and an asynchronous client then waits on its socket for ever.
+// Maximum data bytes in an outgoing record, as in PostgreSQL. libpq may have no room for more. Older versions leave the
+// rest of a longer record inside OpenSSL, and an asynchronous client then waits on its socket forever.
 inline constexpr size_t kTlsRecordBytes = 8192;
 
 class EncryptedStream {
@@ -30,27 +30,27 @@ class EncryptedStream {
     virtual ~EncryptedStream() = default;
 
     virtual ssize_t read(std::span<char> room) = 0;
-    virtual ssize_t write(std::span<const iovec> parts) = 0; // some of it, as send() may
-    // There may be more to read at once, readable socket or not.
+    virtual ssize_t write(std::span<const iovec> parts) = 0; // may write only a part, like send()
+    // True if read() may return more at once, even though the socket is not readable.
     bool has_unread() const { return unread_; }
-    // -- Sealing: from now on, if it can.
+    // Switches to sealing mode, which the next three functions need. Returns false if the stream cannot seal.
     virtual bool begin_sealing() { return false; }
-    // Adds to `records` what the socket is to be sent for these bytes. False after a failure.
+    // Encrypts the bytes and appends the TLS records to the string. Returns false on failure.
     [[nodiscard]] virtual bool seal(std::span<const iovec>, std::string &) { return false; }
-    // As read(), with what the socket has said. `room` has place for that and one more record.
+    // Like read(), but decrypts bytes that the caller has received. The output span must hold those plus one record.
     virtual ssize_t open(std::span<const char>, std::span<char>) { return -1; }
-    // Records that reading has called for: TLS answers some things by itself.
+    // Returns the records that TLS itself generated in reply to input. The caller must send them.
     virtual std::string answers() { return {}; }
 
-    // After a failure; empty: the other side has hung up.
+    // Describes the last failure. An empty string means that the peer has closed the connection.
     virtual std::string problem() const = 0;
-    // What was written has left for the socket, so that this can be closed. No: it will have when the socket is
-    // writable.
+    // True if all written bytes have reached the socket, so that closing it loses nothing. Otherwise the caller must
+    // wait until the socket is writable.
     virtual bool has_left() const { return true; }
-    // Tells the other side that nothing follows.
+    // Sends the TLS close_notify alert.
     virtual void say_goodbye() = 0;
     virtual std::string description() const = 0;
-    // What another process needs to go on with this socket (KernelTls). Null: none can.
+    // Returns what another process needs to take over this socket (KernelTls), or null if the socket cannot move.
     virtual const EncryptionTerms *terms() const { return nullptr; }
 
   protected:

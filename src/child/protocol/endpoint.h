@@ -1,11 +1,11 @@
-// endpoint.h: one socket of a worker and what waits to be written to it.
+// endpoint.h: Endpoint is one socket of a worker, together with the bytes that wait to be written to it.
 //
-// Base of Session and ServerConnection. Level-triggered reading is armed once and stays; writing is armed only after
-// the kernel refused bytes (EAGAIN), so the steady state makes no event_add and no event_del. Bytes to write are
-// gathered in the worker's Outgoing and leave with one system call per readiness, or with all others at the end of the
-// turn (TurnSends), as readable ones are read together (TurnReceives); only what the kernel refuses is copied into
-// `pending`. Whoever has something pending is *blocked*, and its source stops being read. Where the connection is
-// encrypted the same bytes go through an EncryptedStream, before they are gathered or pending if it seals.
+// Base class of Session and ServerConnection. The level-triggered read event stays armed. The write event is armed only
+// after EAGAIN, so normal traffic needs no event_add or event_del. Output is gathered in the worker's Outgoing. It is
+// sent with one system call per event, or together with other sockets at the end of the turn (TurnSends). Readable
+// sockets are likewise read together (TurnReceives). Only bytes that the kernel refuses are copied to `pending_`.
+// An endpoint with pending bytes is *blocked*, and the worker stops reading the source of those bytes. With TLS, bytes
+// pass through an EncryptedStream; in sealing mode they are encrypted before they are batched or become pending.
 #pragma once
 
 #include "child/protocol/buffer.h"
@@ -36,18 +36,18 @@ class Endpoint {
 
     int descriptor() const { return fd_.get(); }
     bool blocked() const { return frozen_ || !pending_.empty(); }
-    // Nothing is written: what is sent meanwhile is pending.
+    // True while writing is suspended. Output is added to the pending bytes meanwhile.
     bool frozen() const { return frozen_; }
     bool broken() const { return broken_; }
     size_t pending_bytes() const { return pending_.size(); }
-    // As PostgreSQL tells it; empty: there is none.
+    // Describes the encryption as PostgreSQL logs it. Returns an empty string for an unencrypted connection.
     std::string encryption() const { return tls_ == nullptr ? std::string() : tls_->description(); }
 
   protected:
     ~Endpoint() = default;
 
-    // From now on short sends wait for the end of the turn, until send_at_once(), which also sends what waits; and it
-    // may be read with others.
+    // gather() enables batching: short sends wait for the end of the turn, and the socket may be read with others.
+    // send_at_once() disables batching again and sends what is waiting.
     void gather(TurnSends &sends) {
         turn_sends_ = &sends;
         sealed_ = sealed_ || (tls_ != nullptr && !blocked() && tls_->begin_sealing());
@@ -58,20 +58,20 @@ class Endpoint {
         }
     }
     bool waits_to_send() const { return waits_; }
-    // It is readable. True: on_received() will follow in this turn.
+    // Adds this readable socket to the turn's batched read. Returns true if on_received() will follow in this turn.
     bool read_with_others(TurnReceives &receives) {
         return turn_sends_ != nullptr && (tls_ == nullptr || (sealed_ && !tls_->has_unread())) && receives.add(*this);
     }
-    // `result` as in SocketRing::Transfer. What was read is nowhere else any more, whatever has become of this endpoint
-    // since it was readable. EINTR: it must be read yet. There may be more if reads_much().
+    // Delivers a batched read; `result` is as in SocketRing::Transfer. The bytes have left the socket, even if the
+    // endpoint's state has changed since. On -EINTR the endpoint must read by itself. If reads_much(), more may wait.
     virtual void on_received(const char *bytes, ssize_t result) = 0;
 
-    // The kernel refused bytes: arm EV_WRITE. Called outside any callback of this endpoint's own.
+    // Called when the kernel has refused bytes; must arm EV_WRITE. Runs outside this endpoint's own callbacks.
     virtual void on_blocked() = 0;
-    // Writes what is pending, and adds to `written` what the kernel took. False when the connection is broken.
+    // Writes the pending bytes, and adds the number written to `written`. Returns false if the connection is broken.
     bool write_pending(CounterShm *written = nullptr);
 
-    // As recv() and send() do.
+    // These behave like recv() and send(), through TLS if the connection is encrypted.
     ssize_t receive(std::span<char> room) {
         const ssize_t n = tls_ == nullptr ? recv(fd_.get(), room.data(), room.size(), 0) : receive_encrypted(room);
         reads_much_ = n > TurnReceives::kPlaceBytes;
@@ -85,36 +85,36 @@ class Endpoint {
     bool reads_much() const { return reads_much_; }
     ssize_t receive_encrypted(std::span<char> room);
     ssize_t transmit_parts(std::span<const iovec> parts);
-    // What was written arrives even if the socket is closed now. No: when it is writable.
+    // True if closing the socket now loses no written bytes. Otherwise wait until the socket is writable.
     bool has_left() const { return tls_ == nullptr || tls_->has_left(); }
 
     friend class Outgoing;
     friend class TurnSends;
     friend class TurnReceives;
-    // `result` as in SocketRing::Transfer.
+    // Handles the outcome of a batched send. `result` is as in SocketRing::Transfer.
     void on_sent(std::string_view bytes, ssize_t result, CounterShm *written);
-    // Opens what is sealed, with `room` for it.
+    // Passes a batched read to on_received(). TLS records are first decrypted into `room`.
     void hand_over(const SocketRing::Transfer &received, std::span<char> room);
     void send_answers();
-    TurnSends *turn_sends_ = nullptr; // null: all is sent at once
+    TurnSends *turn_sends_ = nullptr; // null if sends are not batched
     UniqueFd fd_;
-    std::unique_ptr<EncryptedStream> tls_; // null: plain
-    IoEvent io_;                           // after fd_: goes first
+    std::unique_ptr<EncryptedStream> tls_; // null if the connection is not encrypted
+    IoEvent io_;                           // declared after fd_, so that it is destroyed first
     Buffer pending_;
     bool broken_ = false;
     bool frozen_ = false;
-    bool waits_ = false; // something is in turn_sends_
+    bool waits_ = false; // turn_sends_ holds bytes for this endpoint
     bool is_read_with_others_ = false;
-    bool reads_much_ = false; // more than others would have room for
-    bool sealed_ = false;     // what is gathered, pending and sent is records of tls_
+    bool reads_much_ = false; // the last read was too large for a batched read
+    bool sealed_ = false;     // output is turned into TLS records before it is batched, pending or sent
 };
 
-// Gathers what one endpoint is to be sent, without copying what stays where it is until the flush. One per direction
-// and worker; adding for another endpoint flushes the former first. Messages mostly come one after another from one
-// receive buffer: those become one part.
+// Gathers the output for one endpoint at a time. Bytes that stay valid until the flush are not copied. A worker has one
+// Outgoing per direction. Adding bytes for another endpoint first flushes the previous one. Messages that are adjacent
+// in a receive buffer, as most are, are merged into one part.
 class Outgoing {
   public:
-    // `written`: to be raised by the bytes that the kernel took, once for each system call.
+    // `written` counts the bytes that the kernel has accepted. It is updated once per system call.
     explicit Outgoing(CounterShm *written = nullptr);
     Outgoing(const Outgoing &) = delete;
     Outgoing &operator=(const Outgoing &) = delete;
@@ -134,7 +134,7 @@ class Outgoing {
             send_gathered();
         }
     }
-    // The endpoint is going away: forget what was gathered for it.
+    // Discards the bytes gathered for an endpoint that is being closed.
     void forget(const Endpoint &endpoint);
 
   private:
@@ -147,13 +147,13 @@ class Outgoing {
     static constexpr size_t kMaxParts = 64; // far below IOV_MAX
     static constexpr size_t kArenaBytes = 16384;
     CounterShm *written_;
-    Endpoint *to_ = nullptr;    // null: nothing is gathered
-    const char *end_ = nullptr; // of the last part
+    Endpoint *to_ = nullptr;    // null if nothing is gathered
+    const char *end_ = nullptr; // end of the last part
     size_t count_ = 0;
     std::array<iovec, kMaxParts> parts_;
     std::unique_ptr<char[]> arena_;
     size_t arena_used_ = 0;
-    std::string records_; // of the last that were sealed
+    std::string records_; // TLS records from the last seal()
 };
 
 } // namespace pgbalancer

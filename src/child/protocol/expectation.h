@@ -23,30 +23,30 @@ enum class Reply : uint8_t {
     execute,            // rows, then CommandComplete, EmptyQueryResponse or PortalSuspended
     close,              // CloseComplete
     close_locally,      // CloseComplete, given by pgbalancer
-    copy_end,           // CopyDone or CopyFail went by here: answered by nothing of its own
+    copy_end,           // marks the position of CopyDone or CopyFail, which have no reply of their own
 };
 inline bool ends_with_ready(Reply reply) {
     return reply == Reply::query || reply == Reply::sync || reply == Reply::function_call;
 }
 
-// For whom a reply is. All but `client` stay inside pgbalancer.
+// Why a message was sent. Only replies with the purpose `client` are forwarded to the client.
 enum class Purpose : uint8_t {
     client,
-    reading,    // bringing settings in line: those by which the others are read
-    settings,   // the others
+    reading,    // applying the settings that affect how the others are parsed; also an extra Sync of pgbalancer's
+    settings,   // applying the session's other settings
     begin,      // the deferred BEGIN
-    fail,       // a transaction that is to be a failed one
-    prepare,    // a virtual statement prepared lazily
-    compare,    // the same, and what it returns compared with what the client was shown
-    evict,      // a statement closed to make room
+    fail,       // starting a transaction and making it fail on purpose
+    prepare,    // preparing a client's statement on first use
+    compare,    // like `prepare`, and comparing the result type with the one the client knows
+    evict,      // closing a statement to make room
     probe,      // looking for session state after an opaque statement
-    cleanup,    // ROLLBACK: no session any more
-    discard,    // DISCARD ALL: likewise
+    cleanup,    // ROLLBACK after the session has ended
+    discard,    // DISCARD ALL after the session has ended
     facts,      // reading catalog facts
-    defaults,   // reading what the pool's sessions start with
+    defaults,   // reading the defaults that the pool's sessions start with
     rights,     // reading whether the pool's role may still log in
     numbers,    // reading what currval() and lastval() would answer
-    ticket,     // reading how far the primary has written
+    ticket,     // reading the primary's WAL position
     inspection, // the pool's function check, or its probe of a new connection
     check,      // asking whether the session may do something to other clients
 };
@@ -54,10 +54,10 @@ enum class Purpose : uint8_t {
 struct Expectation {
     Reply reply;
     Purpose purpose;
-    uint32_t note; // key of a Note on the connection, 0 = none
+    uint32_t note; // key of a Note on the connection, or 0 if there is none
 };
 
-// Grows to the largest pipeline seen and then stays.
+// A queue in a ring buffer. It grows to the largest pipeline seen and never shrinks.
 template <typename T> class Ring {
   public:
     bool empty() const { return count_ == 0; }
@@ -74,7 +74,7 @@ template <typename T> class Ring {
         ring_[(head_ + count_) & (capacity_ - 1)] = std::move(e);
         count_++;
     }
-    // What was at the front stays in its place in memory until that is used again.
+    // Removes the first element without destroying it. The element stays in memory until its place is reused.
     void pop() {
         head_ = (head_ + 1) & (capacity_ - 1);
         count_--;
@@ -126,7 +126,7 @@ class ExpectationQueue : public Ring<Expectation> {
         }
         return false;
     }
-    // The last message sent is one that ends with ReadyForQuery.
+    // True if the reply to the last message sent ends with ReadyForQuery.
     bool ends_with_ready() const { return pgbalancer::ends_with_ready(back().reply); }
 };
 

@@ -16,10 +16,10 @@ namespace pgbalancer {
 
 namespace {
 
-// Before, what is sent could go wrong when the socket took a part of it (OpenSSL's changes in 3.5.7).
+// OpenSSL 3.5.7. Older versions could send wrong data after a partial write (see OpenSSL's change log).
 constexpr unsigned long kOpenSslNeeded = 0x30500070;
 
-constexpr size_t kMostParts = 64; // of one record
+constexpr size_t kMostParts = 64; // maximum number of parts in one record
 
 // RFC 8446, B.1 to B.3
 constexpr uint8_t kAlert = 21;
@@ -30,7 +30,7 @@ constexpr uint8_t kCloseNotify = 0;
 constexpr uint8_t kUserCanceled = 90;
 constexpr uint8_t kKeyUpdate = 24;
 
-// Room for the type of a record beside its content.
+// Buffer for the control message that carries a record's type.
 union RecordType {
     cmsghdr header;
     char bytes[CMSG_SPACE(sizeof(uint8_t))];
@@ -40,7 +40,7 @@ union RecordType {
 
 TlsRecord judge_record(uint8_t type, std::string_view content) {
     if (type == kData) {
-        return TlsRecord::nothing; // an empty one
+        return TlsRecord::nothing; // an empty data record
     }
     if (type != kAlert || content.size() != 2) {
         return TlsRecord::refused;
@@ -80,7 +80,7 @@ ssize_t KernelTls::read(std::span<char> room) {
     }
     const cmsghdr *said = CMSG_FIRSTHDR(&message);
     if (said == nullptr || said->cmsg_level != SOL_TLS || said->cmsg_type != TLS_GET_RECORD_TYPE) {
-        return n; // the end, without a goodbye
+        return n; // end of file without close_notify
     }
     const uint8_t record = *CMSG_DATA(said);
     if (record == kData && n > 0) {
@@ -98,7 +98,7 @@ ssize_t KernelTls::read(std::span<char> room) {
     return -1;
 }
 
-// The kernel ends a record with each call, so a call takes no more than a record may hold.
+// The kernel ends a record with each call, so this function sends at most kTlsRecordBytes at a time.
 ssize_t KernelTls::write(std::span<const iovec> parts) {
     iovec record[kMostParts];
     size_t count = 0;
@@ -114,8 +114,8 @@ ssize_t KernelTls::write(std::span<const iovec> parts) {
 
 std::string KernelTls::problem() const { return record_ == 0 ? std::string() : describe_refused(record_, said_); }
 
-// The kernel says that it has sent what it has encrypted. Of that, what had no room in the socket is thrown away if the
-// socket is closed or shut down.
+// The kernel reports bytes as sent once it has encrypted them. Bytes that did not fit into the socket buffer are lost
+// if the socket is closed or shut down. A writable socket has no such bytes.
 bool KernelTls::has_left() const {
     pollfd state{.fd = fd_, .events = POLLOUT, .revents = 0};
     return poll(&state, 1, 0) != 0;

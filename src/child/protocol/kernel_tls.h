@@ -1,9 +1,9 @@
-// kernel_tls.h: TLS on one socket by the kernel, once hands are shaken (its documentation: Kernel TLS).
+// kernel_tls.h: TLS on one socket, done by the kernel after the handshake (Linux documentation: Kernel TLS).
 //
-// OpenSSL has given the socket its keys and is gone (TlsStream::give_to_kernel()). From then on plain bytes are sent
-// and received, so the client costs little more than one without TLS, and its socket may go to another process. What is
-// no data comes with its type of record, and nobody is left to answer it: a client that changes its keys is parted
-// from.
+// OpenSSL has given the keys to the socket and has been freed (TlsStream::give_to_kernel()). The worker then sends and
+// receives plain bytes. So the client costs little more than one without TLS, and its socket can move to another
+// process. Control records arrive with their type, but cannot be answered: a client that updates its keys is
+// disconnected.
 #pragma once
 
 #include "child/protocol/encrypted_stream.h"
@@ -28,22 +28,22 @@ class KernelTls final : public EncryptedStream {
 
   private:
     int fd_;
-    uint8_t record_ = 0; // that it had to end with, and what that said first
-    uint8_t said_ = 0;
+    uint8_t record_ = 0; // type of the record that ended the connection, or 0
+    uint8_t said_ = 0;   // that record's alert code or first byte
     EncryptionTerms terms_;
 };
 
-// Records that are no data (RFC 8446, 5.1 and 6).
+// How to treat a record that carries no data (RFC 8446, 5.1 and 6).
 enum class TlsRecord : uint8_t {
-    nothing, // to care about
-    end,     // the other side has said goodbye
-    refused, // describe_refused() says why
+    nothing, // ignore the record
+    end,     // the peer has sent close_notify
+    refused, // close the connection; describe_refused() says why
 };
 TlsRecord judge_record(uint8_t type, std::string_view content);
 std::string describe_refused(uint8_t type, uint8_t first);
 
-// What is missing for it, as the configuration's reader is told; empty: nothing. `openssl`: OpenSSL_version_num();
-// `refusal`: errno of an attempt to attach it to a socket that is not connected.
+// Returns a message that says why kernel TLS is unavailable, or an empty string if it is available. `openssl` is
+// OpenSSL_version_num(). `refusal` is the errno from enabling kernel TLS on an unconnected socket.
 std::string missing_for_kernel_tls(unsigned long openssl, int refusal);
 
 } // namespace pgbalancer

@@ -41,7 +41,7 @@ Result<LogTicket> read_ticket(std::string_view text, uint64_t system_identifier)
     ticket.system_identifier = take_field<uint64_t>(rest);
     ticket.timeline = take_field<uint32_t>(rest);
     ticket.lsn = take_field<uint64_t>(rest);
-    // There is one way to write it: what is left over or was cut shows.
+    // A ticket has only one spelling, so formatting it again reveals extra or missing characters.
     if (!ticket || !same_word(ticket_text(ticket), text) || ticket.system_identifier == 0 || ticket.timeline == 0) {
         return refused(text, "not a value returned by SHOW POOL_TICKET");
     }
@@ -55,12 +55,12 @@ Result<LogTicket> read_ticket(std::string_view text, uint64_t system_identifier)
 
 uint64_t lsn_to_show(const LogTicket &ticket, uint32_t present, const TimelineHistory &history) {
     if (ticket.timeline > present) {
-        return kNoLsn; // the primary that wrote it is not known here yet
+        return kNoLsn; // the primary that issued the ticket is not known here yet
     }
     if (ticket.timeline == present || history.timeline != present) {
         return ticket.lsn;
     }
-    // The ticket's own timeline, or the last one before it that the cluster has gone on from.
+    // Find the end of the ticket's timeline, or of the latest earlier timeline in the cluster's history.
     uint64_t end = kNoLsn;
     for (const TimelineEnd &ended :
          std::span(history.ends).first(std::min<size_t>(history.count, history.ends.size()))) {

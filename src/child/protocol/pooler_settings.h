@@ -1,4 +1,4 @@
-// pooler_settings.h: the settings of pgbalancer's own, pgbalancer.*, which no server is given. Pure.
+// pooler_settings.h: pgbalancer's own session settings, pgbalancer.*, which are never sent to a server. Pure.
 //
 // A client sets them in its startup packet, or with SET and RESET as it would PostgreSQL's (session_settings.cpp).
 #pragma once
@@ -15,31 +15,31 @@ namespace pgbalancer {
 
 inline constexpr std::string_view kPoolerSettingPrefix = "pgbalancer.";
 
-// Their values.
+// The values of a session's pgbalancer.* settings.
 struct ClientWishes {
-    bool report_route = false;            // pgbalancer.report_route: to be told where its statements run
-    bool report_ticket = false;           // pgbalancer.report_ticket: to be told the ticket of each commit
-    bool cancel_abandoned = false;        // pgbalancer.cancel_abandoned: nothing is finished that it will not hear of
-    uint32_t most_row_bytes = UINT32_MAX; // pgbalancer.max_row_size: rather than get a larger row, it is ended
-    uint32_t most_wait_ms = UINT32_MAX;   // pgbalancer.max_wait: for a server connection, whatever others wait
-    LogTicket ticket;                     // pgbalancer.ticket: its reads see at least that
+    bool report_route = false;            // pgbalancer.report_route: report where each statement runs
+    bool report_ticket = false;           // pgbalancer.report_ticket: report the ticket of each commit
+    bool cancel_abandoned = false;        // pgbalancer.cancel_abandoned: cancel running work if the client leaves
+    uint32_t most_row_bytes = UINT32_MAX; // pgbalancer.max_row_size: a larger row ends the session
+    uint32_t most_wait_ms = UINT32_MAX;   // pgbalancer.max_wait: this session's limit on waiting for a connection
+    LogTicket ticket;                     // pgbalancer.ticket: reads must see at least this WAL position
 
     bool operator==(const ClientWishes &) const = default;
 };
 
-// As PostgreSQL's parse_bool: unambiguous prefixes of true, false, yes, no; on, off; 1, 0. Nothing: it is none.
+// Accepts, like PostgreSQL's parse_bool, unambiguous prefixes of true, false, yes, no, on, off, and 1, 0; else nullopt.
 std::optional<bool> read_bool(std::string_view value);
-// Names without regard to case.
+// True if `name` is one of the pgbalancer.* settings, ignoring case.
 bool is_pooler_setting(std::string_view name);
-// For a name that is_pooler_setting(), as are the other two. An error has its SQLSTATE, and `wishes` are as they were.
-// `system_identifier`: see read_ticket().
+// The next three functions require is_pooler_setting(name). On failure, set_wish() returns an error with a SQLSTATE and
+// leaves `wishes` unchanged. For `system_identifier`, see read_ticket().
 Status set_wish(ClientWishes &wishes, std::string_view name, std::string_view value, uint64_t system_identifier);
 void copy_wish(ClientWishes &to, const ClientWishes &from, std::string_view name);
-// As SHOW tells it, and set_wish() takes it; empty where there is no limit, or nothing is set.
+// Returns the value as SHOW prints it and set_wish() accepts it, or an empty string if no limit or ticket is set.
 std::string shown_wish(const ClientWishes &wishes, std::string_view name);
 
-// What they are in the course of a session: a transaction that is rolled back takes its changes with it, and what is
-// set locally ends with any.
+// A session's pgbalancer.* settings across transactions. A rollback undoes the transaction's changes, and a SET LOCAL
+// value lasts until the transaction ends.
 class PoolerSettings {
   public:
     PoolerSettings() = default;
@@ -49,7 +49,7 @@ class PoolerSettings {
     const ClientWishes &at_start() const { return at_start_; }
     bool open() const { return open_; }
 
-    // What follows belongs to a transaction, until end().
+    // Starts a transaction: changes belong to it until end().
     void begin() {
         if (!open_) {
             open_ = true;
@@ -60,7 +60,7 @@ class PoolerSettings {
         now_ = !open_ ? now_ : committed ? kept_ : before_;
         open_ = false;
     }
-    // `from` has the new value. `local`: for the transaction.
+    // Copies the setting `name` from `from`. If `local` is set, the value lasts only for the transaction.
     void change(const ClientWishes &from, std::string_view name, bool local) {
         copy_wish(now_, from, name);
         if (open_ && !local) {
@@ -72,8 +72,8 @@ class PoolerSettings {
   private:
     ClientWishes at_start_;
     ClientWishes now_;
-    ClientWishes before_; // while open
-    ClientWishes kept_;   // likewise: what remains after a commit
+    ClientWishes before_; // in a transaction: the values after a rollback
+    ClientWishes kept_;   // in a transaction: the values after a commit
     bool open_ = false;
 };
 

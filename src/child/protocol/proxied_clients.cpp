@@ -7,7 +7,7 @@ namespace pgbalancer {
 void ProxiedClients::trust(const std::vector<std::string> &networks) {
     trusted_.clear();
     for (const std::string &network : networks) {
-        if (const auto range = AddressRange::from_text(network)) { // always: the configuration was checked
+        if (const auto range = AddressRange::from_text(network)) { // always succeeds: the configuration was checked
             trusted_.push_back(*range);
         }
     }

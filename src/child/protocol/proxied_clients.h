@@ -1,7 +1,7 @@
-// proxied_clients.h: clients that have come through a proxy that is trusted to say who they are.
+// proxied_clients.h: the real addresses of clients that connect through a trusted proxy.
 //
-// For the kernel such a client is its proxy. What the proxy has said is kept here and not in the session, since most
-// have none. One per worker.
+// The kernel knows only the proxy's address. The address from the PROXY header is kept here and not in the session,
+// because most sessions have no proxy. One per worker.
 #pragma once
 
 #include "common/auth_address.h"
@@ -16,12 +16,12 @@ namespace pgbalancer {
 
 class ProxiedClients {
   public:
-    // `networks`: proxy_protocol_networks, from now on. Who is connected stays who he is.
+    // Sets the trusted networks (proxy_protocol_networks). Connected clients keep their addresses.
     void trust(const std::vector<std::string> &networks);
-    // A client from there begins with a PROXY protocol header.
+    // True if connections from this address must begin with a PROXY protocol header.
     bool trusts(const PeerAddress &address) const;
 
-    // By the session's index in this worker.
+    // `session` is the session's index in this worker.
     void add(uint32_t session, const PeerSocket &client) { clients_.insert_or_assign(session, client); }
     const PeerSocket *find(uint32_t session) const {
         const auto found = clients_.empty() ? clients_.end() : clients_.find(session);
@@ -29,7 +29,7 @@ class ProxiedClients {
     }
     void remove(uint32_t session) { clients_.erase(session); }
 
-    // Somebody at such an address does not do as he should, again and again perhaps.
+    // Logs a warning about a misbehaving connection from a trusted address, at most once a minute.
     void complain(const PeerAddress &address, const std::string &why);
 
   private:

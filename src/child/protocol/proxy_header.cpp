@@ -16,7 +16,7 @@ using namespace std::literals;
 constexpr std::string_view kTextBegin = "PROXY ";
 constexpr size_t kMaxTextBytes = 107;
 constexpr std::string_view kBinaryBegin = "\r\n\r\n\0\r\nQUIT\n"sv;
-constexpr size_t kBinaryBytes = 16; // up to the addresses
+constexpr size_t kBinaryBytes = 16; // size of the fixed part before the addresses
 
 Error invalid(std::string_view why) { return {"invalid PROXY protocol header: " + std::string(why), "08P01"}; }
 
@@ -70,7 +70,7 @@ Result<ProxyHeader> read_text(std::string_view bytes) {
 
 // -- Version 2
 
-// Source, destination, and the port of each.
+// Size of the address block: source and destination addresses, then their ports.
 constexpr size_t kTcp4Bytes = 12;
 constexpr size_t kTcp6Bytes = 36;
 

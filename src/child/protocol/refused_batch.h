@@ -1,6 +1,6 @@
-// refused_batch.h: whether a batch that no server has seen would have left a transaction open. Pure.
+// refused_batch.h: works out whether a batch that pgbalancer refused to send would have left a transaction open. Pure.
 //
-// What the client has sent behind it is meant for that transaction, which then counts as a failed one.
+// If so, the client's later messages were meant for that transaction, so the session treats it as a failed transaction.
 #pragma once
 
 #include "sql/classification.h"
@@ -26,14 +26,14 @@ class RefusedBatch {
             open_ = *what == Does::opens;
         }
     }
-    // Null: it was prepared before.
+    // Returns the effect recorded by parse(), or null if this batch has parsed no transaction command under this name.
     const Does *parsed(std::string_view name) const { return find(parsed_, name); }
     bool leaves_open() const { return open_; }
 
   private:
     using Named = std::vector<std::pair<std::string, Does>>;
 
-    // Nearly all have the same name, or two.
+    // A linear search is enough, because a batch nearly always uses only one or two names.
     static const Does *find(const Named &all, std::string_view name) {
         for (const auto &[known, what] : all) {
             if (known == name) {

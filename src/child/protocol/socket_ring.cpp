@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Linux 5.1 to 5.5 make a ring, but know neither these operations nor the question.
+// Linux 5.1 to 5.5 can create a ring, but support neither these operations nor the probe.
 bool can_send_and_receive(io_uring &ring) {
     const CHandle<io_uring_probe, io_uring_free_probe> probe(io_uring_get_probe_ring(&ring));
     return probe && io_uring_opcode_supported(probe.get(), IORING_OP_SEND) != 0 &&
@@ -34,7 +34,7 @@ Result<std::shared_ptr<SocketRing>> SocketRing::make() {
 }
 
 SocketRing::SocketRing(std::unique_ptr<io_uring> ring) : ring_(std::move(ring)) {
-    io_uring_register_ring_fd(ring_.get()); // saves looking it up each time, where the kernel knows that
+    io_uring_register_ring_fd(ring_.get()); // saves a descriptor lookup per call, if the kernel supports it
 }
 
 SocketRing::~SocketRing() { discard(); }
@@ -58,11 +58,11 @@ template <class Prepare> bool SocketRing::submit(std::span<Transfer> transfers, 
         prepare(entry, one);
         io_uring_sqe_set_data(entry, &one);
     }
-    // With MSG_DONTWAIT none is left to be finished later.
+    // Because of MSG_DONTWAIT, every transfer completes at once.
     for (size_t done = 0; done < transfers.size();) {
         const int submitted = io_uring_submit_and_wait(ring_.get(), static_cast<unsigned>(transfers.size() - done));
         if (submitted < 0 && submitted != -EINTR) {
-            discard(); // or what is left in it would be done later, when it has been done otherwise
+            discard(); // otherwise the queued transfers could run later, after the caller has repeated them
             return false;
         }
         io_uring_cqe *completion = nullptr;

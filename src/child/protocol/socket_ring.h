@@ -1,6 +1,6 @@
-// socket_ring.h: many sockets' sends or receives in one system call, by io_uring. The only file that names liburing.
+// socket_ring.h: sends or receives on many sockets in one system call, with io_uring. No other file uses liburing.
 //
-// Each worker makes its own after its fork. Nothing is left under way when a call returns.
+// Each worker creates its own ring after the fork. No operation is still pending when a call returns.
 #pragma once
 
 #include "common/result.h"
@@ -20,22 +20,22 @@ class SocketRing {
         int fd;
         char *bytes;
         size_t size;
-        ssize_t result; // as send()'s and recv()'s, but the error's number below zero
+        ssize_t result; // as from send() or recv(), but -errno on failure
     };
 
-    // Error: the kernel refuses it, as many containers do, or cannot send and receive with it.
+    // Fails if the kernel refuses io_uring, as in many containers, or its io_uring cannot send and receive.
     static Result<std::shared_ptr<SocketRing>> make();
     ~SocketRing();
     SocketRing(const SocketRing &) = delete;
     SocketRing &operator=(const SocketRing &) = delete;
 
     static constexpr size_t kMost = 256;
-    // Room for so many, which is no memory before it is used.
+    // An array of kMost transfers. It is not initialized, so its pages take no memory until they are used.
     using Transfers = std::unique_ptr<Transfer[]>;
     static Transfers make_transfers() { return std::make_unique_for_overwrite<Transfer[]>(kMost); }
 
-    // As send() with MSG_NOSIGNAL and recv(), both with MSG_DONTWAIT, one after the other. At most kMost. False: the
-    // ring is of no use to anybody any more; what it has not done says EINTR.
+    // Run at most kMost transfers in order, like send() with MSG_NOSIGNAL and recv(), both with MSG_DONTWAIT. Both
+    // return false if the ring has become unusable; transfers that were not done then have the result -EINTR.
     [[nodiscard]] bool send(std::span<Transfer> transfers);
     [[nodiscard]] bool receive(std::span<Transfer> transfers);
 
@@ -43,7 +43,7 @@ class SocketRing {
     explicit SocketRing(std::unique_ptr<io_uring> ring);
     template <class Prepare> bool submit(std::span<Transfer> transfers, Prepare prepare);
     void discard();
-    std::unique_ptr<io_uring> ring_; // null: discarded
+    std::unique_ptr<io_uring> ring_; // null after discard()
 };
 
 } // namespace pgbalancer

@@ -37,7 +37,7 @@ Status take_parameter(StartupMessage &out, std::string_view name, std::string_vi
     return Ok{};
 }
 
-// Takes the wishes out of the settings. Which cluster a ticket must be of is not known here.
+// Moves the pgbalancer.* settings from `settings` to `wishes`. A ticket's cluster is not checked: it is unknown here.
 Status read_wishes(StartupMessage &message) {
     for (const auto &[name, value] : message.settings) {
         if (is_pooler_setting(name)) {
@@ -52,11 +52,11 @@ Status read_wishes(StartupMessage &message) {
 
 void normalise_setting_name(std::string &name) { std::replace(name.begin(), name.end(), '-', '_'); }
 
-// The switches of postgres(1) that stand for a setting a session may have.
+// The command-line switches of postgres(1) that stand for a session setting.
 struct Switch {
-    std::string_view letter; // with the argument, if that selects the setting
+    std::string_view letter; // includes the switch's argument if that selects the setting
     std::string_view setting;
-    std::string_view value; // empty: the argument
+    std::string_view value; // if empty, the switch's argument is the value
 };
 constexpr Switch kSwitches[] = {
     {"e", "DateStyle", "euro"},
@@ -76,8 +76,8 @@ constexpr Switch kSwitches[] = {
     {"te", "log_executor_stats", "true"},
 };
 
-// The setting that the switch words[w] stands for, or an empty name. Moves `w` to a switch's argument in a word of its
-// own.
+// Returns the setting and value that the switch words[w] stands for, or an empty name if it is unknown. Advances `w` if
+// the switch's argument is a separate word.
 std::pair<std::string, std::string> setting_of_switch(const std::vector<std::string> &words, size_t &w) {
     if (words[w].size() < 2 || words[w][0] != '-') {
         return {};

@@ -1,6 +1,6 @@
-// startup.h: the first packet of a client connection (manual: Message Flow, Start-up; Cancelling
-// Requests; SSL Session Encryption). Pure. The packet has no type byte; its length is bounded as
-// PostgreSQL bounds it (MAX_STARTUP_PACKET_LENGTH), before anything else is believed.
+// startup.h: the first packet of a client connection (manual: Message Flow, Start-up; Cancelling Requests; SSL Session
+// Encryption). Pure. The packet has no type byte. Its length is checked first, against PostgreSQL's limit
+// (MAX_STARTUP_PACKET_LENGTH).
 #pragma once
 
 #include "child/protocol/pooler_settings.h"
@@ -26,12 +26,12 @@ struct CancelRequest {
     uint32_t secret;
 };
 struct StartupMessage {
-    uint16_t minor = 0; // of protocol 3
+    uint16_t minor = 0; // minor version of protocol 3
     std::string user;
     std::string database;
-    bool replication = false;      // the connection is a walsender: passed through
+    bool replication = false;      // a replication connection, whose traffic is passed through
     std::string replication_value; // as the client gave it
-    // Everything else in the order sent: settings, and what `options` said as settings.
+    // All other parameters as settings: first those from `options`, then the packet's own in the order sent.
     std::vector<std::pair<std::string, std::string>> settings;
     ClientWishes wishes;
     std::string raw_options;                           // for a replication connection
@@ -39,13 +39,13 @@ struct StartupMessage {
 };
 using FirstPacket = std::variant<EncryptionRequest, CancelRequest, StartupMessage>;
 
-// An error without SQLSTATE is one that PostgreSQL tells nobody: it closes without a word. Services that look whether
-// somebody is there send such things, and drivers that have changed their mind a Terminate.
+// For an error without a SQLSTATE, the connection is closed without a message, as in PostgreSQL. Such packets come from
+// port probes, and from drivers that give up and send Terminate.
 
-// The message where somebody begins as only trusted proxies may.
+// The error message for a PROXY header where a startup packet was expected. Only trusted proxies may send one.
 inline constexpr std::string_view kProxyHeader = "received a PROXY protocol header";
 
-// Length of the packet beginning at `bytes` (at least 4 of them), checked; includes itself.
+// Checks and returns the packet's length, which includes the length word. `bytes` must hold at least 4 bytes.
 Result<uint32_t> startup_length(std::string_view bytes);
 // Reads a whole packet, length word included.
 Result<FirstPacket> read_first_packet(std::string_view packet);

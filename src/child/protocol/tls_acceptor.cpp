@@ -24,7 +24,7 @@ int set_groups(SSL_CTX *context, const char *list) { return static_cast<int>(SSL
 // list in force.
 std::string set_list(SSL_CTX *context, SetList set, const char *name, const std::string &list,
                      const std::string &former, std::vector<std::string> &errors) {
-    // A list that is refused leaves a context without algorithms, so it is tried on another one.
+    // A refused list leaves the context without algorithms, so try the list on a scratch context first.
     const auto trial = make_tls_context();
     const bool usable = list.empty() || (trial && set(trial->get(), list.c_str()) == 1);
     if (!usable) {
@@ -52,17 +52,17 @@ Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &p
     return parameters;
 }
 
-// False: OpenSSL refuses them.
+// Returns false if OpenSSL refuses the parameters.
 bool use_dh_parameters(SSL_CTX *context, EVP_PKEY *parameters) {
     EVP_PKEY_up_ref(parameters);
     const bool taken = SSL_CTX_set0_tmp_dh_pkey(context, parameters) == 1;
     if (!taken) {
-        EVP_PKEY_free(parameters); // else that reference is the context's
+        EVP_PKEY_free(parameters); // the context takes over the reference only on success
     }
     return taken;
 }
 
-// As PostgreSQL: a client that asks for other protocols only has got to the wrong server.
+// ALPN callback. As in PostgreSQL, a client that does not offer "postgresql" is refused: it reached the wrong server.
 int choose_protocol(SSL *, const unsigned char **chosen, unsigned char *size, const unsigned char *offered,
                     unsigned offered_size, void *) noexcept {
     unsigned char *found = nullptr;
@@ -72,7 +72,7 @@ int choose_protocol(SSL *, const unsigned char **chosen, unsigned char *size, co
     return outcome == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_ALERT_FATAL;
 }
 
-// The verdict is kept (SSL_get_verify_result), and whoever it matters to asks for it.
+// Verifies the client's certificate but never fails the handshake. The login checks SSL_get_verify_result() later.
 int verify_and_go_on(X509_STORE_CTX *chain, void *) noexcept {
     (void)X509_verify_cert(chain);
     return 1;
@@ -81,7 +81,7 @@ int verify_and_go_on(X509_STORE_CTX *chain, void *) noexcept {
 std::string end_point_of(X509 *certificate) {
     int digest_id = NID_undef;
     if (X509_get_signature_info(certificate, &digest_id, nullptr, nullptr, nullptr) != 1 || digest_id == NID_undef) {
-        return {}; // Ed25519
+        return {}; // the signature has no separate digest, as with Ed25519
     }
     const EVP_MD *digest =
         digest_id == NID_md5 || digest_id == NID_sha1 ? EVP_sha256() : EVP_get_digestbynid(digest_id);
@@ -107,7 +107,7 @@ std::string curve_of(const EVP_PKEY *key) {
                : std::string();
 }
 
-// Null: neither the files nor `former` have a certificate that can be used.
+// Returns null if neither the files nor `former` provide a usable certificate.
 TlsContext context_with_certificate(const Config &config, const TlsAcceptor &former, std::vector<std::string> &errors) {
     auto context = make_tls_context();
     if (!context) {
@@ -166,7 +166,7 @@ TlsAcceptorRef TlsAcceptor::reload(const Config &config, const TlsAcceptorRef &f
 }
 
 void TlsAcceptor::set_client_certificates(bool required) {
-    // OpenSSL by itself would complete a certificate that came alone from these authorities for each handshake.
+    // If the certificate came without a chain, build the chain once now. OpenSSL would otherwise do so per handshake.
     STACK_OF(X509) *chain = nullptr;
     if (SSL_CTX_get0_chain_certs(context_.get(), &chain) == 1 && sk_X509_num(chain) <= 0) {
         (void)SSL_CTX_build_cert_chain(context_.get(), SSL_BUILD_CHAIN_FLAG_NO_ROOT |
@@ -181,8 +181,8 @@ void TlsAcceptor::set_client_certificates(bool required) {
 
 void TlsAcceptor::set_options(const Config &config) {
     SSL_CTX *context = context_.get();
-    // What is read ahead saves a system call for each record, but the kernel would miss it. Buffers are given back
-    // while a client is idle. Nobody resumes a session: drivers begin with nothing each time.
+    // Read-ahead saves a system call per record, but kernel TLS would miss the bytes read ahead. Buffers are freed
+    // while a client is idle. Session resumption is off, because drivers do not use it.
     const bool by_kernel = config.ssl_ktls && kernel_tls_obstacle(config).empty();
     SSL_CTX_set_read_ahead(context, by_kernel ? 0 : 1);
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_ENABLE_PARTIAL_WRITE |
@@ -205,7 +205,7 @@ void TlsAcceptor::set_algorithms(const Config &config, const TlsAcceptor &former
                               former.tls13_ciphers_, errors);
     groups_ = set_list(context, set_groups, "ssl_ecdh_curve", config.ssl_ecdh_curve, former.groups_, errors);
     if (const std::string own = curve_of(SSL_CTX_get0_privatekey(context)); !groups_.empty() && !own.empty()) {
-        // Refused if it is in there already: then there is nothing to add.
+        // Add the key's own curve. The call fails harmlessly if the curve is already in the list.
         (void)set_groups(context, (groups_ + ":" + own).c_str());
         ERR_clear_error();
     }

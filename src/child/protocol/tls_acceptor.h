@@ -1,6 +1,6 @@
-// tls_acceptor.h: what TLS connections of clients begin with: certificate, key, and what hands are shaken by.
+// tls_acceptor.h: the TLS configuration for client connections: certificate, key and handshake options.
 //
-// Immutable. A reload makes a new one; connections keep theirs, which is why it is shared. Loading reads files.
+// Immutable. A reload creates a new acceptor, while open connections share and keep the old one. Loading reads files.
 #pragma once
 
 #include "common/tls_credentials.h"
@@ -18,19 +18,19 @@ using TlsAcceptorRef = std::shared_ptr<const TlsAcceptor>;
 
 class TlsAcceptor {
   public:
-    // Null: the configuration asks for none. `warnings`: what is likely to keep clients away, or slow.
+    // Returns null if ssl is off. `warnings` receives problems that are likely to lock clients out or slow them down.
     static Result<TlsAcceptorRef> load(const Config &config, std::vector<std::string> &warnings);
-    // Each file or value that cannot be used is named in `errors` and keeps what it was in `former` (null: there is
-    // none); all others are taken over. An expired certificate does not replace a valid one. Null also where there is
-    // no certificate at all.
+    // Builds a new acceptor. A file or value that cannot be used is reported in `errors` and keeps its value from
+    // `former`, which may be null. An expired certificate does not replace a valid one. Returns null if ssl is off or
+    // there is no certificate at all.
     static TlsAcceptorRef reload(const Config &config, const TlsAcceptorRef &former, std::vector<std::string> &warnings,
                                  std::vector<std::string> &errors);
 
     SSL_CTX *context() const { return context_.get(); }
-    // The certificate's hash, which SCRAM-SHA-256-PLUS is bound to (RFC 5929, tls-server-end-point). Empty: it has
-    // none.
+    // The certificate's hash for SCRAM-SHA-256-PLUS (RFC 5929, tls-server-end-point). Empty if no hash is defined for
+    // the certificate's signature algorithm.
     const std::string &end_point() const { return end_point_; }
-    // Seconds since the Unix epoch.
+    // The certificate's validity period, in seconds since the Unix epoch.
     int64_t begins_s() const { return begins_s_; }
     int64_t expires_s() const { return expires_s_; }
 
@@ -43,7 +43,7 @@ class TlsAcceptor {
     void judge_certificate(const std::string &path, std::vector<std::string> &warnings);
 
     TlsContext context_;
-    // As they are in force, for the next reload.
+    // The values in force. The next reload falls back to them if its own are invalid.
     std::string ciphers_;
     std::string tls13_ciphers_;
     std::string groups_;

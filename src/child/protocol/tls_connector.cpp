@@ -48,12 +48,12 @@ TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &ho
     SSL_CTX_set_read_ahead(&ctx, 1);
     SSL_CTX_set_mode(&ctx,
                      SSL_MODE_RELEASE_BUFFERS | SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-    SSL_CTX_set_options(&ctx, SSL_OP_IGNORE_UNEXPECTED_EOF); // a server that is killed says no goodbye
+    SSL_CTX_set_options(&ctx, SSL_OP_IGNORE_UNEXPECTED_EOF); // a killed server sends no close_notify
     const size_t known_errors = errors.size();
     SSL_CTX *before = former ? former->context() : nullptr;
     const bool has_authorities =
         !how.ca_cert.empty() && trust_authorities(ctx, how.ca_cert, how.crl_file, before, errors);
-    // As libpq: who names authorities has them looked at, whatever the mode.
+    // As in libpq, the server's certificate is verified in every mode if certificate authorities are configured.
     if (has_authorities || how.mode == SslMode::verify_ca || how.mode == SslMode::verify_full) {
         SSL_CTX_set_verify(&ctx, SSL_VERIFY_PEER, nullptr);
     }
@@ -78,7 +78,7 @@ std::vector<std::string> TlsConnectors::load(const Config &config) {
         connectors_[i] = TlsConnector::reload(tls_to(backend), backend.hostname, connectors_[i], errors);
         for (std::string &error : errors) {
             if (std::ranges::find(problems, error) == problems.end()) {
-                problems.push_back(std::move(error)); // once for all nodes that share a file
+                problems.push_back(std::move(error)); // report an error only once if several nodes share the file
             }
         }
     }

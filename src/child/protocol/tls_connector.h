@@ -1,7 +1,7 @@
-// tls_connector.h: what TLS connections to one server begin with: whom to believe, and what to show.
+// tls_connector.h: the TLS configuration for connections to one server: trusted authorities and client certificate.
 //
-// A reload makes a new one; connections keep theirs, which is why it is shared. All that changes in it is what it has
-// learnt of the server. load() reads files.
+// A reload creates a new connector, while open connections share and keep the old one. Only the flag that
+// note_encrypted() sets ever changes. load() reads files.
 #pragma once
 
 #include "common/result.h"
@@ -19,10 +19,10 @@ using TlsConnectorRef = std::shared_ptr<const TlsConnector>;
 
 class TlsConnector {
   public:
-    // `host`: as the server's certificate has to name it, with sslmode verify-full.
+    // With sslmode verify-full, the server's certificate must name `host`.
     static Result<TlsConnectorRef> load(const ServerTls &how, const std::string &host);
-    // Each file that cannot be used is named in `errors` and keeps what it was in `former` (null: there is none); all
-    // else is taken over.
+    // Builds a new connector. A file that cannot be used is reported in `errors` and keeps its contents from `former`,
+    // which may be null.
     static TlsConnectorRef reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
                                   std::vector<std::string> &errors);
 
@@ -30,10 +30,10 @@ class TlsConnector {
     SSL_CTX *context() const { return context_.get(); }
     const std::string &host() const { return host_; }
 
-    // With allow and prefer the other way is tried, too, if the server lets nobody in by the first.
+    // True for sslmode allow and prefer, where a refused login is retried with the opposite encryption.
     bool has_choice() const { return how_.mode == SslMode::allow || how_.mode == SslMode::prefer; }
     bool begins_encrypted() const { return how_.mode > SslMode::allow || (how_.mode == SslMode::allow && insists_); }
-    // A connection has come about: others need not find out again that the server insists on it.
+    // Records a successful encrypted login. With sslmode allow, later connections then start with TLS.
     void note_encrypted() const { insists_ = true; }
 
   private:
@@ -45,12 +45,12 @@ class TlsConnector {
     mutable bool insists_ = false;
 };
 
-// Those to all nodes, by their index.
+// The connectors of all nodes, by node index.
 class TlsConnectors {
   public:
-    // A file that cannot be used keeps what it had before. Returns what is wrong.
+    // Loads all connectors and returns the errors. A file that cannot be used keeps its previous contents.
     std::vector<std::string> load(const Config &config);
-    // Null: there is none, as what the configuration names cannot be used.
+    // Returns null if the node has no connector, because its configured TLS files cannot be used.
     TlsConnectorRef to(int node) const {
         return static_cast<size_t>(node) < connectors_.size() ? connectors_[static_cast<size_t>(node)] : nullptr;
     }

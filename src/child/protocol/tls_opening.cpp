@@ -26,7 +26,7 @@ TlsOpening::Step TlsOpening::ask() {
     std::string request;
     MessageWriter w(request);
     w.begin_untyped().u32(kSslRequestCode).end();
-    // Eight bytes into an empty socket buffer: if it does not take them, it is broken.
+    // An empty socket buffer takes these eight bytes unless the socket is broken.
     if (send(fd_, request.data(), request.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(request.size())) {
         return fail(std::string("could not send SSL negotiation packet: ") + strerror(errno), Step::lost);
     }
@@ -36,7 +36,7 @@ TlsOpening::Step TlsOpening::ask() {
 
 TlsOpening::Step TlsOpening::read_answer() {
     char answer = 0;
-    // No more than that: what comes behind it is for OpenSSL, and plain text there would not be read as one.
+    // Read only one byte. Later bytes must go to OpenSSL, so that unencrypted data is never accepted as a reply.
     const ssize_t n = recv(fd_, &answer, 1, 0);
     if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK || errno == EINTR)) {
         return Step::wants_to_read;

@@ -1,7 +1,7 @@
-// tls_opening.h: how a connection to a server becomes an encrypted one: the SSLRequest, the server's answer, the
-// handshake (manual: Message Flow, SSL Session Encryption).
+// tls_opening.h: negotiates TLS on a new server connection: the SSLRequest, the server's answer and the handshake
+// (manual: Message Flow, SSL Session Encryption).
 //
-// Called whenever its socket is ready; neither waits nor keeps time. The connector must outlive it.
+// Call go_on() whenever the socket is ready. It never blocks and has no timeout. The connector must outlive the object.
 #pragma once
 
 #include "child/protocol/tls_connector.h"
@@ -15,16 +15,16 @@ namespace pgbalancer {
 
 class TlsOpening {
   public:
-    // `fd` is connected, and nothing was sent there yet.
+    // `fd` must be connected, and nothing may have been sent on it yet.
     TlsOpening(const TlsConnector &with, int fd) : with_(with), fd_(fd) {}
 
     enum class Step : uint8_t {
         wants_to_read,
         wants_to_write,
-        encrypted, // take()
-        plain,     // the server cannot, and the configuration does not insist
-        lost,      // the network's doing: problem()
-        failed,    // problem()
+        encrypted, // the handshake is complete; call take()
+        plain,     // the server does not support TLS, and sslmode allows that
+        lost,      // the connection broke; see problem()
+        failed,    // the negotiation failed; see problem()
     };
     Step go_on();
     std::unique_ptr<TlsStream> take() { return std::move(stream_); }

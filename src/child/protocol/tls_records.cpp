@@ -23,7 +23,7 @@ struct TlsRecords::Callbacks {
             records.arrived_ = records.arrived_.subspan(n);
             return static_cast<int>(n);
         }
-        if (records.arrived_.data() != nullptr) { // the socket has just been read
+        if (records.arrived_.data() != nullptr) { // the offered bytes are used up; do not read the socket again
             errno = EAGAIN;
             BIO_set_retry_read(bio);
             return -1;

@@ -1,8 +1,7 @@
-// tls_records.h: where OpenSSL leaves its records, and finds those of the other side, once the worker sends and
-// receives for many sockets at once.
+// tls_records.h: an OpenSSL BIO that exchanges TLS records through memory, so that the worker can batch the socket I/O.
 //
-// What it writes without being asked, to refuse another handshake for one, is kept: the order of records counts, and
-// only the endpoint knows what waits before it. It goes with the next record at the latest, or when nothing follows.
+// Records that OpenSSL writes by itself, for example to refuse a renegotiation, are kept here. Records must stay in
+// order, and only the endpoint knows what is queued before them. They are sent with the next record, or at the close.
 #pragma once
 
 #include <span>
@@ -19,16 +18,16 @@ class TlsRecords {
     TlsRecords(const TlsRecords &) = delete;
     TlsRecords &operator=(const TlsRecords &) = delete;
 
-    // OpenSSL's end, for the SSL object to own. Null: out of memory. This must live longer.
+    // Returns a BIO for the SSL object to own, or null if out of memory. This object must outlive the BIO.
     BIO *make_bio();
 
-    // What has arrived is read before the socket is; null data: the socket itself is asked.
+    // Gives OpenSSL received bytes to read instead of the socket. With a null span, OpenSSL reads the socket again.
     void offer(std::span<const char> arrived) { arrived_ = arrived; }
     bool has_arrived() const { return !arrived_.empty(); }
-    // Records go there until it is null again.
+    // Makes OpenSSL append its records to `out`, until this function is called with null.
     void write_to(std::string *out);
     std::string take_rest() { return std::exchange(rest_, {}); }
-    // Nothing follows.
+    // Sends the kept records directly to the socket. Called when the connection closes.
     void send_rest();
 
   private:

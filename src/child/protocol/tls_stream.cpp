@@ -47,7 +47,7 @@ TlsStream::TlsStream(TlsAcceptorRef acceptor, int fd) : acceptor_(std::move(acce
     SSL_set_accept_state(ssl_.get());
 }
 
-// As libpq: the name is always sent, since some services choose the server by it; an address is none.
+// As in libpq, the host name is sent (SNI), because some services choose the server by it. An IP address is not sent.
 TlsStream::TlsStream(const TlsConnector &connector, int fd) {
     ssl_.reset(SSL_new(connector.context()));
     if (!ssl_ || SSL_set_fd(ssl_.get(), fd) != 1) {
@@ -74,7 +74,7 @@ TlsStream::Progress TlsStream::shake_hands() {
     case SSL_ERROR_WANT_READ: return Progress::wants_to_read;
     case SSL_ERROR_WANT_WRITE: return Progress::wants_to_write;
     case SSL_ERROR_SSL: break;
-    default: return Progress::failed; // the network
+    default: return Progress::failed; // a network failure
     }
     problem_ = tls_problem();
     if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
@@ -83,7 +83,8 @@ TlsStream::Progress TlsStream::shake_hands() {
     return Progress::failed;
 }
 
-// Both ways, or not at all: an SSL object that is left with one keeps its memory and its process.
+// The kernel must take both directions. Otherwise the SSL object is still needed, which costs memory and ties the
+// connection to this process.
 std::unique_ptr<EncryptedStream> TlsStream::give_to_kernel() {
     const bool sends = BIO_get_ktls_send(SSL_get_wbio(ssl_.get()));
     const bool receives = BIO_get_ktls_recv(SSL_get_rbio(ssl_.get()));
@@ -96,8 +97,8 @@ std::unique_ptr<EncryptedStream> TlsStream::give_to_kernel() {
     return std::make_unique<KernelTls>(SSL_get_fd(ssl_.get()), terms);
 }
 
-// Of a call that has not done its work, in the terms of recv() and send(). Once hands are shaken, reading does not wait
-// for room to write, nor the other way round: answers to what TLS itself has to say leave with the next record.
+// Translates a failed SSL call into the result and errno of recv() or send(). After the handshake, a read never waits
+// for a writable socket, nor a write for a readable one: TLS's own replies are sent with the next record.
 ssize_t TlsStream::outcome(int result) {
     switch (SSL_get_error(ssl_.get(), result)) {
     case SSL_ERROR_WANT_READ:
@@ -117,7 +118,7 @@ ssize_t TlsStream::read(std::span<char> room) {
         const int result = SSL_read_ex(ssl_.get(), room.data() + total, room.size() - total, &size);
         if (result != 1) {
             const ssize_t said = outcome(result);
-            // What else than "nothing yet" came behind the last bytes is said next time.
+            // If an error or end of file follows the bytes read, the next call reports it.
             unread_ = total > 0 && !(said < 0 && errno == EAGAIN);
             return total > 0 ? static_cast<ssize_t>(total) : said;
         }
@@ -127,8 +128,8 @@ ssize_t TlsStream::read(std::span<char> room) {
     return static_cast<ssize_t>(total);
 }
 
-// A record takes a system call, so what is short is put together. If the socket does not take a record OpenSSL keeps
-// it, and expects the same bytes again, perhaps with more behind them: that is what endpoints do.
+// Each record costs a system call, so short parts are joined. If the socket refuses a record, OpenSSL keeps it and
+// expects the same bytes again, possibly followed by more. Endpoint retries in exactly that way.
 ssize_t TlsStream::write(std::span<const iovec> parts) {
     char together[kTlsRecordBytes];
     const char *bytes = static_cast<const char *>(parts[0].iov_base);
@@ -156,7 +157,7 @@ bool TlsStream::write_record(const char *bytes, size_t size, size_t &written) {
     return result == 1;
 }
 
-// What the kernel encrypts it also has to send.
+// Sealing is impossible if the kernel handles either direction, because OpenSSL must then use the socket itself.
 bool TlsStream::begin_sealing() {
     if (BIO_get_ktls_send(SSL_get_wbio(ssl_.get())) || BIO_get_ktls_recv(SSL_get_rbio(ssl_.get()))) {
         return false;
@@ -238,7 +239,7 @@ std::unique_ptr<EncryptedClient> TlsStream::client() {
     client->certificate_verified = true;
     client->certificate_cn = common_name(name);
     client->certificate_dn = distinguished_name(name);
-    // Whoever takes a name for a C string would see only its beginning (CVE-2009-4034).
+    // Reject a name with a zero byte: code that treats it as a C string would see only its start (CVE-2009-4034).
     if (client->certificate_cn.find('\0') != std::string::npos ||
         client->certificate_dn.find('\0') != std::string::npos) {
         problem_ = "the name in the client's certificate contains an embedded null";

@@ -1,7 +1,7 @@
 // tls_stream.h: TLS on one socket, by OpenSSL.
 //
-// What OpenSSL has read ahead, the event loop does not see: has_unread(). Cannot leave the process, but once hands are
-// shaken the kernel may go on in its place.
+// The event loop does not see bytes that OpenSSL has read ahead, so callers must check has_unread(). A TlsStream cannot
+// move to another process, but the kernel may take over after the handshake.
 #pragma once
 
 #include "child/protocol/encrypted_stream.h"
@@ -19,28 +19,29 @@ namespace pgbalancer {
 class TlsAcceptor;
 class TlsConnector;
 
-// What hands were shaken on, for the login.
+// The results of a client's TLS handshake that the login needs.
 struct EncryptedClient {
-    std::string end_point;             // see TlsAcceptor; empty: SCRAM-SHA-256-PLUS is not to be had
-    bool certificate_verified = false; // it has shown one that an authority has signed; then the next two are its own
+    std::string end_point;             // see TlsAcceptor; empty if SCRAM-SHA-256-PLUS is not available
+    bool certificate_verified = false; // a trusted authority signed the client's certificate; its names follow
     std::string certificate_cn;
-    std::string certificate_dn; // RFC 2253
+    std::string certificate_dn; // in RFC 2253 format
 };
 
 class TlsStream final : public EncryptedStream {
   public:
     enum class Progress : uint8_t { done, wants_to_read, wants_to_write, failed };
 
-    // From a client, or to a server. `fd` is not closed by it.
+    // The first constructor is for a client connection, the second for a server connection. Neither owns `fd`.
     TlsStream(std::shared_ptr<const TlsAcceptor> acceptor, int fd);
     TlsStream(const TlsConnector &connector, int fd);
     ~TlsStream() override;
 
-    // The next step of the handshake, which takes as long as a signature at most.
+    // Runs the next step of the handshake. A step takes at most the time of one signature.
     Progress shake_hands();
-    // After `failed`, in OpenSSL's words.
+    // Returns OpenSSL's error text after Progress::failed.
     std::string problem() const override { return problem_; }
-    // When they are shaken. Null: the kernel cannot do it all, and OpenSSL goes on. Else this is of no more use.
+    // Hands the connection to kernel TLS after the handshake; the returned stream then replaces this one. Returns null
+    // if the kernel cannot take both directions, and this stream stays in use.
     std::unique_ptr<EncryptedStream> give_to_kernel();
 
     ssize_t read(std::span<char> room) override;
@@ -51,9 +52,9 @@ class TlsStream final : public EncryptedStream {
     std::string answers() override { return records_->take_rest(); }
     void say_goodbye() override;
 
-    bool agreed_on_protocol() const; // "postgresql", by ALPN
+    bool agreed_on_protocol() const; // true if ALPN selected "postgresql"
     std::string description() const override;
-    // Nothing: its certificate cannot be believed, see problem().
+    // Returns the handshake's results, or null if the client's certificate has an invalid name; see problem().
     std::unique_ptr<EncryptedClient> client();
 
   private:
@@ -63,8 +64,8 @@ class TlsStream final : public EncryptedStream {
     ssize_t outcome(int result);
     bool write_record(const char *bytes, size_t size, size_t &written);
 
-    std::shared_ptr<const TlsAcceptor> acceptor_; // a reload may have made another one since; null: to a server
-    std::unique_ptr<TlsRecords> records_;         // null: it does not seal
+    std::shared_ptr<const TlsAcceptor> acceptor_; // kept across reloads; null for a server connection
+    std::unique_ptr<TlsRecords> records_;         // null unless the stream is in sealing mode
     std::unique_ptr<ssl_st, Free> ssl_;
     std::string problem_;
 };

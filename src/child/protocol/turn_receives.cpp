@@ -23,7 +23,7 @@ void TurnReceives::forget(Endpoint &endpoint) {
     }
 }
 
-// One alone costs less without the ring: it reads for itself.
+// For a single socket, a plain read costs less than the ring, so the endpoint reads by itself.
 void TurnReceives::receive_one() {
     delivers_ = true;
     count_ = 0;
@@ -44,7 +44,7 @@ void TurnReceives::receive_all() {
                             .result = -EINTR};
         asked++;
     }
-    // A reload may have taken the ring away since.
+    // A reload may have removed the ring since the endpoints were added.
     if (ring_ != nullptr && !ring_->receive(std::span(receives_.get(), asked))) {
         ring_ = nullptr;
     }

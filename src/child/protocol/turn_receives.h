@@ -1,8 +1,8 @@
-// turn_receives.h: which sockets a turn of the loop has found readable, read in one system call.
+// turn_receives.h: reads all sockets that are readable in one turn of the event loop with one system call.
 //
-// What has been read is handed to the endpoints one after another, as if each had read it itself when its turn came.
-// Long answers are better read by themselves, into more room: who has filled its place here reads so at once, and the
-// next time. One per worker, for both directions.
+// The input is handed to the endpoints one after another, as if each had read its own socket. Long input is better read
+// separately into a larger buffer. So an endpoint that fills its buffer here reads the rest by itself at once, and also
+// reads by itself the next time. One per worker, for clients and servers.
 #pragma once
 
 #include "child/protocol/socket_ring.h"
@@ -23,10 +23,10 @@ class TurnReceives {
     TurnReceives(const TurnReceives &) = delete;
     TurnReceives &operator=(const TurnReceives &) = delete;
 
-    void use(std::shared_ptr<SocketRing> ring) { ring_ = std::move(ring); } // null: each reads for itself
+    void use(std::shared_ptr<SocketRing> ring) { ring_ = std::move(ring); } // with null, each endpoint reads by itself
 
     bool one_waits() const { return count_ == 1; }
-    // False: it is to read at once.
+    // Adds the endpoint to the batch. Returns false if the endpoint must read by itself now.
     bool add(Endpoint &from);
     void deliver() {
         if (count_ == 1) {
@@ -35,23 +35,23 @@ class TurnReceives {
             receive_all();
         }
     }
-    // It is going away, or is read otherwise.
+    // Removes an endpoint from the batch, because it is closing or is read in another way.
     void forget(Endpoint &endpoint);
 
-    // Not a power of two, or all would lie in the same lines of the processor's cache.
+    // Buffer size per socket. Not a power of two, or all buffers would compete for the same CPU cache lines.
     static constexpr ssize_t kPlaceBytes = 8192 + 128;
 
   private:
     static constexpr size_t kMost = SocketRing::kMost;
-    static constexpr size_t kOpenedBytes = kPlaceBytes + 16384; // and one record of TLS
+    static constexpr size_t kOpenedBytes = kPlaceBytes + 16384; // decrypted input: one buffer plus one TLS record
     void receive_one();
     void receive_all();
 
     std::shared_ptr<SocketRing> ring_;
-    std::unique_ptr<char[]> room_; // what nobody has used is no memory yet
+    std::unique_ptr<char[]> room_; // not initialized, so unused pages take no memory
     size_t count_ = 0;
     bool delivers_ = false;
-    std::array<Endpoint *, kMost> readable_{}; // null: nobody any more
+    std::array<Endpoint *, kMost> readable_{}; // an entry is null after forget() or delivery
     SocketRing::Transfers receives_ = SocketRing::make_transfers();
 };
 

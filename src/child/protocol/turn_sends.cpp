@@ -17,7 +17,7 @@ void TurnSends::add(Endpoint &to, std::span<const iovec> parts, size_t size, Cou
     if (to.broken()) {
         return;
     }
-    if (to.blocked()) { // by now
+    if (to.blocked()) { // send_all() above may have blocked the endpoint
         for (const iovec &part : parts) {
             to.pending_.append({static_cast<const char *>(part.iov_base), part.iov_len});
         }
@@ -41,7 +41,7 @@ void TurnSends::add(Endpoint &to, std::span<const iovec> parts, size_t size, Cou
 
 void TurnSends::send_all() {
     const size_t count = count_;
-    // One alone costs less without the ring.
+    // For a single socket, a plain send costs less than the ring.
     if (ring_ && count > 1 && !ring_->send(std::span(sends_.get(), count))) {
         ring_ = nullptr;
     }
@@ -53,7 +53,7 @@ void TurnSends::send_all() {
             one.result = n < 0 ? -errno : n;
         }
     }
-    // Nobody gets anything new to send from this: the arena stays as it is.
+    // on_sent() never adds new output, so the arena does not change during this loop.
     for (size_t i = 0; i < count; i++) {
         if (entries_[i].to != nullptr) {
             entries_[i].to->on_sent({sends_[i].bytes, sends_[i].size}, sends_[i].result, entries_[i].written);

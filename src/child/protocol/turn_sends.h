@@ -1,7 +1,7 @@
-// turn_sends.h: what a turn of the loop sends, kept until its end: one system call for many sockets.
+// turn_sends.h: collects the output of one turn of the event loop, and sends it to all sockets with one system call.
 //
-// Of one socket there is one send: after a short one a second could overtake the rest. What is long goes by itself
-// (Outgoing), so little is copied. One per worker, for both directions.
+// A batch has only one send per socket, because a second send could overtake the rest of a partial send. Outgoing sends
+// long output directly, so little is copied. One per worker, for clients and servers.
 #pragma once
 
 #include "child/protocol/socket_ring.h"
@@ -24,14 +24,14 @@ class TurnSends {
     TurnSends(const TurnSends &) = delete;
     TurnSends &operator=(const TurnSends &) = delete;
 
-    void use(std::shared_ptr<SocketRing> ring) { ring_ = std::move(ring); } // null: each send is a call of its own
+    void use(std::shared_ptr<SocketRing> ring) { ring_ = std::move(ring); } // with null, each send is a system call
 
-    // Until the end of the turn sends go out as they come.
+    // If `yes`, output is sent at once instead of being batched, for the rest of the turn.
     void send_at_once(bool yes) { at_once_ = yes; }
     bool sends_at_once() const { return at_once_; }
 
-    static constexpr size_t kMostBytes = 2048; // of one send
-    // Copies the parts. `written`: as in Outgoing.
+    static constexpr size_t kMostBytes = 2048; // longer output is not batched
+    // Copies the parts into the batch. `written` counts the bytes sent, as in Outgoing.
     void add(Endpoint &to, std::span<const iovec> parts, size_t size, CounterShm *written);
     bool empty() const { return count_ == 0; }
     void deliver() {
@@ -39,12 +39,12 @@ class TurnSends {
             send_all();
         }
     }
-    // Puts what waits for this endpoint into what is pending there.
+    // Moves the endpoint's batched output to its pending bytes.
     void take_back(Endpoint &endpoint);
 
   private:
     struct Entry {
-        Endpoint *to; // null: nobody's any more
+        Endpoint *to; // null entries are skipped
         CounterShm *written;
     };
     static constexpr size_t kArenaBytes = 65536;

@@ -16,7 +16,7 @@ constexpr std::array<uint32_t, 256> kFrontendLimits = [] {
 
 namespace {
 
-// The fields of an ErrorResponse or NoticeResponse, up to the first that is cut off.
+// Calls `take` for each field of an ErrorResponse or NoticeResponse. Stops at a truncated field.
 template <class Take> void for_each_field(std::string_view body, Take take) {
     FieldReader fields(body);
     for (uint8_t code = fields.u8(); code != 0; code = fields.u8()) {

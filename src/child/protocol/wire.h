@@ -17,7 +17,7 @@ constexpr size_t kHeaderBytes = 5; // type and length
 // Limits PostgreSQL itself enforces (libpq.h: PQ_SMALL_MESSAGE_LIMIT, PQ_LARGE_MESSAGE_LIMIT).
 constexpr uint32_t kSmallMessageLimit = 10000;
 constexpr uint32_t kLargeMessageLimit = 0x3fffffff - 1;
-// In place of a protocol version: the packet asks to cancel a query.
+// Codes that replace the protocol version in the first packet, to request a cancellation or TLS.
 constexpr uint32_t kCancelRequestCode = 80877102;
 constexpr uint32_t kSslRequestCode = 80877103;
 constexpr char kParseComplete[] = {'1', 0, 0, 0, 4};
@@ -52,7 +52,7 @@ inline MessageHeader read_header(const char *bytes) { return {bytes[0], read_u32
 
 // Whether a client may send this type with this length (PostgreSQL: SocketBackend()).
 enum class FrontendCheck : uint8_t { ok, bad_type, bad_length };
-extern const std::array<uint32_t, 256> kFrontendLimits; // largest length by type, 0: no such type
+extern const std::array<uint32_t, 256> kFrontendLimits; // maximum length by message type; 0 for an invalid type
 inline FrontendCheck check_frontend_header(MessageHeader header) {
     const uint32_t limit = kFrontendLimits[static_cast<unsigned char>(header.type)];
     if (header.length >= 4 && header.length <= limit) {
@@ -61,14 +61,13 @@ inline FrontendCheck check_frontend_header(MessageHeader header) {
     return limit == 0 ? FrontendCheck::bad_type : FrontendCheck::bad_length;
 }
 
-// Where the string that begins at `from` ends; npos: not here. Names are mostly empty, so that is looked at first.
+// Returns the position of the first NUL at or after `from`, or npos. Most names are empty, so `from` is tested first.
 inline size_t find_nul(std::string_view bytes, size_t from = 0) {
     return from < bytes.size() && bytes[from] == '\0' ? from : bytes.find('\0', from);
 }
 inline std::string_view until_nul(std::string_view bytes) { return bytes.substr(0, find_nul(bytes)); }
 
-// Takes NUL-terminated strings and integers off a message body; `ok()` turns false for good at the
-// first field that is not there.
+// Reads NUL-terminated strings and integers from a message body. After the first missing field, ok() stays false.
 class FieldReader {
   public:
     explicit FieldReader(std::string_view body) : rest_(body) {}
@@ -159,15 +158,14 @@ class MessageWriter {
     size_t start_ = 0;
 };
 
-// An ErrorResponse or NoticeResponse as far as pgbalancer looks into one. Any field may be missing
-// in what a server sends: it is empty then.
+// The fields of an ErrorResponse or NoticeResponse that pgbalancer uses. A field that the server omits is empty.
 struct ServerReport {
     std::string_view severity; // field V (never localised), else S
     std::string_view sqlstate;
     std::string_view message;
-    std::string_view routine; // in the server's source
+    std::string_view routine; // the function in the server's source that raised the report
     bool fatal() const { return severity == "FATAL" || severity == "PANIC"; }
-    // For no reason of the session's: the server process was told to end, has crashed, or lets nobody in now.
+    // True if the session is not at fault: the server process was terminated, has crashed, or refuses logins for now.
     bool goes_down() const {
         return sqlstate.starts_with("57P0") ? sqlstate != "57P04" && sqlstate != "57P05" : severity == "PANIC";
     }
@@ -187,8 +185,8 @@ void append_error(std::string &out, std::string_view severity, std::string_view 
                   std::string_view detail = {}, std::string_view hint = {});
 void append_error(std::string &out, std::string_view severity, const ClientError &error);
 void append_notice(std::string &out, std::string_view severity, std::string_view sqlstate, std::string_view message);
-// The server's own ErrorResponse body with another severity: what a client must see when the error ends its session
-// although it did not end the server's, or the other way round.
+// Appends a server's ErrorResponse with another severity. Needed when an error ends the client's session but not the
+// server's, or the other way round.
 void append_error_as(std::string &out, std::string_view severity, std::string_view body);
 void append_ready(std::string &out, char transaction_status);
 void append_command_complete(std::string &out, std::string_view tag);
