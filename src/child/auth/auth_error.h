@@ -1,8 +1,8 @@
-// auth_error.h: why a login ended, in PostgreSQL's words.
+// auth_error.h: the reason why a login failed, worded as in PostgreSQL.
 //
-// `sqlstate`, `message` and `detail` go to the peer as a FATAL ErrorResponse; `log_detail` is for the log only,
-// because it tells what a stranger must not learn (that a user exists, that the entry is an md5 hash). None of them
-// ever contains a secret. They may contain bytes a peer chose.
+// `sqlstate`, `message` and `detail` go to the peer as a FATAL ErrorResponse. `log_detail` goes only to the log,
+// because it reveals what the peer must not learn (that a user exists, that the entry is an md5 hash). No field ever
+// contains a secret, but each may contain bytes that the peer chose.
 #pragma once
 
 #include <string>
@@ -17,11 +17,10 @@ struct AuthError {
     std::string log_detail; // may be empty
 };
 
-// 28P01: the one answer to a wrong password, an unknown user and an unusable entry.
+// Returns error 28P01. A wrong password, an unknown user and an unusable entry all get this same error.
 AuthError password_authentication_failed(std::string_view user, std::string log_detail);
 
-// PostgreSQL's bound on a SASL message, and ours on a PasswordMessage: bodies above these are refused before they
-// are buffered.
+// PostgreSQL's size limit for a SASL message, and pgbalancer's for a PasswordMessage. Larger bodies are refused.
 inline constexpr size_t kMaxSaslMessageBytes = 1024;
 inline constexpr size_t kMaxPasswordMessageBytes = 65535;
 

@@ -12,7 +12,7 @@ std::optional<SecretText> read_auth_file(const std::string &path, unsigned &mode
         problems.errors.push_back(path + ": " + file.error().message);
         return std::nullopt;
     }
-    // Root may have made a group for who is to read it.
+    // Ignore group read permission if root owns the file: root may have granted access through a group on purpose.
     mode = file->owner == 0 ? file->mode & ~static_cast<mode_t>(S_IRGRP) : file->mode;
     return std::move(file->text);
 }

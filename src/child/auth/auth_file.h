@@ -1,5 +1,4 @@
-// auth_file.h: reading pool_passwd, pool_hba and pool_ident: the whole text at once, and everything that is wrong with
-// it.
+// auth_file.h: reads the whole text of pool_passwd, pool_hba or pool_ident, and collects the problems found in it.
 //
 // Blocks on the disk: called at start, at reload and by `check`, never for a connection.
 #pragma once
@@ -21,8 +20,8 @@ struct FileProblems {
     std::vector<std::string> warnings;
 };
 
-// Nothing and one error if the file cannot be read, is not a regular file or is larger than 64 MiB. `mode` receives
-// the file's permission bits.
+// Returns nullopt and adds one error if the file is unreadable, is not a regular file or exceeds 64 MiB. `mode`
+// receives the file's permission bits.
 std::optional<SecretText> read_auth_file(const std::string &path, unsigned &mode, FileProblems &problems);
 
 } // namespace pgbalancer

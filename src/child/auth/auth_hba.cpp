@@ -38,12 +38,12 @@ bool connection_matches(HbaRule::Connection connection, const HbaRequest &reques
     switch (connection) {
     case HbaRule::Connection::hostssl: return request.tls;
     case HbaRule::Connection::hostnossl: return !request.tls;
-    case HbaRule::Connection::hostgssenc: return false; // GSSAPI encryption is never agreed to
+    case HbaRule::Connection::hostgssenc: return false; // pgbalancer never accepts GSSAPI encryption
     default: return true;
     }
 }
 
-// Of several names, any may match; only if none does, it matters what is not known.
+// Returns yes if any name matches. Otherwise returns what must be looked up to decide, or no.
 template <class Match> HbaMatch first_match(const std::vector<AuthName> &names, Match match) {
     HbaMatch best = HbaMatch::no;
     for (const AuthName &name : names) {

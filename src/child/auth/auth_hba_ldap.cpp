@@ -31,7 +31,7 @@ std::string LdapOptions::set(std::string_view name, std::string_view value) {
         return read ? std::string() : read.error().message;
     }
     if (name == "ldapport") {
-        ldap_.port = atoi(text.c_str()); // NOLINT: PostgreSQL takes what it takes
+        ldap_.port = atoi(text.c_str()); // NOLINT: atoi() accepts the same input as PostgreSQL does
         return ldap_.port == 0 ? "invalid LDAP port number: \"" + text + "\"" : "";
     }
     if (name == "ldapscheme" && value != "ldap" && value != "ldaps") {
@@ -51,7 +51,7 @@ std::string LdapOptions::set(std::string_view name, std::string_view value) {
     return {};
 }
 
-// Either the name is put together (ldapprefix, ldapsuffix), or it is searched for.
+// The user's DN is either built from ldapprefix and ldapsuffix or searched for. The options must choose one mode.
 std::string LdapOptions::check() const {
     if (names_parts_) {
         return names_search_ ? "cannot mix options for simple bind and search+bind modes" : "";
@@ -78,7 +78,7 @@ std::string without_secrets(std::string_view line) {
         at += kSecret.size();
         bool quoted = std::ranges::count(line.substr(0, at), '"') % 2 != 0;
         shown.append(line.substr(0, at)).append("***");
-        // Up to where the word ends: a blank or a comma, unless it is quoted.
+        // Skip the value, which ends at the first blank or comma outside quotes.
         while (at < line.size() && (quoted || std::string_view(" \t\r\n,").find(line[at]) == std::string_view::npos)) {
             quoted = quoted != (line[at++] == '"');
         }

@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 class LdapOptions {
   public:
-    // One after the other, as they are written. Both return what is wrong, in PostgreSQL's words; empty: nothing.
+    // Call set() for each option in order, then finish(). Both return PostgreSQL's error text, or an empty string.
     std::string set(std::string_view name, std::string_view value);
     std::string finish(HbaRule &rule);
 
@@ -19,12 +19,12 @@ class LdapOptions {
     std::string check() const;
 
     LdapRule ldap_;
-    bool names_parts_ = false;   // ldapprefix, ldapsuffix
-    bool names_search_ = false;  // what only a search takes
-    bool names_base_dn_ = false; // or a URL that has one
+    bool names_parts_ = false;   // ldapprefix or ldapsuffix was given
+    bool names_search_ = false;  // an option of the search+bind mode was given
+    bool names_base_dn_ = false; // ldapbasedn, or a URL with a base DN, was given
 };
 
-// A line of pool_hba as it may be shown: *** stands for the value of ldapbindpasswd.
+// Returns a line of pool_hba that is safe to show: the value of ldapbindpasswd is replaced with ***.
 std::string without_secrets(std::string_view line);
 
 } // namespace pgbalancer

@@ -10,7 +10,7 @@ bool blank(char c) { return c == ' ' || c == '\t' || c == '\r'; }
 
 enum class TokenEnd : uint8_t { blank, comma, unterminated_quote };
 
-// Takes one token from a `rest` that begins with neither blank, comma nor '#', and what ends it.
+// Reads one token from `rest` and returns what ended it. `rest` must not begin with a blank, a comma or '#'.
 TokenEnd take_token(std::string_view &rest, HbaToken &token) {
     bool quoting = false;
     while (!rest.empty() && (quoting || !blank(rest.front()))) {

@@ -1,9 +1,9 @@
-// auth_hba_lexer.h: pool_hba's and pool_ident's text as lines of fields of tokens, PostgreSQL manual "The pg_hba.conf
-// File".
+// auth_hba_lexer.h: splits the text of pool_hba and pool_ident into lines, fields and tokens (PostgreSQL manual, "The
+// pg_hba.conf File").
 //
-// Blanks separate fields, commas the tokens of a field; '#' begins a comment; a backslash at the end of a line joins
-// it to the next. Quotes allow blanks, commas and '#', take the meaning from keywords, and are doubled to be
-// themselves. Pure; any process.
+// Blanks separate fields, and commas separate the tokens of a field. '#' begins a comment. A backslash at the end of a
+// line joins it to the next. Quoted text may contain blanks, commas and '#', and is never a keyword. Inside quotes, a
+// doubled quote stands for one quote. Pure; any process.
 #pragma once
 
 #include <string>
@@ -14,19 +14,19 @@ namespace pgbalancer {
 
 struct HbaToken {
     std::string text;
-    bool quoted = false; // begins with a quote: never a keyword
+    bool quoted = false; // the token begins with a quote, so it is never a keyword
 
     bool is(std::string_view keyword) const { return !quoted && text == keyword; }
 };
 
-using HbaField = std::vector<HbaToken>; // at least one, but for one that names an empty file
+using HbaField = std::vector<HbaToken>; // at least one token, unless the field names an empty @file
 
-// Takes the next line, joined with those that continue it; `lines` receives how many were taken.
+// Removes and returns the next line, joined with its continuation lines. `lines` receives the number of lines removed.
 std::string take_hba_line(std::string_view &text, int &lines);
 
 struct HbaFields {
-    std::vector<HbaField> fields; // none for an empty line or a comment
-    bool unterminated = false;    // a quote is open at the end: to PostgreSQL, the rest of the line was its token
+    std::vector<HbaField> fields; // empty for a blank line or a comment
+    bool unterminated = false;    // a quote is not closed; as in PostgreSQL, its token is the rest of the line
 };
 HbaFields split_hba_line(std::string_view line);
 

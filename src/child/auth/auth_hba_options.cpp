@@ -15,10 +15,10 @@ namespace pgbalancer {
 
 namespace {
 
-// PostgreSQL's methods, and where pgbalancer has none like it, what to write instead.
+// One of PostgreSQL's methods. If pgbalancer does not support it, `method` is unset and `instead` suggests another.
 struct MethodEntry {
     std::string_view name;
-    uint32_t bit; // for the options
+    uint32_t bit; // the method's bit in OptionEntry::methods
     std::optional<HbaMethod> method;
     std::string_view instead;
 };
@@ -123,7 +123,7 @@ class OptionReader {
     std::string read(const HbaToken &token) {
         const size_t equals = token.text.find('=');
         if (equals == std::string::npos) {
-            // It may be the rest of a secret that has a blank in it.
+            // Do not show the token for ldap and radius: it may be the rest of a secret that contains a blank.
             const bool may_be_secret = method_.bit == kLdap || method_.bit == kRadius;
             return "authentication option not in name=value format" + (may_be_secret ? "" : ": " + token.text);
         }
@@ -159,7 +159,7 @@ class OptionReader {
         return {};
     }
 
-    // 1, 0 and no-verify are PostgreSQL 13's.
+    // The values 1, 0 and no-verify are accepted because PostgreSQL 13 accepts them.
     std::string set_client_cert(std::string_view value) {
         if (rule_.connection != HbaRule::Connection::hostssl) {
             return R"(clientcert can only be configured for "hostssl" rows)";
@@ -213,7 +213,7 @@ std::string_view to_string(HbaMethod method) {
 }
 
 std::string set_hba_method(const std::string &method, std::span<const HbaField> options, HbaRule &rule) {
-    // Through a socket of this machine PostgreSQL, too, takes it for peer.
+    // As in PostgreSQL, ident on a Unix-domain socket means peer.
     const bool is_peer = method == "ident" && rule.connection == HbaRule::Connection::local;
     const auto *const known =
         std::ranges::find(kMethods, is_peer ? std::string_view("peer") : std::string_view(method), &MethodEntry::name);

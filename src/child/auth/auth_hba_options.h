@@ -1,4 +1,4 @@
-// auth_hba_options.h: the method of a rule of pool_hba and the options behind it. Pure; any process.
+// auth_hba_options.h: parses the method of a pool_hba rule and the options that follow it. Pure; any process.
 #pragma once
 
 #include "child/auth/auth_hba.h"
@@ -9,9 +9,9 @@
 
 namespace pgbalancer {
 
-// Sets what `rule`, whose connection is known, is told by them. `options`: the fields that follow the method. Returns
-// what is wrong first, in PostgreSQL's words; or why PostgreSQL would do it and pgbalancer does not, and what to write
-// instead. Empty: nothing.
+// Stores the method and its options in `rule`, whose connection type must be set. `options` are the fields after the
+// method. Returns an empty string, or the first error as PostgreSQL words it. For a method that only PostgreSQL
+// supports, the error says what to use instead.
 std::string set_hba_method(const std::string &method, std::span<const HbaField> options, HbaRule &rule);
 
 } // namespace pgbalancer

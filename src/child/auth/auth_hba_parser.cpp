@@ -14,7 +14,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Also in the short forms that PostgreSQL takes, by getaddrinfo(): 10.1 is 10.0.0.1, and an interface may be named.
+// Parses an IP address. Like PostgreSQL's getaddrinfo(), accepts short forms (10.1 is 10.0.0.1) and an IPv6 %interface.
 std::optional<PeerAddress> numeric_address(const std::string &text) {
     if (auto address = PeerAddress::from_text(text)) {
         return address;
@@ -31,7 +31,7 @@ std::optional<PeerAddress> numeric_address(const std::string &text) {
     return PeerAddress::from_sockaddr(reinterpret_cast<const sockaddr *>(&in), sizeof in);
 }
 
-// One line's fields, taken from left to right. The first error sticks.
+// Parses the fields of one line from left to right. Only the first error is kept.
 class RuleParser {
   public:
     RuleParser(const AuthRecord &record, const std::vector<AddressRange> &interfaces)
@@ -64,7 +64,7 @@ class RuleParser {
         }
     }
 
-    // The next field; null, with an error in PostgreSQL's words, at the end of the line.
+    // Returns the next field. At the end of the line, records PostgreSQL's error and returns null.
     const HbaField *next(const char *before) {
         if (!error_.empty()) {
             return nullptr;
@@ -155,7 +155,7 @@ class RuleParser {
     std::optional<PeerAddress> cidr_mask(const PeerAddress &base, std::string_view host, std::string_view text) {
         int bits = -1;
         const auto [end, code] = std::from_chars(text.data(), text.data() + text.size(), bits);
-        // ::ffff:10.0.0.0/104 is 10.0.0.0/8
+        // An IPv4-mapped address has 96 more prefix bits: ::ffff:10.0.0.0/104 is 10.0.0.0/8.
         const bool mapped = base.family == PeerAddress::Family::ipv4 && host.find(':') != std::string_view::npos;
         bits -= mapped ? 96 : 0;
         if (code != std::errc() || end != text.data() + text.size() || bits < 0 || bits > base.width()) {
@@ -194,7 +194,7 @@ Result<HbaRule> parse_hba_rule(const AuthRecord &record, const std::vector<Addre
     }
     auto rule = RuleParser(record, interfaces).parse();
     if (!rule && record.unterminated) {
-        return Error{.message = "unterminated quote", .sqlstate = {}}; // whatever else is wrong comes from that
+        return Error{.message = "unterminated quote", .sqlstate = {}}; // the open quote caused the parser's error
     }
     return rule;
 }

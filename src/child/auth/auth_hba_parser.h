@@ -1,4 +1,4 @@
-// auth_hba_parser.h: one line of pool_hba, from its fields to a rule. Pure; any process.
+// auth_hba_parser.h: turns the fields of one pool_hba line into a rule. Pure; any process.
 #pragma once
 
 #include "child/auth/auth_hba.h"
@@ -9,8 +9,8 @@
 
 namespace pgbalancer {
 
-// `interfaces`: this host's addresses with their masks, for samehost and samenet. The error says what is wrong first,
-// seen from the left.
+// `interfaces` holds this host's addresses with their masks, for samehost and samenet. On failure, the error describes
+// the leftmost problem in the line.
 Result<HbaRule> parse_hba_rule(const AuthRecord &record, const std::vector<AddressRange> &interfaces);
 
 } // namespace pgbalancer

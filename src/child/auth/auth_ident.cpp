@@ -25,7 +25,7 @@ Result<IdentMaps::Line> IdentMaps::parse_line(const AuthRecord &record) {
     }
     const HbaToken &system_user = fields[1].front();
     const HbaToken &role = fields[2].front();
-    // No word means anything but itself there.
+    // Treat the system user as quoted, because `all` and +role have no special meaning in that field.
     auto whom = AuthName::of_role({.text = system_user.text, .quoted = true});
     if (!whom) {
         return whom.error();
@@ -64,7 +64,7 @@ std::optional<HbaMatch> IdentMaps::allow(const Line &line, std::string_view syst
     if (line.role_takes_group) {
         const auto group = line.system_user.pattern->first_group(system_user);
         if (!group) {
-            return HbaMatch::no; // to PostgreSQL a mistake, behind which it reads no further
+            return HbaMatch::no; // PostgreSQL treats this as an error and tries no further lines
         }
         std::string expanded = line.role.text;
         expanded.replace(expanded.find(kFirstGroup), kFirstGroup.size(), *group);

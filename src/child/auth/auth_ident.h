@@ -1,5 +1,5 @@
-// auth_ident.h: pool_ident, the maps that say which roles somebody may log in as whom the system, or a certificate,
-// names. PostgreSQL manual, "User Name Maps". Immutable; pure.
+// auth_ident.h: the maps of pool_ident, which say which roles an operating system user or a certificate's subject may
+// log in as (PostgreSQL manual, "User Name Maps"). Immutable; pure.
 #pragma once
 
 #include "child/auth/auth_file.h"
@@ -15,11 +15,11 @@ namespace pgbalancer {
 
 class IdentMaps {
   public:
-    // What is wrong with a line is added to `problems`.
+    // Parses the lines, and adds their errors and warnings to `problems`.
     static IdentMaps parse(const std::vector<AuthRecord> &records, FileProblems &problems);
 
-    // Whether `system_user` may log in as `role`. Without a map (empty) he may if the names are the same. `members`
-    // null: not known.
+    // Returns whether `system_user` may log in as `role`. If `map` is empty, the two names must be equal. `members` is
+    // null if the role memberships are not known yet.
     HbaMatch allow(std::string_view map, std::string_view system_user, std::string_view role,
                    const RoleMembers *members) const;
 
@@ -28,10 +28,10 @@ class IdentMaps {
         std::string map;
         AuthName system_user; // literal or pattern
         AuthName role;
-        bool role_takes_group = false; // has a \1 that stands for the pattern's first parentheses
+        bool role_takes_group = false; // the role contains \1, which stands for the pattern's first group
     };
     static Result<Line> parse_line(const AuthRecord &record);
-    // Nothing: the lines that follow may say.
+    // Returns nullopt if this line does not decide, so that the following lines are tried.
     static std::optional<HbaMatch> allow(const Line &line, std::string_view system_user, std::string_view role,
                                          const RoleMembers *members);
 

@@ -21,7 +21,7 @@ IdentityCheck not_by(const char *kind, std::string_view user, std::string log_de
                         .log_detail = std::move(log_detail)}};
 }
 
-// `what` is called `name`.
+// Checks that `name` maps to the requested user. `what` says where the name comes from, for the log.
 IdentityCheck check_name(const char *kind, std::string_view what, std::string_view name, const HbaRule &rule,
                          const HbaRequest &request, const IdentMaps &maps) {
     const HbaMatch match = maps.allow(rule.map, name, request.user, request.members);

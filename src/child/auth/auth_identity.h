@@ -1,5 +1,5 @@
-// auth_identity.h: is a client whom somebody else says it is: the operating system, of a process on this machine, or
-// who has signed its certificate? Worker process.
+// auth_identity.h: the methods peer and cert, where the operating system or a certificate identifies the client. Runs
+// in the worker.
 #pragma once
 
 #include "child/auth/auth_error.h"
@@ -12,19 +12,19 @@ namespace pgbalancer {
 
 struct IdentityCheck {
     HbaMatch match = HbaMatch::yes;
-    AuthError refusal = {}; // no: what the client is told
+    AuthError refusal = {}; // the error for the client if `match` is no
 };
 
-// Whether the certificate that the client has shown, or not, is what `rule` asks for. With method cert, and
-// clientcert=verify-full, it must name the user. Pure.
+// Checks that the client's certificate, or the lack of one, satisfies `rule`. With method cert or with
+// clientcert=verify-full, the certificate must name the user. Pure.
 IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, const IdentMaps &maps);
 
-// Whether he whose process belongs to `account` may log in by a rule of method peer. Pure.
+// Checks whether the operating system user `account` may log in under a rule with method peer. Pure.
 IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const Result<std::string> &account,
                          const IdentMaps &maps);
 
-// The account of the process at the other end of a Unix-domain socket when it connected. Only /etc/passwd is asked,
-// since a directory on the network (LDAP, SSSD) would hold up everybody who waits for this worker.
+// Returns the operating system user of the process that connected to this Unix-domain socket. Only /etc/passwd is read,
+// because a network directory (LDAP, SSSD) could block all sessions of this worker.
 Result<std::string> account_of_peer(int socket);
 
 } // namespace pgbalancer

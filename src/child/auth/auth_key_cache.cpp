@@ -17,7 +17,7 @@ Key random_key() {
     return key;
 }
 
-// What an entry is about: derived from a password, or recovered from a client's proof.
+// The two kinds of entry: keys derived from a password, and keys recovered from a client's proof.
 constexpr std::string_view kDerived = "derived";
 constexpr std::string_view kRecovered = "recovered";
 
@@ -27,7 +27,7 @@ KeyCache::KeyCache(const Key &tree_key, size_t capacity)
     : tree_key_(tree_key), cache_key_(random_key()), capacity_(capacity < 1 ? 1 : capacity) {}
 
 size_t KeyCache::DigestHash::operator()(const std::string_view &digest) const {
-    size_t hash = 0; // any eight bytes of a keyed digest do
+    size_t hash = 0; // any eight bytes of a keyed digest make a good hash
     memcpy(&hash, digest.data(), sizeof hash);
     return hash;
 }

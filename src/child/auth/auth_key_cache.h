@@ -1,8 +1,8 @@
 // auth_key_cache.h: SCRAM keys derived once, so that no connection costs a key derivation.
 //
-// One per worker, handed by reference to the exchanges; outlives them. Bounded, least recently used goes first; all
-// keys are wiped when they go. An entry is found by a keyed digest of (password, salt, iterations), so a reload of
-// pool_passwd keeps what is still true and nothing needs invalidating.
+// One per worker; it outlives the SCRAM exchanges that refer to it. When the cache is full, the least recently used
+// entry is evicted. Keys are wiped when they are freed. An entry is found by a keyed digest of (password, salt,
+// iterations), so a reload of pool_passwd needs no invalidation.
 //
 // A miss computes PBKDF2 in the caller, that is in the event loop: about 1 ms for 4096 iterations, up to a quarter
 // of a second at kMaxScramIterations. precompute() moves that to load time.
@@ -21,14 +21,14 @@ class PasswordFile;
 
 class KeyCache {
   public:
-    // Entries of some 300 bytes, made as users log in. A ClientKey that is pushed out cannot be derived again, and the
-    // user's open sessions need it for new server connections.
+    // An entry takes about 300 bytes and is created when a user logs in. The capacity is large because an evicted
+    // ClientKey cannot be derived again, and the user's open sessions need it for new server connections.
     static constexpr size_t kDefaultCapacity = 100'000;
-    static constexpr size_t kPrecomputeLimit = 200; // about 0.2 s
+    static constexpr size_t kPrecomputeLimit = 200; // deriving this many keys takes about 0.2 s
 
-    // `tree_key`: random, made once by the supervisor and the same in every worker: the salts shown for unknown and
-    // for clear-text users come from it, so that neither asking twice nor another worker tells them apart. (A salt
-    // of a verifier in pool_passwd stays the same when pgbalancer is restarted, the others change.)
+    // `tree_key` is a random key that the supervisor creates once for all workers. The salts for unknown users and for
+    // users with clear-text passwords derive from it, so repeated logins do not reveal which users exist. (These salts
+    // change when pgbalancer restarts; the salt of a verifier in pool_passwd does not.)
     explicit KeyCache(const Key &tree_key, size_t capacity = kDefaultCapacity);
     KeyCache(const KeyCache &) = delete;
     KeyCache &operator=(const KeyCache &) = delete;
@@ -36,27 +36,27 @@ class KeyCache {
     // The keys for a password; computes them on a miss. The reference is valid until the next call.
     const ScramKeys &keys(std::string_view password, std::string_view salt, int iterations);
 
-    // The salt we show for a user without a verifier, existing or not: always the same for the same name.
+    // Returns the salt to send for a user without a verifier, whether or not the user exists. It is fixed per name.
     std::string salt_for(std::string_view user) const;
 
-    // Whether a user without a password is asked by SCRAM where others' are of both kinds: always the same for the same
-    // name, and as often as for those who have one, so that neither way tells that there is such a user.
+    // Chooses SCRAM (true) or md5 for a user without a password. The choice is fixed per name and follows the ratio of
+    // `verifiers` to `others`, so the method does not reveal whether the user exists.
     bool asks_by_scram(std::string_view user, size_t verifiers, size_t others) const;
 
-    // What a client's password exchange is checked against for a clear-text entry.
+    // Returns the SCRAM verifier for a user whose entry is a clear-text password.
     ScramVerifier verifier_for(std::string_view user, const PlainSecret &secret);
 
-    // True if the password belongs to the verifier. Only right passwords are cached, so a guess always costs a
-    // derivation and can push nothing out. Remembers the ClientKey.
+    // Returns true if the password matches the verifier, and then remembers the ClientKey. Only correct passwords are
+    // cached, so a guess always costs a key derivation and cannot evict an entry.
     bool matches(const ScramVerifier &verifier, std::string_view password);
 
-    // ClientKeys recovered from clients' verified proofs, by StoredKey = H(ClientKey): what lets us log in to a server
-    // that has the very same verifier. remember() ignores a key that does not hash to the verifier's StoredKey.
+    // Stores a ClientKey recovered from a client's verified proof. With it, pgbalancer can log in to a server that has
+    // the same verifier. A key is ignored unless its hash equals the verifier's StoredKey.
     void remember_client_key(const ScramVerifier &verifier, const Key &client_key);
     const Key *client_key(const ScramVerifier &verifier); // null if none; valid until the next call
 
-    // Derives what clients with clear-text entries will need first, for up to `limit` users not derived yet. Call
-    // after every load. Returns how many were derived.
+    // Derives in advance the keys of up to `limit` users with clear-text passwords that are not cached yet. Call it
+    // after every load. Returns the number of keys derived.
     size_t precompute(const PasswordFile &file, size_t limit = kPrecomputeLimit);
 
     size_t size() const { return order_.size(); }
@@ -66,7 +66,7 @@ class KeyCache {
         size_t operator()(const std::string_view &digest) const;
     };
     struct Entry {
-        Key digest; // the map's key views into it
+        Key digest; // the key in index_ is a view of this digest
         ScramKeys keys;
     };
     using Order = std::list<Entry>; // most recently used first
@@ -76,7 +76,7 @@ class KeyCache {
     ScramKeys &insert(const Key &digest, const ScramKeys &keys);
 
     Key tree_key_;
-    Key cache_key_; // random, this object's own
+    Key cache_key_; // random, and different for each cache
     size_t capacity_;
     Order order_;
     std::unordered_map<std::string_view, Order::iterator, DigestHash> index_;

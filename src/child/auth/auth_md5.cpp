@@ -4,7 +4,7 @@ namespace pgbalancer {
 
 namespace {
 
-// md5hex(password user), from what the entry holds; nothing for a verifier or without MD5.
+// Returns md5hex(password user) for the secret, or nullopt if the secret is a SCRAM verifier or MD5 is forbidden.
 std::optional<SecretText> stored_hash(const Secret &secret, std::string_view user) {
     if (const auto *md5 = std::get_if<Md5Secret>(&secret)) {
         return md5->hex;

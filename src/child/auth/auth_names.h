@@ -1,5 +1,4 @@
-// auth_names.h: what a rule of pool_hba, or a line of pool_ident, says of a database's or a role's name. Pure; any
-// process.
+// auth_names.h: matches database and role names against the names in pool_hba and pool_ident. Pure; any process.
 #pragma once
 
 #include "child/auth/auth_hba_lexer.h"
@@ -17,15 +16,15 @@ namespace pgbalancer {
 enum class Replication : uint8_t {
     none,
     physical, // replication=true: only the keyword `replication` matches
-    logical,  // replication=database: matches as its database does
+    logical,  // replication=database: matched by its database name
 };
 
-// Whether something fits a client; or what must be known to tell.
+// Whether a rule or a name matches a client, or what must be looked up to decide that.
 enum class HbaMatch : uint8_t {
     no,
     yes,
     needs_host_name,
-    needs_members, // of roles
+    needs_members, // the role memberships are needed
 };
 
 struct AuthName {
@@ -39,7 +38,7 @@ struct AuthName {
     static Result<AuthName> of_role(const HbaToken &token);
 };
 
-// `members` null: not known.
+// `members` is null if the role memberships are not known yet.
 HbaMatch match_role(const AuthName &name, std::string_view user, const RoleMembers *members);
 HbaMatch match_database(const AuthName &name, std::string_view database, std::string_view user, Replication replication,
                         const RoleMembers *members);

@@ -28,8 +28,8 @@ std::string_view take_line(std::string_view &rest) {
 
 struct PasswordEntry {
     std::string user;
-    std::optional<Secret> secret; // nothing: he has none
-    std::string doubt = {};       // why it is probably not what was meant
+    std::optional<Secret> secret; // unset if the user has no password
+    std::string doubt = {};       // a warning if the line is probably a mistake
 };
 
 Error wrong_line(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
@@ -39,7 +39,7 @@ bool says_nothing(std::string_view line) {
     return text.empty() || text.front() == '#';
 }
 
-// Whatever stands behind the colon is the password, and may have been meant otherwise.
+// Returns a warning if the line is valid but probably a mistake. All text after the colon counts as the password.
 std::string doubt_about(std::string_view user, std::string_view secret) {
     if (!is_utf8(user) || !is_utf8(secret)) {
         return "this line is not valid UTF-8; save the file as UTF-8";
@@ -66,7 +66,7 @@ Result<PasswordEntry> read_line(std::string_view line) {
     }
     const std::string_view user = line.substr(0, colon);
     const std::string_view text = line.substr(colon + 1);
-    // No hash has a space beside it.
+    // Spaces around a hash are ignored. Spaces around a clear-text password are part of the password.
     Result<Secret> secret = parse_secret(without_outer_blanks(text));
     const bool is_plain = secret && std::holds_alternative<PlainSecret>(*secret);
     if (is_plain) {

@@ -1,9 +1,9 @@
 // auth_passwd.h: pool_passwd, the users who may log in and their secrets.
 //
-// One `user:secret` per line (see auth_secret.h), the user ends at the first colon; empty lines and lines that begin
-// with '#' are skipped. Or pgbouncer's userlist.txt (see userlist.h). An immutable value: a reload makes a new one and
-// keeps the old if there are errors, so that a slip locks nobody out. Worker process; load() blocks on the disk, find()
-// does not.
+// Each line is `user:secret` (see auth_secret.h), and the user name ends at the first colon. Empty lines and lines that
+// begin with '#' are skipped. pgbouncer's userlist.txt format is accepted too (see userlist.h). A PasswordFile is
+// immutable. A reload creates a new one, but keeps the old one if there are errors, so that a typo locks no user out.
+// Runs in the worker; load() blocks on the disk, find() does not.
 #pragma once
 
 #include "child/auth/auth_file.h"
@@ -19,27 +19,26 @@
 
 namespace pgbalancer {
 
-// How users' passwords are kept: who has none is asked as one of them might be.
+// Counts the secrets by kind. The login of an unknown user imitates one of these kinds.
 struct SecretKinds {
-    size_t verifiers = 0; // of SCRAM
+    size_t verifiers = 0; // SCRAM verifiers
     size_t others = 0;
     void count(const Secret &secret) { (std::holds_alternative<ScramVerifier>(secret) ? verifiers : others)++; }
 };
 
 class PasswordFile {
   public:
-    // Empty: nobody has an entry.
+    // Creates a file without entries.
     PasswordFile() = default;
 
-    // Nothing if there is any error; all of them are in `problems`. A file others than its owner may read is a
-    // warning.
+    // Returns nullopt if there is any error; `problems` receives all of them. Group or world access causes a warning.
     static std::optional<PasswordFile> load(const std::string &path, FileProblems &problems);
-    // `name` stands for the path in the messages.
+    // `name` is the path shown in messages.
     static std::optional<PasswordFile> parse(std::string_view text, std::string_view name, FileProblems &problems);
 
-    // Null: no entry. Valid as long as this object: whoever outlives a reload copies.
+    // Returns null if the user has no entry. The secret lives as long as this object; copy it to keep it past a reload.
     const Secret *find(std::string_view user) const;
-    // Null also if the entry is of another kind.
+    // Returns null if the user has no entry, or the entry is not a SCRAM verifier.
     const ScramVerifier *find_verifier(std::string_view user) const;
 
     size_t size() const { return users_.size(); }

@@ -11,8 +11,8 @@ bool matches_md5(const Md5Secret &secret, std::string_view user, std::string_vie
     return hash && same_bytes(hash->view(), secret.hex.view());
 }
 
-// Compared after SASLprep, so that a password is right or wrong whichever method asks for it; as digests, so that
-// time does not tell the length.
+// Applies SASLprep first, so that this method and SCRAM accept the same passwords. Compares digests, so that the time
+// taken does not reveal the length.
 bool matches_plain(const PlainSecret &secret, std::string_view password) {
     return same_bytes(sha256(saslprep(secret.password.view()).view()), sha256(saslprep(password).view()));
 }
@@ -20,7 +20,7 @@ bool matches_plain(const PlainSecret &secret, std::string_view password) {
 } // namespace
 
 std::variant<std::string_view, AuthError> read_password_message(std::string_view body) {
-    // One string with its NUL and nothing behind it.
+    // The body must be exactly one NUL-terminated string.
     if (body.empty() || body.find('\0') != body.size() - 1) {
         return AuthError{"08P01", "invalid password packet size", {}, {}};
     }

@@ -9,12 +9,12 @@
 
 namespace pgbalancer {
 
-// The text of a PasswordMessage, a view into `body`; or what PostgreSQL says to a wrong size (08P01) or an empty
-// password (28P01).
+// Returns the text of a PasswordMessage as a view into `body`. Returns PostgreSQL's error for a wrong size (08P01) or
+// an empty password (28P01).
 std::variant<std::string_view, AuthError> read_password_message(std::string_view body);
 
-// Against any kind of secret. Time does not depend on where the two differ. For a SCRAM verifier a password seen for
-// the first time costs a key derivation.
+// Checks a clear-text password against any kind of secret. The time taken does not depend on where they differ. With a
+// SCRAM verifier, a password that is not cached costs a key derivation.
 bool password_matches(const Secret &secret, std::string_view user, std::string_view password, KeyCache &cache);
 
 } // namespace pgbalancer

@@ -10,7 +10,7 @@ namespace {
 
 bool is_letter_or_digit(char c) { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9'); }
 
-// From left to right, through what the two syntaxes write differently.
+// Translates PostgreSQL's regular expression syntax to RE2's, from left to right.
 class SyntaxTranslator {
   public:
     explicit SyntaxTranslator(std::string_view expression) : rest_(expression) {}
@@ -95,7 +95,7 @@ class SyntaxTranslator {
     std::string out_;
 };
 
-// Greedy throughout, it is to match as much as it can, as POSIX wants it.
+// True if the expression has a non-greedy quantifier. Without one, the longest match wins, as POSIX requires.
 bool has_reluctant_quantifier(std::string_view expression) {
     for (const std::string_view quantifier : {"*?", "+?", "??", "}?"}) {
         if (expression.find(quantifier) != std::string_view::npos) {

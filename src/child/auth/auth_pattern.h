@@ -1,9 +1,9 @@
 // auth_pattern.h: a regular expression for names, as in pg_hba.conf and pg_ident.conf from PostgreSQL 16 on.
 //
-// PostgreSQL's dialect (manual, "POSIX Regular Expressions"), run by RE2: the time to match grows with the name's
-// length and with nothing else, whatever a client calls itself. What RE2 lacks (back references, lookahead) or would
-// take for something else is refused when it is read. Bytes are compared as such, as PostgreSQL does before it knows
-// the database. An immutable value, movable; any process.
+// The syntax is PostgreSQL's (manual, "POSIX Regular Expressions"), but RE2 does the matching. So the time is linear in
+// the name's length, whatever name a client sends. compile() refuses syntax that RE2 lacks (back references, lookahead)
+// or would read differently. Names are matched as bytes, as PostgreSQL does before it knows the database. An
+// AuthPattern is immutable and movable; any process.
 #pragma once
 
 #include "common/result.h"
@@ -27,9 +27,9 @@ class AuthPattern {
     AuthPattern &operator=(AuthPattern &&) noexcept;
     ~AuthPattern();
 
-    // Anywhere in `name`.
+    // Returns true if the pattern matches anywhere in `name`.
     bool matches(std::string_view name) const;
-    // What its first parentheses match there; nothing if it does not match, or they do not take part.
+    // Returns the text that the first group matches, or nullopt if the pattern or that group does not match.
     std::optional<std::string> first_group(std::string_view name) const;
 
   private:
@@ -37,7 +37,7 @@ class AuthPattern {
     std::unique_ptr<re2::RE2> regex_;
 };
 
-// The same expression in RE2's syntax.
+// Translates an expression from PostgreSQL's syntax to RE2's.
 Result<std::string> to_re2_syntax(std::string_view expression);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// auth_policy.h: who is asked for what. Pure functions without I/O, clock or globals; worker process.
+// auth_policy.h: decides how clients and servers authenticate. Pure: no I/O, clock or globals; worker process.
 #pragma once
 
 #include "child/protocol/tls_stream.h"
@@ -14,12 +14,12 @@ namespace pgbalancer {
 // Without HBA rules, `trust` is for loopback and Unix-domain sockets unless the configuration allows more.
 bool trust_allowed(const PeerAddress &address, bool allow_trust_remote);
 
-// Why a client is refused that lacks what `ssl` asks of all who come over the network; empty: it is not. `encrypted`
-// null: it speaks in plain text.
+// Returns the reason to refuse a network client that lacks the encryption or certificate that `ssl` requires, or an
+// empty string. `encrypted` is null if the client does not use TLS.
 std::string_view missing_encryption(ClientEncryption ssl, const PeerAddress &address, const EncryptedClient *encrypted);
 
-// What to ask a client for, and whether the answer can be right at all. A doomed login is played to its end all the
-// same: its answer is password_authentication_failed(user, log_detail).
+// The password exchange for a client. A `doomed` login cannot succeed, but its exchange still runs to the end and then
+// fails with password_authentication_failed(user, log_detail).
 struct ClientAuthDecision {
     enum class Exchange : uint8_t { none, cleartext_password, md5_password, sasl_scram };
     Exchange exchange = Exchange::none;
@@ -27,12 +27,12 @@ struct ClientAuthDecision {
     std::string log_detail; // set when doomed
 };
 
-// `secret` null: the user has no entry. As PostgreSQL does: method md5 with a SCRAM verifier becomes SCRAM;
+// `secret` is null if the user has no entry. As in PostgreSQL, method md5 with a SCRAM verifier becomes SCRAM, and
 // scram-sha-256 with an md5 entry cannot succeed.
 ClientAuthDecision decide_client_auth(ClientAuthMethod method, std::string_view user, const Secret *secret);
 
-// Can we answer what a server asks for? `secret` null: the user has no entry (a client let in by trust).
-// `have_client_key`: KeyCache::client_key() of the verifier is not null. The error says what is missing.
+// Decides whether pgbalancer can answer a server's request; the error says what is missing. `secret` is null if the
+// user has no entry (a client admitted by trust). `have_client_key` says that KeyCache has the verifier's ClientKey.
 enum class ServerAuthRequest : uint8_t { cleartext_password, md5_password, sasl_scram };
 Status decide_server_auth(ServerAuthRequest request, const Secret *secret, bool have_client_key);
 

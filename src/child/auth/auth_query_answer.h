@@ -1,4 +1,4 @@
-// auth_query_answer.h: what a server has answered to auth_query, as a value.
+// auth_query_answer.h: converts a server's result of auth_query into a FetchedSecret.
 #pragma once
 
 #include "child/auth/fetched_secrets.h"
@@ -8,8 +8,8 @@
 
 namespace pgbalancer {
 
-// At most one row: the user's name, its password as pg_authid has it or null, and perhaps whether it may log in.
-// Whatever else comes lets nobody in.
+// Expects at most one row: the user name, the password as in pg_authid or null, and optionally whether the user may log
+// in. Any other result yields no secret, so the login is refused.
 FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user);
 
 } // namespace pgbalancer

@@ -15,7 +15,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int kDeepestInclude = 10;
-// Files may include each other many times over: ten deep, that is no end of them.
+// Limits the total number of includes. Files that include each other repeatedly multiply even within ten levels.
 constexpr int kMostIncludes = 1000;
 
 class RecordReader {
@@ -31,7 +31,7 @@ class RecordReader {
             next += lines;
             if (record.text.find('\0') != std::string::npos) {
                 fail(std::move(record), "this line contains a zero byte; save the file as UTF-8", out);
-                return; // nor is the rest
+                return; // the rest of the file is not UTF-8 either
             }
             take(std::move(record), out);
         }
@@ -67,7 +67,7 @@ class RecordReader {
         }
     }
 
-    // The tokens of a field, with those of the files that it names. Not good: what is wrong was added to `out`.
+    // Returns the field with each @FILE replaced by that file's tokens. On an error, clears `good` and adds to `out`.
     HbaField with_files(HbaField field, const AuthRecord &at, bool &good, std::vector<AuthRecord> &out) {
         if (std::ranges::none_of(field, names_file)) {
             return field;
@@ -98,7 +98,7 @@ class RecordReader {
         return !token.quoted && token.text.size() > 1 && token.text.starts_with('@');
     }
 
-    // False: it is no include.
+    // Processes an include directive. Returns false if the record is not one.
     bool take_include(const AuthRecord &record, std::vector<AuthRecord> &out) {
         if (record.fields.size() != 2 || record.fields[0].empty() || record.fields[1].empty()) {
             return false;

@@ -1,8 +1,8 @@
-// auth_records.h: the lines of pool_hba and pool_ident that say something, with those of the files they include.
+// auth_records.h: reads the non-empty lines of pool_hba and pool_ident, together with those of included files.
 //
-// `include FILE`, `include_if_exists FILE`, `include_dir DIRECTORY` in a line of their own, and @FILE in the place of a
-// name, whose lines and fields are then names of that field. Relative to the file that names them, ten deep at most, as
-// PostgreSQL does it. Blocks on the disk if its AuthFiles does.
+// `include FILE`, `include_if_exists FILE` and `include_dir DIRECTORY` each take a whole line. @FILE in place of a name
+// adds all names in that file to the field. As in PostgreSQL, paths are relative to the including file, and files nest
+// at most ten deep. Reading blocks on the disk if the given AuthFiles does.
 #pragma once
 
 #include "child/auth/auth_file.h"
@@ -17,40 +17,40 @@ namespace pgbalancer {
 
 struct AuthRecord {
     std::string file;
-    int line = 0;     // its first
-    std::string text; // as it is written, lines that continue it included
+    int line = 0;     // number of the record's first line
+    std::string text; // the text as written, with continuation lines joined
     std::vector<HbaField> fields;
     bool unterminated = false; // see HbaFields
-    std::string error = {};    // why it cannot be used: what it includes, mostly
+    std::string error = {};    // why the line is unusable, usually a failed include; empty if it is usable
 
     std::string place() const { return file + ":" + std::to_string(line); }
 };
 
-// Where included files come from.
+// Access to included files.
 class AuthFiles {
   public:
     struct Text {
         std::string text;
-        std::string error; // empty: it could be read
+        std::string error; // empty if the file was read
         bool missing = false;
     };
     virtual ~AuthFiles() = default;
     virtual Text read(const std::string &path) = 0;
-    // The names in a directory, in any order.
+    // Returns the names of the files in a directory, in any order.
     virtual Result<std::vector<std::string>> list(const std::string &directory) = 0;
 };
 
-// The file system.
+// Reads included files from the file system.
 class AuthFilesOnDisk final : public AuthFiles {
   public:
     Text read(const std::string &path) override;
     Result<std::vector<std::string>> list(const std::string &directory) override;
 };
 
-// Warns of names that clients do not send, though they look right: in another encoding, or with a no-break space.
+// Warns about names that look right but will not match a client's: invalid UTF-8, or with a special Unicode space.
 void check_encoding(const AuthRecord &record, FileProblems &problems);
 
-// `name` stands for the path of `text`.
+// `name` is the path of the file that `text` came from.
 std::vector<AuthRecord> read_auth_records(std::string_view text, const std::string &name, AuthFiles &files);
 
 } // namespace pgbalancer

@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kRawNonceBytes = 18;           // as PostgreSQL's: 24 characters
+constexpr size_t kRawNonceBytes = 18;           // as in PostgreSQL; 24 characters in base64
 constexpr int kMinIterationsForPassword = 4096; // RFC 7677, section 4
 
 std::string fresh_nonce() {
@@ -20,7 +20,7 @@ std::string fresh_nonce() {
     return base64_encode({reinterpret_cast<const char *>(raw.data()), raw.size()});
 }
 
-// AuthMessage of RFC 5802, section 3.
+// Signs the AuthMessage of RFC 5802, section 3.
 Key signature(const Key &key, std::string_view client_first_bare, std::string_view server_first,
               std::string_view client_final_without_proof) {
     return hmac_sha256(key.view(), {client_first_bare, ",", server_first, ",", client_final_without_proof});
@@ -54,7 +54,7 @@ ScramServer::Reply ScramServer::on_initial_response(std::string_view body) {
     if (state_ != State::initial) {
         return refuse(scram_violation("unexpected SASL initial response"));
     }
-    // As PostgreSQL reads it: a string, a length, that many bytes and no more.
+    // As in PostgreSQL, the body must be a string, a length and exactly that many bytes.
     const size_t end = body.find('\0');
     if (end == std::string_view::npos) {
         return refuse(scram_violation("invalid string in message"));

@@ -1,9 +1,8 @@
 // auth_scram.h: SCRAM-SHA-256 (RFC 5802, RFC 7677) as two state machines, towards clients and towards servers.
 //
-// Pure: messages in, messages out; one object per login, owned by the session or the server connection. Worker
-// process, single-threaded. Bodies are those of the PostgreSQL messages, without type byte and length word; nothing
-// in them is trusted. Clients with TLS may bind their login to the server's certificate; towards servers there is none
-// yet. Messages may hold no more than kMaxSaslMessageBytes.
+// Pure: takes and returns message bodies, without the type byte and length word, and trusts nothing in them. There is
+// one object per login, owned by the session or the server connection. Runs single-threaded in the worker. Clients with
+// TLS may use channel binding; logins to servers do not. A message may hold at most kMaxSaslMessageBytes.
 #pragma once
 
 #include "child/auth/auth_error.h"
@@ -19,7 +18,7 @@ namespace pgbalancer {
 inline constexpr std::string_view kScramMechanism = "SCRAM-SHA-256";
 inline constexpr std::string_view kScramPlusMechanism = "SCRAM-SHA-256-PLUS";
 
-// Towards a client: we are the server.
+// The exchange with a client, in which pgbalancer is the SCRAM server.
 class ScramServer {
   public:
     enum class Outcome : uint8_t {
@@ -33,14 +32,14 @@ class ScramServer {
         AuthError error;
     };
 
-    // `secret` null (unknown user) or md5: the exchange is played to its end and refused, with a salt that does not
-    // tell. Copies what it needs: the table may be replaced meanwhile. `cache` must outlive the object. `end_point`:
-    // what SCRAM-SHA-256-PLUS is bound to; empty: it was not offered.
+    // If `secret` is null (unknown user) or an md5 hash, the exchange runs to its end with a plausible salt and then
+    // fails. The secret is copied, because a reload may replace it. `cache` must outlive the object. `end_point` is the
+    // channel binding data for SCRAM-SHA-256-PLUS, or empty if that mechanism was not offered.
     ScramServer(std::string_view user, const Secret *secret, KeyCache &cache, std::string_view end_point = {});
 
-    // Body of SASLInitialResponse: mechanism, length, client-first-message.
+    // Handles the body of SASLInitialResponse: mechanism, length, client-first-message.
     Reply on_initial_response(std::string_view body);
-    // Body of SASLResponse.
+    // Handles the body of SASLResponse.
     Reply on_response(std::string_view body);
 
     // After `accepted` the recovered ClientKey is in the cache (KeyCache::client_key) when the secret is a verifier.
@@ -63,24 +62,23 @@ class ScramServer {
     char cbind_flag_ = 0;
     std::string client_first_bare_;
     std::string server_first_;
-    std::string nonce_; // the client's and ours
+    std::string nonce_; // the client's nonce followed by pgbalancer's
 };
 
-// Towards a server: we are the client.
+// The exchange with a server, in which pgbalancer is the SCRAM client.
 class ScramClient {
   public:
-    // `secret`: clear text, or a verifier whose ClientKey is in the cache (see decide_server_auth). Copied. `cache`
-    // must outlive the object.
+    // `secret` is copied. It must be a clear-text password, or a verifier whose ClientKey is in the cache (see
+    // decide_server_auth). `cache` must outlive the object.
     ScramClient(const Secret &secret, KeyCache &cache);
 
-    // From the body of AuthenticationSASL after its code: the list of mechanisms. Returns the body of
-    // SASLInitialResponse.
+    // Handles the list of mechanisms in AuthenticationSASL. Returns the body of SASLInitialResponse.
     Result<std::string> on_mechanisms(std::string_view list);
-    // From AuthenticationSASLContinue; returns the body of SASLResponse.
+    // Handles AuthenticationSASLContinue. Returns the body of SASLResponse.
     Result<std::string> on_continue(std::string_view data);
-    // From AuthenticationSASLFinal: is this really a server that knows the password?
+    // Handles AuthenticationSASLFinal: verifies that the server knows the password.
     Status on_final(std::string_view data);
-    // AuthenticationOk is to be believed only if this is true.
+    // AuthenticationOk may be accepted only if this returns true.
     bool server_verified() const { return state_ == State::verified; }
 
   private:
@@ -92,7 +90,7 @@ class ScramClient {
     Secret secret_;
     KeyCache &cache_;
     State state_ = State::initial;
-    std::string nonce_; // ours
+    std::string nonce_; // pgbalancer's nonce
     std::string client_first_bare_;
     Key expected_signature_;
 };

@@ -23,7 +23,7 @@ bool is_printable(std::string_view text) {
     return std::all_of(text.begin(), text.end(), [](char c) { return c >= 0x21 && c <= 0x7E && c != ','; });
 }
 
-// A character as PostgreSQL shows it; the end of the message is shown as its C string's NUL.
+// Formats the next character for an error message, as PostgreSQL does. The end of the message is shown as 0x00.
 std::string shown(std::string_view rest) {
     const unsigned char c = rest.empty() ? '\0' : static_cast<unsigned char>(rest.front());
     if (c >= 0x21 && c <= 0x7E) {
@@ -34,7 +34,7 @@ std::string shown(std::string_view rest) {
     return out;
 }
 
-// PostgreSQL's sanitize_str().
+// Shortens text and replaces unprintable characters, like PostgreSQL's sanitize_str().
 std::string printable_part(std::string_view text) {
     std::string out(text.substr(0, 30));
     std::ranges::replace_if(
@@ -44,7 +44,7 @@ std::string printable_part(std::string_view text) {
 
 bool at(std::string_view rest, char c) { return !rest.empty() && rest.front() == c; }
 
-// The value up to the next comma or the end; the comma is taken, too.
+// Removes and returns the value up to the next comma or the end. The comma is removed too.
 std::string_view take_value(std::string_view &rest) {
     const size_t comma = rest.find(',');
     const std::string_view value = rest.substr(0, comma);
@@ -52,7 +52,7 @@ std::string_view take_value(std::string_view &rest) {
     return value;
 }
 
-// attribute "=" value [","], of a client. Fills `error` and returns an empty value if it is not there.
+// Reads attribute "=" value [","] from a client's message. If it is missing, sets `error` and returns an empty value.
 std::string_view take_attribute(std::string_view &rest, char attribute, std::optional<AuthError> &error) {
     if (error) {
         return {};
@@ -70,7 +70,7 @@ std::string_view take_attribute(std::string_view &rest, char attribute, std::opt
     return take_value(rest);
 }
 
-// As above, whichever attribute comes; `attribute` receives its letter.
+// Like take_attribute(), but accepts any attribute; `attribute` receives its letter.
 std::string_view take_any(std::string_view &rest, char &attribute, std::optional<AuthError> &error) {
     attribute = '\0';
     if (error) {
@@ -124,7 +124,7 @@ std::optional<AuthError> take_no_binding(std::string_view &rest, ScramBinding bi
             "The client selected SCRAM-SHA-256-PLUS, but the SCRAM message does not include channel binding "
             "data.");
     }
-    // Somebody has taken SCRAM-SHA-256-PLUS out of the list that the client was sent.
+    // The flag 'y' means that SCRAM-SHA-256-PLUS was removed from the list on its way to the client: a downgrade.
     if (binding == ScramBinding::offered && rest.front() == 'y') {
         return AuthError{"28000",
                          "SCRAM channel binding negotiation error",
@@ -163,7 +163,7 @@ std::optional<AuthError> take_gs2_header(std::string_view &rest, ScramBinding bi
     return std::nullopt;
 }
 
-// base64 of the gs2-header, which must be the one of the first message, and of what the login is bound to.
+// Checks the c= attribute: base64 of the first message's gs2-header, followed by the channel binding data, if any.
 std::optional<AuthError> check_binding(std::string_view binding, char cbind_flag, std::string_view end_point) {
     if (cbind_flag == 'p') {
         const std::string expected = base64_encode("p=" + std::string(kBindingType) + ",," + std::string(end_point));
@@ -179,7 +179,7 @@ std::optional<AuthError> check_binding(std::string_view binding, char cbind_flag
     return std::nullopt;
 }
 
-// attribute "=" value of a server; the caller checks what may follow.
+// Reads attribute "=" value from a server's message. The caller checks what follows.
 std::optional<std::string_view> take_server_attribute(std::string_view &rest, char attribute) {
     if (rest.size() < 2 || rest[0] != attribute || rest[1] != '=') {
         return std::nullopt;
@@ -217,7 +217,7 @@ std::variant<ClientFirst, AuthError> parse_client_first(std::string_view message
     if (at(rest, 'm')) {
         return AuthError{"0A000", "client requires an unsupported SCRAM extension", {}, {}};
     }
-    take_attribute(rest, 'n', error); // the user's name is the startup packet's; libpq leaves this empty
+    take_attribute(rest, 'n', error); // ignored: the user name comes from the startup packet; libpq sends none here
     first.nonce = take_attribute(rest, 'r', error);
     if (!error && !is_printable(first.nonce)) {
         error = AuthError{std::string(kProtocolViolation), "non-printable characters in SCRAM nonce", {}, {}};
@@ -245,7 +245,7 @@ std::variant<ClientFinal, AuthError> parse_client_final(std::string_view message
     std::string_view proof;
     char attribute = '\0';
     while (!error && attribute != 'p') {
-        // What is signed ends before the comma before "p=".
+        // The signed part of the message ends before ",p=".
         final.without_proof = message.substr(0, message.size() - rest.size());
         proof = take_any(rest, attribute, error);
     }

@@ -1,7 +1,7 @@
 // auth_scram_message.h: the grammar of SCRAM messages, RFC 5802 section 7. Pure; worker process.
 //
-// Views point into the message given. What a client sends is judged in PostgreSQL's order and words; what a server
-// sends, in libpq's. Both are hostile input: every value is bounded and no byte is taken for granted.
+// Returned views point into the given message. A client's message is checked in PostgreSQL's order and with its error
+// texts, and a server's message as in libpq. Both are untrusted input: every value is bounded and every byte checked.
 #pragma once
 
 #include "child/auth/auth_error.h"
@@ -15,8 +15,8 @@
 
 namespace pgbalancer {
 
-// Whether the login can be bound to the server's certificate (tls-server-end-point, RFC 5929), and the client has
-// chosen that: SCRAM-SHA-256-PLUS.
+// Whether channel binding (SCRAM-SHA-256-PLUS, tls-server-end-point, RFC 5929) was offered, and whether the client has
+// chosen it.
 enum class ScramBinding : uint8_t { none, offered, chosen };
 
 // client-first-message = gs2-header client-first-message-bare
@@ -28,7 +28,7 @@ struct ClientFirst {
 std::variant<ClientFirst, AuthError> parse_client_first(std::string_view message,
                                                         ScramBinding binding = ScramBinding::none);
 
-// client-final-message, of a login whose first message had `cbind_flag`; with 'p' it must name `end_point`
+// client-final-message. `cbind_flag` comes from the first message; if it is 'p', the message must contain `end_point`.
 struct ClientFinal {
     std::string_view nonce;
     std::string_view without_proof;
@@ -44,6 +44,6 @@ struct ServerFirst {
 };
 Result<ServerFirst> parse_server_first(std::string_view message, std::string_view client_nonce);
 
-Result<Key> parse_server_final(std::string_view message); // the server's signature
+Result<Key> parse_server_final(std::string_view message); // returns the server's signature
 
 } // namespace pgbalancer

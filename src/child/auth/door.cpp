@@ -6,9 +6,9 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int64_t kForgottenMs = 6000; // ten in a minute, one after the other
+constexpr int64_t kForgottenMs = 6000; // one failure is forgotten per interval, which makes ten a minute
 constexpr int64_t kFreeFailures = 10;
-constexpr int64_t kStepMs = 100; // for each one beyond them
+constexpr int64_t kStepMs = 100; // added delay for each failure beyond kFreeFailures
 
 } // namespace
 
@@ -40,7 +40,8 @@ uint64_t clients_at_door(const SharedState &shared, const PeerAddress &address) 
 }
 
 int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t most_ms) {
-    const int64_t most = kFreeFailures + (most_ms + kStepMs - 1) / kStepMs; // more are soon forgotten, too
+    // Cap the count where the delay reaches `most_ms`, so that a long series of failures is also forgotten soon.
+    const int64_t most = kFreeFailures + (most_ms + kStepMs - 1) / kStepMs;
     int64_t fewest = most;
     for (const uint32_t cell : shared.cells_of(address)) {
         std::atomic<int64_t> &forgotten = shared.failed_logins()[cell];

@@ -1,8 +1,8 @@
-// door.h: clients that have not shown yet who they are, and how late those hear of it who have failed to.
+// door.h: counts the clients that are logging in ("at the door"), and delays the error after repeated wrong passwords.
 //
-// Whoever fails often is told so later and later, and keeps his place at the door meanwhile, even if he does not wait
-// for it: so the limits on these places (session/admission.cpp) bound how many passwords can be tried. Who has the
-// right one never waits. Over all workers and by address, see shm/door_layout.h. No I/O.
+// The more often an address fails, the later its clients get the error. A client keeps its login slot during the delay,
+// even if it disconnects. So the limits on these slots (session/admission.cpp) bound the rate of guesses. A correct
+// password is never delayed. The counts are per address and cover all workers (shm/door_layout.h). No I/O.
 #pragma once
 
 #include "common/auth_address.h"
@@ -12,7 +12,7 @@
 
 namespace pgbalancer {
 
-// One such client, counted as long as this lives.
+// The login slot of one client. The client counts as logging in for as long as this object lives.
 class DoorPlace {
   public:
     DoorPlace(SharedState &shared, int worker, const PeerAddress &address, int64_t now_ms);
@@ -29,10 +29,10 @@ class DoorPlace {
     int worker_;
 };
 
-// Those from that address. Never fewer than there are.
+// Returns the number of clients from this address that are logging in. The result may be too high, but never too low.
 uint64_t clients_at_door(const SharedState &shared, const PeerAddress &address);
 
-// Somebody there has given a wrong password. In how many milliseconds he is to hear of it, `most_ms` at most.
+// Records a wrong password from this address. Returns the delay for the error in milliseconds, at most `most_ms`.
 int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t most_ms);
 
 } // namespace pgbalancer

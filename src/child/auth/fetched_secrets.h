@@ -1,9 +1,9 @@
-// fetched_secrets.h: what the servers have said about passwords (auth_query): for the logins of the next moment, and
-// for pgbalancer's own to servers.
+// fetched_secrets.h: caches the results of auth_query, for bursts of client logins and for pgbalancer's own logins to
+// servers.
 //
-// One per worker. A login gets an answer that is no older than itself, so that what was changed at the server holds at
-// once; except under a storm, in which a user's logins share ten questions a second. A password is kept for as long as
-// the worker lives, since sessions that are in need server connections. No I/O, no clock; times are milliseconds.
+// One per worker. A login normally gets a result that is newer than the login, so a password change applies at once. In
+// a burst ("storm"), a user's logins share ten queries a second. A password is kept for the worker's lifetime, because
+// open sessions need it for new server connections. No I/O, no clock; times are in milliseconds.
 #pragma once
 
 #include "common/auth_secret.h"
@@ -18,36 +18,36 @@
 namespace pgbalancer {
 
 struct FetchedSecret {
-    std::optional<Secret> secret; // none: nobody gets in
-    std::string why_not;          // for the log: why there is none
-    bool may_log_in = true;       // else it is told so, once it has proved who it is
-    bool no_server = false;       // that could be asked
-    bool hashes_are_md5 = false;  // of others: whoever has no password is asked as they are
+    std::optional<Secret> secret; // if unset, the login is refused
+    std::string why_not;          // for the log: why there is no secret
+    bool may_log_in = true;       // if false, the client is refused after it has proved its password
+    bool no_server = false;       // no server was available for the query
+    bool hashes_are_md5 = false;  // the last hash fetched was md5, so an unknown user is asked for md5 too
 };
 
 class FetchedSecrets {
   public:
-    // Another question about this user would be one too many, and this is what the last one has brought. Null: ask.
-    // Valid until the next call of take(). `database` is empty where passwords are the same in all.
+    // Returns the last result if another query for this user would exceed the rate limit, or null if the caller should
+    // query. The result is valid until the next take(). `database` is empty if all databases share the passwords.
     const FetchedSecret *under_storm(std::string_view database, std::string_view user, int64_t now_ms) const;
     const FetchedSecret &take(std::string_view database, std::string_view user, const FetchedSecret &answer,
                               int64_t now_ms);
 
-    // The last password that is known, whatever has become of the user since: that is for the server to say.
+    // Returns the user's last known password or null, even if the role has changed since. The server checks it anyway.
     const Secret *find(std::string_view database, std::string_view user) const;
-    // As another worker knows it.
+    // Stores a password that was learned in another way, for example from another worker.
     void learn(std::string_view database, std::string_view user, Secret secret);
     void forget(std::string_view database, std::string_view user);
 
-    // Another query may answer otherwise.
+    // Resets the rate limits, so that the next logins query again. Called when the query may have changed.
     void ask_again();
     void clear() { entries_.clear(); }
     size_t size() const { return entries_.size(); }
 
   private:
-    static constexpr int64_t kPace = 100;       // between two questions
-    static constexpr int64_t kBurst = 1000;     // that many of them ahead of time
-    static constexpr size_t kStrangers = 10000; // names nobody has, of which anybody can think up any number
+    static constexpr int64_t kPace = 100;       // milliseconds between two queries for one user
+    static constexpr int64_t kBurst = 1000;     // queries may run this many milliseconds ahead of that pace
+    static constexpr size_t kStrangers = 10000; // limit on unknown user names, which clients can invent at will
 
     struct Entry {
         FetchedSecret answer;
@@ -58,8 +58,8 @@ class FetchedSecrets {
     Entry &entry(std::string_view database, std::string_view user);
     const Entry *find_entry(std::string_view database, std::string_view user) const;
 
-    std::unordered_map<std::string, Entry> entries_; // database, zero byte, user
-    size_t strangers_ = 0;                           // entries without a password, at most
+    std::unordered_map<std::string, Entry> entries_; // keyed by database, zero byte, user
+    size_t strangers_ = 0;                           // upper bound on the number of entries without a password
     bool last_was_md5_ = false;
 };
 

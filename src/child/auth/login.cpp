@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int kMaxEncryptionRequests = 2;  // one for TLS, one for GSSAPI, as PostgreSQL takes them
+constexpr int kMaxEncryptionRequests = 2;  // one for TLS and one for GSSAPI, as in PostgreSQL
 constexpr uint32_t kCleartextPassword = 3; // AuthenticationCleartextPassword
 constexpr uint32_t kMaxPasswordLength = kMaxPasswordMessageBytes + 4;
 
@@ -25,8 +25,8 @@ void append_negotiation(std::string &out, const StartupMessage &startup) {
     w.end();
 }
 
-// A user's name is usually checked by the server, which has a role of exactly that name or refuses the login. Nothing
-// checks a name that server_user_map takes by `all`.
+// True if server_user_map maps this user only through `all`. The server usually checks a user name, by refusing a login
+// without a role of exactly that name. A name mapped through `all` never gets that check.
 bool is_mapped_as_anybody(const Config &config, const StartupMessage &startup) {
     const bool has_database = !startup.replication || startup.replication_value == "database";
     return config.server_user_for(has_database ? startup.database : std::string(), startup.user) != startup.user &&
@@ -75,7 +75,7 @@ Login::Outcome Login::take(std::string_view data, const Rules &rules, size_t &ta
     return take_answer(data.substr(kHeaderBytes, header.body()), rules, out);
 }
 
-// -- Who it wants to be.
+// -- The first packet.
 
 Login::Outcome Login::take_first_packet(std::string_view data, const Rules &rules, size_t &taken, std::string &out) {
     if (data.size() < 4) {
@@ -110,7 +110,7 @@ Login::Outcome Login::take_first_packet(std::string_view data, const Rules &rule
 Login::Outcome Login::take_encryption_request(EncryptionRequest request, bool more, const Rules &rules,
                                               std::string &out) {
     if (std::exchange(encryption_code_, request.code) == request.code || encrypted_ != nullptr) {
-        const Error why = unsupported_protocol(request.code); // it has heard that there is none, or has it
+        const Error why = unsupported_protocol(request.code); // the request is a repeat, or TLS is already active
         return refuse(why.sqlstate, why.message);
     }
     if (++encryption_requests_ > kMaxEncryptionRequests) {
@@ -120,7 +120,7 @@ Login::Outcome Login::take_encryption_request(EncryptionRequest request, bool mo
     if (!granted) {
         out += 'N';
     }
-    // What came together with an encryption request was sent unencrypted by somebody else (CVE-2021-23214).
+    // Bytes that follow an encryption request are unencrypted, and an attacker may have injected them (CVE-2021-23214).
     if (more) {
         return refuse("08P01", request.of_ssl() ? "received unencrypted data after SSL request"
                                                 : "received unencrypted data after GSSAPI encryption request");
@@ -128,7 +128,7 @@ Login::Outcome Login::take_encryption_request(EncryptionRequest request, bool mo
     return granted ? Outcome::encrypts : Outcome::more;
 }
 
-// -- Whether it is.
+// -- Authentication.
 
 Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
     if (startup_.minor != 0 || !startup_.unknown_protocol_options.empty()) {
@@ -145,7 +145,7 @@ Login::Outcome Login::go_on(const std::string *host_name, const Rules &rules, st
     if (host_name != nullptr) {
         host_name_ = *host_name;
     } else if (rules.members == nullptr) {
-        // Whoever is let in by a later rule might be one whom this one rejects.
+        // Refuse instead of skipping the rule: a later rule could admit a client that this rule would reject.
         return refuse_account(
             {.sqlstate = "57P03",
              .message = "role memberships are not loaded yet",
@@ -155,7 +155,7 @@ Login::Outcome Login::go_on(const std::string *host_name, const Rules &rules, st
     return decide(rules, out);
 }
 
-// By the rules, or the one method for all.
+// Chooses the authentication method, from pool_hba if it is enabled and otherwise from client_auth_method.
 Login::Outcome Login::decide(const Rules &rules, std::string &out) {
     method_ = rules.config.client_auth_method;
     if (rules.config.enable_pool_hba) {
@@ -216,7 +216,7 @@ Login::Outcome Login::follow_rules(const Rules &rules) {
     case HbaMethod::scram_sha_256: method_ = ClientAuthMethod::scram_sha_256; break;
     case HbaMethod::ldap:
     case HbaMethod::pam: external_ = rule->external; break;
-    default: method_ = ClientAuthMethod::trust; break; // there is nothing left to ask
+    default: method_ = ClientAuthMethod::trust; break; // trust, peer and cert need no password
     }
     return Outcome::more;
 }
@@ -312,7 +312,7 @@ Login::Outcome Login::go_on(const LoginAnswer &answer) {
                                  .log_detail = answer.why_not});
 }
 
-// As PostgreSQL, which looks at the role after the password.
+// Finishes a login whose password was correct. As in PostgreSQL, the right to log in is checked after the password.
 Login::Outcome Login::prove() {
     if (fetched_ && !fetched_->may_log_in) {
         return refuse_account({"28000", "role \"" + startup_.user + "\" is not permitted to log in", {}, {}});

@@ -1,8 +1,8 @@
-// login.h: a client from its first packet to a proven name.
+// login.h: the state machine of a client's login, from the first packet to a verified user name.
 //
-// Takes what the client sends, and says what it is to be answered and what that means. Whether there is room for one
-// more is for the session to say, between the startup packet and authenticate(). Freed when the client has logged in.
-// No I/O; a password that is seen for the first time costs a key derivation.
+// Login takes the client's input, and returns the reply and an Outcome. The session checks the connection limits
+// between the startup packet and authenticate(). The object is freed when the client has logged in. No I/O; a password
+// that is not cached costs a key derivation.
 #pragma once
 
 #include "child/auth/auth_error.h"
@@ -31,55 +31,54 @@ namespace pgbalancer {
 
 class Login {
   public:
-    // Who may log in, and how.
+    // The inputs that decide which clients may log in, and how.
     struct Rules {
         const Config &config;
         const HbaRules &hba;
         const PasswordFile &passwords;
         KeyCache &keys;
-        bool asks_servers = false;            // for the passwords of those who are not in `passwords`
-        const RoleMembers *members = nullptr; // null: not known
-        int socket = -1;                      // the client's: whose process is at its other end
-        bool offers_tls = false;              // but not on a Unix-domain socket
+        bool asks_servers = false;            // use auth_query for users that are not in `passwords`
+        const RoleMembers *members = nullptr; // null if the role memberships are not known yet
+        int socket = -1;                      // the client's socket, for peer authentication
+        bool offers_tls = false;              // TLS is never offered on a Unix-domain socket, even if this is set
     };
     enum class Outcome : uint8_t {
-        more,           // of the client's has to come
-        started,        // it has said who it wants to be, and waits for authenticate()
-        encrypts,       // it is to be answered S, and hands are shaken; then encrypted()
-        cancels,        // it has sent a cancel request, and will say no more
-        fetches,        // a server has to say what its password is: go_on()
-        asks_host_name, // of the client's address, for a rule of pool_hba: go_on()
-        awaits_members, // of roles, likewise: go_on() when they are known, or have been waited for in vain
-        checks,         // somebody else has to say whether its password is right: question(), go_on()
-        proven,         // it is who it says it is
+        more,           // more input from the client is needed
+        started,        // the startup packet has arrived; call authenticate()
+        encrypts,       // answer 'S', run the TLS handshake, then call encrypted()
+        cancels,        // the client has sent a cancel request, and will send nothing else
+        fetches,        // fetch the user's password with auth_query, then call go_on()
+        asks_host_name, // a pool_hba rule needs the client's host name; look it up, then call go_on()
+        awaits_members, // a rule needs the role memberships; call go_on() when they arrive or the wait times out
+        checks,         // LDAP or PAM must check the password; send question(), then call go_on()
+        proven,         // the client is authenticated
         refused,
     };
     struct Refusal : AuthError {
-        bool of_account = false; // somebody has tried to log in: the log is to tell of it
+        bool of_account = false; // an authentication attempt has failed, which is to be logged
     };
 
     explicit Login(const PeerAddress &address) : address_(address) {}
-    // Of a client whose request for TLS another worker has read.
+    // Creates the login of a client whose SSLRequest another worker has already read.
     static std::unique_ptr<Login> after_request(const PeerAddress &address) {
         auto login = std::make_unique<Login>(address);
         login->encryption_requests_ = 1;
         return login;
     }
 
-    // The client's next message is taken, once `data` begins with all of it: `taken` bytes. `out` gets the answer.
+    // Handles the client's next message if `data` holds all of it. `taken` receives its size, and `out` the reply.
     Outcome take(std::string_view data, const Rules &rules, size_t &taken, std::string &out);
     Outcome authenticate(const Rules &rules, std::string &out);
     Outcome go_on(const FetchedSecret &fetched, const Rules &rules, std::string &out);
-    // Null: it had asked for members. Empty: there is no name.
+    // `host_name` is null after Outcome::awaits_members, and empty if the client's address has no name.
     Outcome go_on(const std::string *host_name, const Rules &rules, std::string &out);
     Outcome go_on(const LoginAnswer &answer);
     LoginQuestion question() const;
-    // That somebody else has been asked for, and has found right once it is proven; null: it is checked here, if at
-    // all.
+    // Returns the password given to LDAP or PAM, which is correct once the login is proven. Null for other methods.
     const SecretText *password_for_others() const { return password_.get(); }
-    // It is a server that knows its password.
+    // True if the user's password was looked up with auth_query.
     bool is_known_to_server() const { return fetched_ != nullptr; }
-    // What it sends from now on comes through TLS.
+    // Records the completed TLS handshake. All further input from the client comes through TLS.
     void encrypted(std::unique_ptr<const EncryptedClient> client) { encrypted_ = std::move(client); }
 
     bool has_asked_for_encryption() const { return encryption_requests_ > 0; }
@@ -87,17 +86,17 @@ class Login {
     const PeerAddress &address() const { return address_; }
     const StartupMessage &startup() const { return startup_; }
     CancelRequest cancel_request() const { return cancel_request_; }
-    // Without a SQLSTATE: the client is told nothing.
+    // If the refusal has no SQLSTATE, the connection is closed without a message.
     const Refusal &refusal() const { return refusal_; }
 
-    // It counts as one who is logging in until it leaves the door, for whatever reason.
+    // The client counts as logging in from enter() until leave_door() or the destruction of this object.
     void enter(std::unique_ptr<const DoorPlace> place) { place_ = std::move(place); }
     void leave_door() { place_.reset(); }
     int64_t came_ms() const { return place_ ? place_->since_ms() : 0; }
-    // The refusal is not to be told before that time.
+    // The refusal must not be sent to the client before `until_ms`.
     void postpone_refusal(int64_t until_ms) { refusal_due_ms_ = until_ms; }
     int64_t refusal_due_ms() const { return refusal_due_ms_; }
-    // Whoever has connected did so for a client from there.
+    // Replaces the proxy's address with the client's address from the PROXY header.
     void came_from(const PeerAddress &address) { address_ = address; }
 
   private:
@@ -105,7 +104,7 @@ class Login {
     Outcome take_encryption_request(EncryptionRequest request, bool more, const Rules &rules, std::string &out);
     Outcome ask(const Rules &rules, std::string &out);
     Outcome decide(const Rules &rules, std::string &out);
-    Outcome follow_rules(const Rules &rules); // more: `method_` is what to ask for
+    Outcome follow_rules(const Rules &rules); // on Outcome::more, `method_` or `external_` says what to ask for
     Outcome take_answer(std::string_view body, const Rules &rules, std::string &out);
     Outcome prove();
     const Secret *secret(const Rules &rules) const {
@@ -115,22 +114,22 @@ class Login {
     Outcome refuse_account(AuthError why);
 
     PeerAddress address_;
-    std::unique_ptr<const EncryptedClient> encrypted_; // null: it speaks in plain text
+    std::unique_ptr<const EncryptedClient> encrypted_; // null if the client does not use TLS
     StartupMessage startup_;
     CancelRequest cancel_request_{};
     ClientAuthMethod method_{};
-    std::shared_ptr<const ExternalRule> external_; // null: its password is known here
+    std::shared_ptr<const ExternalRule> external_; // null unless LDAP or PAM checks the password
     std::unique_ptr<const SecretText> password_;
     std::optional<std::string> host_name_;
     ClientAuthDecision decision_;
     Refusal refusal_;
-    // Apart, so that a login takes less room than a session: each would otherwise leave a gap where the last one was.
+    // Allocated separately to keep a Login smaller than a Session. Otherwise each login would leave a gap in the heap.
     std::unique_ptr<const DoorPlace> place_;
     std::unique_ptr<const FetchedSecret> fetched_;
     std::unique_ptr<ScramServer> scram_;
     int64_t refusal_due_ms_ = 0;
     Md5Salt salt_{};
-    uint32_t encryption_code_ = 0; // of the last request
+    uint32_t encryption_code_ = 0; // code of the last encryption request
     int encryption_requests_ = 0;
     bool started_ = false;
     bool scram_started_ = false;

@@ -1,4 +1,4 @@
-// lookup_policy.h: which server is asked for a password, and what follows when it does not answer. Pure.
+// lookup_policy.h: chooses the server for auth_query, and decides what to do when that server does not answer. Pure.
 #pragma once
 
 #include "config/config.h"
@@ -9,23 +9,24 @@
 
 namespace pgbalancer {
 
-// One that takes connections.
+// A node that accepts connections.
 struct LookupNode {
     int index = 0;
     bool primary = false;
-    bool tried = false;    // for this question, in vain
-    bool doubtful = false; // it was silent a moment ago
+    bool tried = false;    // the current query has already failed on this node
+    bool doubtful = false; // the node has recently failed to answer
 };
 
-// Index; -1: all have been tried. The primary knows of changes first, the others are better than waiting.
+// Returns a node's index, or -1 if all were tried. Prefers the primary, which sees changes first, unless it is
+// doubtful.
 int choose_lookup_node(std::span<const LookupNode> nodes);
 
-// What a server has said, or nothing (no SQLSTATE), may be otherwise a moment later. Else it is a matter of the
-// configuration.
+// True if the failure may be temporary, which includes having no answer (an empty SQLSTATE). Other failures are errors
+// in the configuration.
 bool may_pass(std::string_view sqlstate);
 
-// How long a login waits for an answer; `any_node`: some server takes connections. Shorter than the client's own time,
-// so that it is told why.
+// Returns how long a login waits for auth_query; `any_node` says that some server accepts connections. The time is
+// shorter than authentication_timeout, so that the client is told the reason.
 int64_t lookup_patience_ms(const Config &config, bool any_node);
 
 } // namespace pgbalancer

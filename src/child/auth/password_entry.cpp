@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kMostNameBytes = 63; // PostgreSQL's
+constexpr size_t kMostNameBytes = 63; // PostgreSQL's limit for a name
 
 Error complaint(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
 
@@ -59,7 +59,7 @@ Result<SecretText> with_password_entry(std::string_view text, std::string_view u
                          "import --output-directory\"");
     }
     const std::string before = std::string(user) + ":";
-    size_t at = text.size(); // of the line, and its size without its end
+    size_t at = text.size(); // offset of the user's line; `size` is its length without the line break
     size_t size = 0;
     for (size_t begin = 0; begin < text.size();) {
         const std::string_view line = text.substr(begin, text.find('\n', begin) - begin);
