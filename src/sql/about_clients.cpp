@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A longer text is none of these statements. It also bounds the depth of the tree.
+// A longer text is not parsed and counts as none of these statements. The limit also bounds the depth of the tree.
 constexpr size_t kLongestText = 4096;
 
 bool is_kind(const PgQuery__Node *node, PgQuery__Node__NodeCase kind) {
@@ -20,13 +20,13 @@ std::string_view word_of(const PgQuery__Node *node) {
     return is_kind(node, PG_QUERY__NODE__NODE_STRING) ? std::string_view(node->string->sval) : std::string_view();
 }
 
-// Empty: the name is in another schema than pg_catalog.
+// Returns the name without its schema, or "" if the schema is not pg_catalog.
 std::string_view builtin_name(std::span<PgQuery__Node *const> parts) {
     const bool builtin = parts.size() == 1 || (parts.size() == 2 && word_of(parts[0]) == "pg_catalog");
     return builtin ? word_of(parts.back()) : std::string_view();
 }
 
-// The only column of a SELECT that has no other clause.
+// Returns the column of a SELECT that has one column and no other clause; otherwise null.
 const PgQuery__ResTarget *only_column(const PgQuery__Node *node) {
     if (!is_kind(node, PG_QUERY__NODE__NODE_SELECT_STMT)) {
         return nullptr;
@@ -41,7 +41,7 @@ const PgQuery__ResTarget *only_column(const PgQuery__Node *node) {
                : nullptr;
 }
 
-// A number that is not negative, also in quotes.
+// Returns the value of a non-negative integer constant, which may be quoted; otherwise nullopt.
 std::optional<uint32_t> number_of(const PgQuery__Node *node) {
     if (!is_kind(node, PG_QUERY__NODE__NODE_A_CONST)) {
         return std::nullopt;

@@ -1,6 +1,6 @@
-// attribute_hash.h: a short stand-in for a column's or field's name (FNV-1a). Names that are not all ASCII share one:
-// their bytes depend on the client's encoding. A collision makes a harmless statement count as opaque, nothing worse.
-// Pure.
+// attribute_hash.h: a 32-bit hash (FNV-1a) of a column's or field's name. All non-ASCII names have the same hash,
+// because their bytes depend on the client's encoding. At worst, a collision makes a harmless statement count as
+// opaque. Pure.
 #pragma once
 
 #include <cstdint>

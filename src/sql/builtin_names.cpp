@@ -31,11 +31,11 @@ constexpr std::string_view kTypes[] = {
 };
 
 constexpr uint32_t kSessionLock = kPinAdvisoryLock | kVolatile;
-// Runs SQL text or reads relations that its arguments name.
+// The effects of a function that runs SQL text or reads relations that its arguments name.
 constexpr uint32_t kRunsAnything = kOpaque | kVolatile;
 constexpr uint32_t kServerFile = kVolatile | kNodeBound;
 
-// What volatility alone does not say. A name that ends in * stands for all that begin so.
+// Functions whose effects do not follow from their volatility. A name that ends in * matches all with that prefix.
 constexpr NamedEffects kSpecial[] = {
     {"age", kNow}, // age(x) counts from today
     {"currval", kReadsSequenceState | kVolatile},
@@ -58,7 +58,7 @@ constexpr NamedEffects kSpecial[] = {
     {"pg_advisory_unlock_all", kMayUnpin | kVolatile},
     {"pg_advisory_unlock_shared", kMayUnpin | kVolatile},
     {"pg_backend_pid", kNodeBound},
-    {"pg_backup_start", kPinSession | kVolatile}, // ends with its session
+    {"pg_backup_start", kPinSession | kVolatile}, // the backup ends with the session that started it
     {"pg_blocking_pids", kVolatile | kNodeBound},
     {"pg_cancel_backend", kSignalsBackend | kVolatile},
     {"pg_conf_load_time", kNodeBound},
@@ -66,13 +66,13 @@ constexpr NamedEffects kSpecial[] = {
     {"pg_control_init", kNodeBound},
     {"pg_control_recovery", kNodeBound},
     {"pg_control_system", kNodeBound},
-    // Replication slots can be temporary: the session's.
+    // A replication slot can be temporary, and then belongs to the session.
     {"pg_copy_logical_replication_slot", kPinSession | kVolatile},
     {"pg_copy_physical_replication_slot", kPinSession | kVolatile},
     {"pg_create_logical_replication_slot", kPinSession | kVolatile},
     {"pg_create_physical_replication_slot", kPinSession | kVolatile},
     {"pg_current_snapshot", kNodeBound},
-    {"pg_current_xact_id", kVolatile}, // called stable, but takes a transaction id
+    {"pg_current_xact_id", kVolatile}, // declared stable, but assigns a transaction id
     {"pg_current_xact_id_if_assigned", kNodeBound},
     {"pg_cursor", kNodeBound},
     {"pg_get_replication_slots", kNodeBound},
@@ -111,7 +111,7 @@ constexpr NamedEffects kSpecial[] = {
     {"schema_to_xml", kRunsAnything},
     {"schema_to_xml_and_xmlschema", kRunsAnything},
     {"schema_to_xmlschema", kRunsAnything},
-    // Which setting, and whether for the transaction only, are arguments.
+    // The arguments decide which setting changes, and whether only for the transaction.
     {"set_config", kSetsSetting | kOpaque | kVolatile},
     {"setseed", kPinSession | kVolatile},
     {"setval", kPinSequence | kVolatile},
@@ -121,13 +121,13 @@ constexpr NamedEffects kSpecial[] = {
     {"transaction_timestamp", kNow},
     {"ts_rewrite", kRunsAnything},
     {"ts_stat", kRunsAnything},
-    {"txid_current", kVolatile}, // as pg_current_xact_id
+    {"txid_current", kVolatile}, // assigns a transaction id, like pg_current_xact_id
     {"txid_current_if_assigned", kNodeBound},
     {"txid_current_snapshot", kNodeBound},
 };
 
-// Functions of PostgreSQL 13 to 18 that 15 does not have, and SQL/JSON syntax that 15's grammar reads as a call. Those
-// that run what a literal names are not among them.
+// Functions of PostgreSQL 13 to 18 that 15 does not have, and SQL/JSON syntax that 15's grammar reads as a call.
+// Functions that run code named by a literal are left out.
 constexpr NamedEffects kOtherVersions[] = {
     {"any_value", kNoEffect},
     {"array_reverse", kNoEffect},
@@ -202,7 +202,7 @@ constexpr std::string_view kNodeBoundRelations[] = {
     "pg_shmem_allocations",
     "pg_shmem_allocations_numa",
 };
-// The serial types are CREATE TABLE's own; pg_type does not know them.
+// Only CREATE TABLE accepts the serial types; pg_type does not list them.
 constexpr std::string_view kSerialTypes[] = {"bigserial", "serial", "serial2", "serial4", "serial8", "smallserial"};
 
 static_assert(std::ranges::is_sorted(kFunctions, {}, &NamedEffects::name));
@@ -215,7 +215,7 @@ constexpr bool matches(std::string_view pattern, std::string_view name) {
     return pattern.ends_with('*') ? name.starts_with(pattern.substr(0, pattern.size() - 1)) : name == pattern;
 }
 
-// The generated table with kSpecial applied, made by the compiler.
+// The generated table with kSpecial applied, computed at compile time.
 constexpr auto kFunctionEffects = [] {
     std::array<NamedEffects, std::size(kFunctions)> table{};
     std::ranges::copy(kFunctions, table.begin());

@@ -38,7 +38,7 @@ class TokenList {
     }
 
     const std::vector<Token> &tokens() const { return tokens_; }
-    // Once there were too many, what is in the list has no meaning.
+    // Whether there were more than kMostTokens tokens. If so, the contents of the list are meaningless.
     bool overflowed() const { return overflowed_; }
 
   private:
@@ -57,7 +57,7 @@ std::string_view constant_of(LiteralKind kind) {
     switch (kind) {
     case LiteralKind::integer: return "1";
     case LiteralKind::numeric: return "1.5";
-    case LiteralKind::string: return "'x'"; // not empty: the tree does not tell an empty file name from none
+    case LiteralKind::string: return "'x'"; // not '': the tree shows an empty file name as no file name
     case LiteralKind::national_string: return "N'x'";
     case LiteralKind::bit_string: return "B'1'";
     case LiteralKind::parameter: return "$1";
@@ -83,7 +83,7 @@ std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules
     }
     NestingMeter meter;
     for (const TokenList::Token &token : list.tokens()) {
-        // A space between any two: no token can run into the next.
+        // A space follows every token, so that no token can merge with the next.
         switch (token.kind) {
         case TokenList::Kind::word:
             meter.word(token.text);

@@ -11,13 +11,13 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint32_t kHarm = kOpaque | kVolatile;
-constexpr uint32_t kForWriting = 1; // see CatalogNames::relations
+constexpr uint32_t kForWriting = 1; // offset from a relation's read entry to its write entry
 
 bool has_system_schema(std::string_view name) {
     return name.starts_with("pg_catalog.") || name.starts_with("information_schema.");
 }
 
-// MurmurHash3's finalizer: the low bits choose a mark, and must depend on all others.
+// MurmurHash3's finalizer. The key's low bits select a table mark, so they must depend on all bits of the hash.
 TableKey mixed_key(uint32_t hash) {
     hash = (hash ^ hash >> 16) * 0x85ebca6bU;
     hash = (hash ^ hash >> 13) * 0xc2b2ae35U;
@@ -37,7 +37,7 @@ TableKey table_key(uint32_t database_hash, std::string_view table) {
     return mixed_key(mixed_key(database_hash) + attribute_hash(table));
 }
 
-// No table has an empty name, or one with a zero byte.
+// The two database-wide keys use names that no table can have: the empty name and a zero byte.
 CatalogFacts::CatalogFacts(uint32_t number, std::string_view database)
     : number_(number), database_hash_(attribute_hash(database)), unknown_change_key_(table_key(database_hash_, "")),
       any_change_key_(table_key(database_hash_, std::string(1, '\0'))) {}
@@ -71,14 +71,14 @@ void CatalogFacts::forget() { loaded_ = false; }
 uint32_t CatalogFacts::effects_of(const Classification &what) const {
     if (!loaded_) {
         const bool user_relation = !std::ranges::all_of(what.relations, has_system_schema);
-        // A user's overload may be meant by a builtin's name, too.
+        // A builtin's name counts too, because it may resolve to a user's overload.
         const bool unknown = user_relation || what.computes || !what.functions.empty() || !what.builtins.empty() ||
                              (what.effects & kDdl) != 0;
         return (unknown ? kHarm : uint32_t{kNoEffect}) |
                (user_relation && what.writes_relations ? kSerialInsert : kNoEffect) |
                (known_effects(what) & (kResetsInside | kPinSession | kDdl));
     }
-    // In a statement's effects, kPinSequence says that its own text names the sequence.
+    // A statement has kPinSequence only if its own text moves the sequence, so indirect moves become kSerialInsert.
     const uint32_t effects = known_effects(what);
     return (effects & kPinSequence) != 0 ? (effects & ~kPinSequence) | kSerialInsert | kRunsCode : effects;
 }
@@ -162,13 +162,13 @@ uint32_t CatalogFacts::known_effects(const Classification &what) const {
     if (!what.writes_relations) {
         return effects;
     }
-    // An UPDATE fills in no default, but a rule may make something else of it.
+    // An UPDATE fills in no default, unless a rule rewrites it into another statement.
     const uint32_t written = names_.rules ? ~kNoEffect : ~kSerialInsert;
     for (const std::string &name : what.relations) {
         const CatalogUse *writing = find(names_.relations, name, kForWriting);
         effects |= writing != nullptr ? writing->effects & written : kNoEffect;
     }
-    // A temporary table, or one that was made past pgbalancer, may have any default, domain or check.
+    // An unlisted table (temporary, or created directly at the server) may have any default, domain or check.
     const uint32_t of_unlisted = kSerialInsert | (ever_loaded() ? names_.uses[names_.defaults].effects & kOpaque : 0);
     for (const std::string &name : what.filled) {
         const CatalogUse *writing = find(names_.relations, name, kForWriting);
@@ -177,7 +177,7 @@ uint32_t CatalogFacts::known_effects(const Classification &what) const {
     return effects;
 }
 
-// Of what runs without being called by its name.
+// Returns the effects of code that runs without a function call in the text: operators, casts, event triggers.
 uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
     uint32_t effects =
         listed_effects(names_.operators, what.operators, kHarm) | listed_effects(names_.types, what.types, kNoEffect);
@@ -232,7 +232,7 @@ void CatalogFacts::tables_of(const Classification &what, StatementTables &tables
     tables.read.clear();
     tables.changed.clear();
     tables.writes_unlisted = false;
-    if (names_.event_triggers && what.has_relation_ddl()) { // they run for temporary tables, too
+    if (names_.event_triggers && what.has_relation_ddl()) { // event triggers also fire for temporary tables
         tables.changed.add(names_.uses[*names_.event_triggers].changed);
     }
     if (what.uses_unnamed_tables) {
@@ -246,7 +246,7 @@ void CatalogFacts::tables_of(const Classification &what, StatementTables &tables
         const CatalogUse *reading = find(names_.relations, name);
         add_use(reading, tables);
         if (reading == nullptr && !std::ranges::binary_search(what.queries, name)) {
-            tables.read.add_unknown(); // a system catalog, or a relation that was made past pgbalancer
+            tables.read.add_unknown(); // a system catalog, or a relation created directly at the server
         }
     }
     for (const std::string &name : what.written) {

@@ -29,8 +29,8 @@ namespace pgbalancer {
 
 namespace {
 
-// Of the users' functions (p), those that keep state in the server process which no probe sees. The probe uses it under
-// the client's search_path, so everything is qualified.
+// Selects the user-defined functions (p) that keep state in the server process which no probe sees. Probes run this
+// fragment under the client's search_path, so every name is qualified.
 constexpr std::string_view kStateKeeping = R"sql(pg_catalog.pg_proc p
     JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) p.prolang
     LEFT JOIN pg_catalog.pg_depend d ON d.classid OPERATOR(pg_catalog.=) 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.objid OPERATOR(pg_catalog.=) p.oid AND d.deptype OPERATOR(pg_catalog.=) 'e'
@@ -45,7 +45,7 @@ constexpr std::string_view kStateKeeping = R"sql(pg_catalog.pg_proc p
           OR l.lanname OPERATOR(pg_catalog.<>) ALL (ARRAY['c', 'internal'])
              AND p.prosrc OPERATOR(pg_catalog.~*) E'set_config\\s*\\(\\s*[^''[:space:]]'))sql";
 
-// It follows function_digest_query(), which has set search_path, jit and statement_timeout for the transaction.
+// This part follows function_digest_query(), which has set search_path, jit and statement_timeout for the transaction.
 // Lookups by OID are subqueries, not joins, so that the plan does not depend on the statistics of the catalogs.
 constexpr std::string_view kBegin = R"sql(
 SET LOCAL max_parallel_workers_per_gather TO 0;

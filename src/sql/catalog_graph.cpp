@@ -13,21 +13,21 @@ namespace pgbalancer {
 
 namespace {
 
-// Becomes kDdl for every user of the function. DDL in dynamic SQL counts only for a statement that calls the function
-// itself: a trigger that creates a partition now and then must not have the catalog read after each row.
-constexpr uint32_t kStaticDdl = kChain; // a bit that no object has
+// Marks a function with DDL in its static SQL; becomes kDdl for everything that uses it. DDL in dynamic SQL counts only
+// for direct calls, so a trigger that sometimes creates a partition does not cause a catalog query after each row.
+constexpr uint32_t kStaticDdl = kChain; // reuses a bit that no catalog object has
 
-// Of a function that is not volatile and has dynamic SQL. Its declaration is trusted where a query calls it, so that
-// the query can run on a standby. Becomes kOpaque for volatile code that reaches it.
-constexpr uint32_t kDynamicQuery = kTransactionControl; // likewise
+// Marks a non-volatile function with dynamic SQL. When a query calls it, its declaration is trusted, so that the query
+// can run on a standby. The bit becomes kOpaque for volatile code that reaches the function.
+constexpr uint32_t kDynamicQuery = kTransactionControl; // also reuses a bit that no catalog object has
 
-// The effects that pass along an edge. kPinSequence means that code draws from a sequence, kSerialInsert that a default
-// or a view does.
+// The effects that pass along an edge. Here kPinSequence means that a function advances a sequence, and kSerialInsert
+// that a default or a view does.
 constexpr uint32_t kToAnyUser = kOpaque | kRunsCode | kDynamicQuery | kPinSequence | kResetsInside | kStaticDdl;
 constexpr uint32_t kToWriter = kToAnyUser | kSerialInsert;
 constexpr uint32_t kToReader = kToWriter | kNodeBound | kNow;
-// A word in a function's text may mean something else. Whether the function needs the primary follows from its own
-// declaration.
+// Fewer effects pass to a function from the names in its text, because a word there may mean something else. The
+// function's own declaration decides whether it needs the primary.
 constexpr uint32_t kToBody = kOpaque | kDynamicQuery | kPinSequence;
 constexpr uint32_t kToNamingFunction = kToBody | kResetsInside | kReadsSequenceState | kStaticDdl;
 constexpr uint32_t kToSharedName = ~uint32_t{0};
@@ -35,7 +35,7 @@ constexpr uint32_t kToSharedName = ~uint32_t{0};
 constexpr uint32_t kLeavesState = kOpaque | kPinSession;
 constexpr uint32_t kOfSession = kLeavesState | kDynamicQuery | kMovesSequences;
 
-// The object with the same OID and another letter.
+// Returns the object name with the same OID and another letter (see catalog_facts_query.cpp).
 std::string as_object(char letter, std::string_view object) {
     return letter + std::string(object.substr(std::min<size_t>(object.size(), 1)));
 }
@@ -94,7 +94,7 @@ void CatalogGraph::add_use(std::string_view user, std::string_view used) {
     }
 }
 
-// Objects that have the same name get a vertex in common, which uses all of them.
+// Objects with the same name get a shared vertex, which uses all of them.
 void CatalogGraph::add_key(CatalogNames::Index &index, std::string_view key, Vertex vertex, bool relation) {
     const auto [known, is_new] = index.try_emplace(std::string(key), vertex);
     if (is_new) {
@@ -160,7 +160,7 @@ void CatalogGraph::add_relation(const CatalogRow &row) {
     if (sequence || foreign || row.detail.ends_with('u')) {
         names_.uses[reading].effects |= kNodeBound;
     }
-    if (sequence || foreign) { // no statement says that it moves a sequence; a foreign table may lead back here
+    if (sequence || foreign) { // a sequence moves without raising a mark; a foreign table may point to this database
         names_.uses[reading].read.add_unknown();
     }
     if (foreign) {
@@ -203,7 +203,7 @@ void CatalogGraph::judge_last_function() {
         roles_[function_->vertex] |= kStateless;
         verdict.effects |= (verdict.effects & kLeavesState) != 0 ? kRunsCode : kNoEffect;
     } else if (traits.has_known_extension() && !traits.is_volatile && (verdict.effects & kLeavesState) == 0) {
-        // The names in its text may have overloads that are opaque, or that use tables.
+        // Ignore the names in a known extension's function: they may match overloads that are opaque or use tables.
         roles_[function_->vertex] |= kStateless;
         verdict.body = traits.stable ? std::move(verdict.body) : Classification();
     }
@@ -233,8 +233,8 @@ void CatalogGraph::judge_last_function() {
     function_.reset();
 }
 
-// Reading or writing a parent does the same to its children. A child gets its parent's tables and none of its own, so
-// a partitioned table has one mark, however many partitions it has.
+// Reading or writing a parent also reads or writes its children. A child uses its parent's table keys and has none of
+// its own, so a partitioned table has one mark, however many partitions it has.
 void CatalogGraph::add_inheritance(const CatalogRow &row) {
     const Vertex child = vertex_of(row.object);
     const Vertex parent = vertex_of(row.detail);
@@ -268,7 +268,7 @@ void CatalogGraph::add_builtin_call(const CatalogRow &row) {
 void CatalogGraph::add_system_relation(const CatalogRow &row) {
     const Vertex vertex = vertex_of(row.object);
     CatalogUse &use = names_.uses[vertex];
-    if ((roles_[vertex] & kReads) == 0 && row.name == "pg_settings") { // a rule or function that updates it runs SET
+    if ((roles_[vertex] & kReads) == 0 && row.name == "pg_settings") { // updating pg_settings runs SET
         add_effects(vertex, kOpaque, "set_config");
     }
     if ((roles_[vertex] & kWrites) == 0) {
@@ -283,7 +283,7 @@ void CatalogGraph::add_reset(const CatalogRow &row) {
     std::string setting = lower_case(row.name);
     const auto is_part = [](unsigned char c) { return std::isalnum(c) != 0 || c == '_' || c == '.'; };
     if (setting.empty() || !std::ranges::all_of(setting, is_part)) {
-        setting = "all"; // its name is computed
+        setting = "all"; // the setting's name is computed, so it may be any
     } else if (setting == "time") {
         setting = "timezone"; // RESET TIME ZONE
     }
@@ -292,7 +292,7 @@ void CatalogGraph::add_reset(const CatalogRow &row) {
 
 // -- After the last row.
 
-// Names that the catalog does not have are variables, columns, key words or temporary tables.
+// Links a function to the objects in its text. Unlisted names are variables, columns, key words or temporary tables.
 void CatalogGraph::link_body(Vertex function, const FunctionVerdict &verdict) {
     const Classification &body = verdict.body;
     const auto link = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, Vertex offset,
@@ -303,7 +303,7 @@ void CatalogGraph::link_body(Vertex function, const FunctionVerdict &verdict) {
             }
         }
     };
-    // An UPDATE fills in a default only if it says so, or if a rule makes something else of it.
+    // An UPDATE fills in a default only if it says DEFAULT, or if a rule rewrites it into another statement.
     const bool may_fill = names_.rules || std::ranges::binary_search(body.relations, "default");
     link(names_.relations, body.relations, 0, kToBody | kSerialInsert);
     link(names_.relations, body.written, 1, may_fill ? kToBody | kSerialInsert : kToBody);
@@ -362,7 +362,7 @@ uint32_t CatalogGraph::effects_along(const Edge &edge) const {
         effects |= kPinSequence;
     }
     if ((effects & ~edge.effects & kPinSession) != 0) {
-        effects |= kOpaque; // the function check tells the session to pin
+        effects |= kOpaque; // the probe's function check then decides whether to pin the session
     }
     if ((effects & kDynamicQuery) != 0 && (names_.uses[edge.user].effects & kRunsCode) != 0) {
         effects |= kOpaque;
@@ -375,7 +375,7 @@ void CatalogGraph::propagate() {
         names_.uses[vertex].effects &= (roles_[vertex] & kStateless) != 0 ? ~kOfSession : ~kNoEffect;
     }
     std::ranges::sort(edges_, {}, &Edge::used);
-    // A queue, not a stack: a vertex that many others change is then visited once for all of them.
+    // With a queue instead of a stack, a vertex that many others change is visited once for all of those changes.
     std::deque<Vertex> changed;
     std::vector<bool> queued(roles_.size(), true);
     for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
@@ -396,7 +396,7 @@ void CatalogGraph::propagate() {
                 user.cause = used.cause;
             }
             user.effects |= effects;
-            // One stable function of an extension must not give unknown tables to every table with its type.
+            // Otherwise one stable function of an extension would add unknown tables to every table that uses its type.
             const bool only_known = (roles_[edge->user] & kUnnamed) != 0 && (used.effects & (kOpaque | kRunsCode)) == 0;
             grows |= !(only_known && used.changed.unknown()) && user.changed.add(used.changed);
             grows |=
@@ -409,7 +409,7 @@ void CatalogGraph::propagate() {
     }
 }
 
-// Whatever may write when it is called or read needs the primary.
+// Adds kVolatile to every object that may write when it is called or read, because it needs the primary.
 void CatalogGraph::finish_effects() {
     for (Vertex vertex = 0; vertex < roles_.size(); vertex++) {
         CatalogUse &use = names_.uses[vertex];

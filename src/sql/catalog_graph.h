@@ -1,10 +1,10 @@
-// catalog_graph.h: follows the rows of the catalog query to what each function, operator, type and relation does.
+// catalog_graph.h: derives from the catalog query's rows what each function, operator, type and relation does.
 //
 // Objects are the vertices. An edge says that using one object uses another: a view reads a table, writing a table runs
 // a trigger's function, a function's text names a relation. Effects and tables pass along the edges until nothing
 // changes. Each vertex changes a bounded number of times, so the work is linear in the size of the catalog.
 //
-// Lives for one load of one database's facts. No I/O.
+// A CatalogGraph exists for one load of one database's facts. No I/O.
 #pragma once
 
 #include "sql/catalog_facts.h"
@@ -26,7 +26,7 @@ class CatalogGraph {
         : database_hash_(database_hash), is_stateless_(std::move(is_stateless)) {}
 
     void add_row(const CatalogRow &row);
-    // Once, after the last row.
+    // Call this once, after the last row.
     CatalogNames finish();
 
   private:
@@ -34,7 +34,7 @@ class CatalogGraph {
     struct Edge {
         Vertex user;
         Vertex used;
-        uint32_t effects; // those that pass along it
+        uint32_t effects; // mask of the effects that pass from `used` to `user`
     };
     struct Function {
         Vertex vertex;
@@ -48,7 +48,7 @@ class CatalogGraph {
         std::string name;
     };
 
-    // Of an object as the query names it. A relation has two: for reading, and the next one for writing.
+    // Returns the vertex of an object of the catalog query. A relation has two: one for reading, the next for writing.
     Vertex vertex_of(std::string_view object);
     Vertex add_vertices(bool relation);
     void add_use(std::string_view user, std::string_view used);
@@ -70,7 +70,7 @@ class CatalogGraph {
     void propagate();
     void finish_effects();
 
-    // What a vertex is, as far as the later steps need to know.
+    // Flags that describe a vertex for the later steps.
     enum Role : uint8_t {
         kWrites = 1,     // writing a relation
         kReads = 2,      // reading a relation
@@ -84,10 +84,10 @@ class CatalogGraph {
     FunctionFilter is_stateless_;
     CatalogNames names_;
     CatalogNames::Index objects_;
-    std::vector<uint8_t> roles_; // of each vertex
+    std::vector<uint8_t> roles_; // the Role flags of each vertex
     std::vector<Edge> edges_;
     std::vector<Table> tables_;
-    std::optional<Function> function_; // the last one; more of its text may come
+    std::optional<Function> function_; // the function of the last row; later rows may continue its text
     std::vector<std::pair<Vertex, FunctionVerdict>> bodies_;
 };
 

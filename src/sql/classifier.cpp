@@ -15,15 +15,15 @@ namespace pgbalancer {
 namespace {
 
 constexpr size_t kLongestParsed = 64 * 1024;
-// Of stack for the tree's depth: two megabytes of the usual eight.
+// Limit for CanonicalText::nesting. It allows two megabytes of the usual eight-megabyte stack.
 constexpr size_t kDeepestParsed = 1000;
-// Depth times length: the library copies what is below a level at every level.
+// Limit for nesting times text length, because at every level libpg_query copies everything below that level.
 constexpr size_t kMostCopied = 16 * 1024 * 1024;
-// More names than any sensible statement has are not kept: the statement counts as opaque instead.
+// A statement with more names than this counts as opaque, and its names are not kept.
 constexpr size_t kMostNames = 500;
 constexpr size_t kMostAttributes = 2000;
 
-// A read with any of these is no read: its text does not prove that it changes nothing.
+// With any of these effects, a statement of kind `read` becomes `write`, because it is not proven to be harmless.
 constexpr uint32_t kNotARead = ~uint32_t{kNow | kNodeBound | kShowsSetting | kNamesPrepared};
 
 StatementVerb verb_of(const PgQuery__Node &node, StatementKind kind) {
@@ -55,7 +55,7 @@ bool ignores_settings(StatementKind kind) {
 
 template <class Names> void sort_unique(Names &names) {
     std::ranges::sort(names);
-    // Not std::ranges::unique: clang 14, which the fuzz targets are built with, cannot read libstdc++'s.
+    // Not std::ranges::unique: clang 14, which builds the fuzz targets, cannot compile libstdc++'s version.
     names.erase(std::unique(names.begin(), names.end()), names.end());
     names.shrink_to_fit();
 }
@@ -109,7 +109,7 @@ Classification classify_statements(ParsedStatements statements) {
                     statements.size() > 1 && what.kind == StatementKind::rollback && !what.opens_transaction;
             }
             what.verb = verb_of(*raw->stmt, what.kind);
-            what.verbs[static_cast<size_t>(what.verb)]++; // there are fewer than kLongestParsed
+            what.verbs[static_cast<size_t>(what.verb)]++; // cannot overflow: fewer than kLongestParsed statements
             if (after_reset && !ignores_settings(what.kind)) {
                 what.effects |= kResetsInside;
             }
@@ -120,7 +120,7 @@ Classification classify_statements(ParsedStatements statements) {
     if (statements.size() != 1) {
         what.kind = statements.empty() ? StatementKind::empty : StatementKind::multiple;
         what.name.clear();
-        what.runs_query = what.only_place_hidden = false; // that is asked of each by itself
+        what.runs_query = what.only_place_hidden = false; // these two apply only to a single statement
         what.access = TransactionAccess::unspecified;
         what.isolation = TransactionIsolation::unspecified;
         what.verb = StatementVerb::other;

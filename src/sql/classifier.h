@@ -1,9 +1,9 @@
-// classifier.h: text -> Classification. Pure: no catalog, no connection, no state. Any process.
+// classifier.h: computes a text's Classification. Pure: no catalog, no connection, no state. Usable in any process.
 //
-// Works on the text's canonical form, so that two texts with one fingerprint have one Classification. What cannot be
-// understood (doubtful tokens, newer syntax than PostgreSQL 15's, too long or too deeply nested to be parsed) is of
-// kind `unknown` and counts as able to do anything that a probe could find. Costs a parse: 10 to 100 µs, some
-// milliseconds for the longest texts parsed. See statement_cache.h for the way not to pay that.
+// The classifier parses the text's canonical form, so texts with the same fingerprint get the same Classification. A
+// text gets kind `unknown` if it has doubtful tokens or syntax newer than PostgreSQL 15, or is too long or too deeply
+// nested. Such a text counts as able to do anything that a probe could find. A parse costs 10 to 100 µs, or some
+// milliseconds for the longest texts; statement_cache.h avoids that cost.
 #pragma once
 
 #include "sql/classification.h"
@@ -13,7 +13,7 @@
 
 namespace pgbalancer {
 
-// What `unknown` carries.
+// The effects of a text of kind `unknown`.
 constexpr uint32_t kUnknownEffects = kOpaque | kSetsSetting | kMayUnpin | kTransactionControl | kResetsInside;
 
 [[nodiscard]] Classification classify_text(std::string_view sql, LexRules rules);

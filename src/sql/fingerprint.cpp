@@ -25,7 +25,7 @@ FingerprintKey::FingerprintKey() : FingerprintKey(std::array{random_u64(), rando
 
 FingerprintKey::FingerprintKey(const std::array<uint64_t, 2> &secret) {
     for (size_t lane = 0; lane < 2; ++lane) {
-        const uint64_t r = secret[lane] % (kPrime - 1) + 1; // not zero: every text would hash to it
+        const uint64_t r = secret[lane] % (kPrime - 1) + 1; // never zero, or every text would hash to zero
         uint64_t power = 1;
         for (uint64_t &slot : powers_[lane]) {
             power = multiply(power, r);
@@ -35,7 +35,7 @@ FingerprintKey::FingerprintKey(const std::array<uint64_t, 2> &secret) {
 }
 
 bool encoding_embeds_ascii(std::string_view client_encoding) {
-    // The names of the encodings that do not, from PostgreSQL's pg_encname_tbl (src/common/encnames.c), with aliases.
+    // The encodings that embed no ASCII bytes, with aliases, from PostgreSQL's pg_encname_tbl (src/common/encnames.c).
     static constexpr std::string_view kPlain[] = {
         "abc",         "alt",         "euccn",       "eucjis2004",  "eucjp",       "euckr",       "euctw",
         "iso88591",    "iso885910",   "iso885913",   "iso885914",   "iso885915",   "iso885916",   "iso88592",
@@ -70,7 +70,7 @@ std::optional<Fingerprint> fingerprint(std::string_view sql, const FingerprintKe
     // Only a text that begins with a comment or white space can have a hint.
     if (!sql.empty() && sql.front() <= '/') {
         if (const HintValue value = routing_hint(sql); value.any()) {
-            constexpr uint64_t kTicket = 1U << 24; // whichever it is
+            constexpr uint64_t kTicket = 1U << 24; // only the presence of a ticket is hashed, not its value
             hash.hint((value.ticket.empty() ? 0 : kTicket) | uint64_t{value.node} << 8 |
                       static_cast<uint64_t>(value.hint));
         }

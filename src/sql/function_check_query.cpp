@@ -2,11 +2,11 @@
 //
 //   functions      name is a digest that changes with every function, trigger, view, rule, policy, cascading
 //                  foreign key and partition
-//   login trigger  the database has one; value 'keeps' if its function is among those of that kind
+//   login trigger  the database has a login trigger; value 'keeps' if its function is of the kind `keeps`
 //   sets           a setting with a dot in its name that some function, view or default sets
 //   keeps          a function or relation that leaves state which no probe can find, such as a setting whose name is
-//                  computed; value 'w' if only writing the relation does
-//   loads          likewise, one that may change a setting of a library which it loads
+//                  computed; value 'w' if only writing the relation leaves that state
+//   loads          a function or relation that may load a library and change one of that library's settings
 //
 // The queries take no lock on users' tables: stored expressions are searched as they are stored, not printed as SQL.
 // Patterns are dollar-quoted because the connection may have standard_conforming_strings = off.
@@ -17,10 +17,9 @@ namespace pgbalancer {
 
 namespace {
 
-// Temporary objects are left out: only their own session can use them, and some applications make them all the time.
-// Numbers in it: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace; functions 1646 to 1653 carry out the actions of
-// foreign keys. Keep it short: the catalog query follows it, and pg_stat_activity shows only the first kilobyte of
-// both.
+// Temporary objects are left out: only their own session can use them, and some applications create them constantly.
+// OIDs: 1255 is pg_proc, 1259 pg_class, 2615 pg_namespace; functions 1646 to 1653 perform foreign key actions. Keep
+// this query short: the catalog query follows it, and pg_stat_activity shows only the first kilobyte of both.
 constexpr std::string_view kDigestQuery = R"sql(
 SET LOCAL statement_timeout TO 0; SET LOCAL jit TO off; SET LOCAL search_path TO pg_catalog, pg_temp;
 SELECT 'functions', concat(count(*), ' ', sum(version::text::bigint)), ''
@@ -33,7 +32,7 @@ FROM (SELECT xmin, 1255::oid, oid FROM pg_proc WHERE oid >= 16384
 WHERE (class, object) NOT IN (SELECT classid, objid FROM pg_depend
   WHERE refclassid = 2615 AND refobjid = ANY (ARRAY(SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_temp_')));)sql";
 
-// Numbers in it: languages 12 and 13 are internal and C, function 2078 is set_config().
+// OIDs in this query: languages 12 and 13 are internal and C; function 2078 is set_config().
 constexpr std::string_view kDetailsQuery = R"sql(
 WITH RECURSIVE
 -- The parts of a relation that run code, and whether they do so only when it is written.

@@ -13,8 +13,8 @@ namespace pgbalancer {
 
 namespace {
 
-// Their functions in C leave nothing in the session. Except for dblink's and postgis_topology's, they use no
-// table that a statement does not name.
+// The C functions of these extensions leave no state in the session. Except for dblink and postgis_topology, they use
+// only tables that the statement names.
 constexpr std::string_view kKnownExtensions[] = {"adminpack",
                                                  "amcheck",
                                                  "bloom",
@@ -54,11 +54,11 @@ constexpr std::string_view kKnownExtensions[] = {"adminpack",
                                                  "uuid-ossp",
                                                  "vector"};
 
-// A function with one of these in its text, also in a literal, is opaque if its statements cannot be read. It needs the
-// primary in any case, even if it is declared stable or immutable.
+// A function with one of these in its text, even in a literal, is opaque if it has dynamic SQL or another language than
+// SQL or PL/pgSQL. It needs the primary in any case, even if it is declared stable or immutable.
 constexpr std::string_view kSessionWords[] = {"set_config", "advisory_lock", "setseed", "dblink"};
 constexpr std::string_view kSequenceWords[] = {"currval", "lastval"};
-// A function with one of these in its text may show what differs between nodes.
+// A function with one of these in its text may return different results on different nodes.
 constexpr std::string_view kNodeWords[] = {"pg_stat",
                                            "pg_locks",
                                            "pg_is_in_recovery",
@@ -90,7 +90,7 @@ bool contains_any(std::string_view text, std::span<const std::string_view> parts
     return std::ranges::any_of(parts, [text](std::string_view part) { return text.find(part) != std::string::npos; });
 }
 
-// All words, also those in literals: EXECUTE and other languages keep their SQL there.
+// Returns all words of the text, including those in literals, because EXECUTE and other languages keep their SQL there.
 std::vector<std::string_view> every_word(std::string_view text) {
     const auto is_part = [](unsigned char c) { return c >= 0x80 || std::isalnum(c) != 0 || c == '_'; };
     std::vector<std::string_view> words;
@@ -115,7 +115,7 @@ bool creates_objects(const std::vector<std::string_view> &words) {
     return false;
 }
 
-// As in SELECT last_value FROM a_sequence.
+// Whether the words look like a direct read of a sequence, as in SELECT last_value FROM a_sequence.
 bool reads_sequence(const std::vector<std::string_view> &words) {
     return std::ranges::adjacent_find(words, [](std::string_view word, std::string_view next) {
                return word.ends_with("_value") && next == "from";
@@ -136,8 +136,8 @@ FunctionVerdict judge_compiled(const FunctionTraits &traits, std::string_view na
     return verdict;
 }
 
-// Whether a function may leave something in the session by its own statements. PostgreSQL lets a function that is not
-// volatile run only queries, so its dynamic SQL counts only for the words in its text.
+// Whether a function's own statements may leave state in the session. PostgreSQL lets a non-volatile function run only
+// queries, so its dynamic SQL counts only if its text has one of kSessionWords.
 bool leaves_state(const FunctionTraits &traits, const Classification &body, bool has_session_word) {
     const bool sets_by_update = std::ranges::find(body.written, "pg_settings") != body.written.end();
     return (body.effects & kOpaque) != 0 || sets_by_update || body.ddl_scope != DdlScope::none ||
@@ -152,7 +152,7 @@ FunctionVerdict judge_source(const FunctionTraits &traits, std::string_view text
     if (traits.sql) {
         body = classify_body(text);
     }
-    // Where a literal with \' ends depends on the caller's standard_conforming_strings.
+    // The end of a literal with \' depends on the caller's standard_conforming_strings, so the scan may be wrong.
     body.effects |= traits.is_volatile && text.find("\\'") != std::string_view::npos ? kOpaque : kNoEffect;
     body.uses_unnamed_tables |= !traits.sql;
     const bool has_session_word = contains_any(lowered, kSessionWords);
@@ -208,7 +208,7 @@ FunctionTraits::FunctionTraits(std::string_view words) {
 bool FunctionTraits::has_known_extension() const { return is_listed(kKnownExtensions, extension); }
 
 FunctionVerdict judge_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
-    // Support functions of indexes and of the planner are often declared without a volatility.
+    // Ignore support functions of indexes and the planner: they often declare no volatility, and so look volatile.
     if (traits.support && !traits.keeping) {
         return {};
     }

@@ -9,26 +9,26 @@
 
 namespace pgbalancer {
 
-// What the catalog query says of a function, as words with spaces between.
+// A function's properties, parsed from the space-separated words that the catalog query returns for it.
 struct FunctionTraits {
     explicit FunctionTraits(std::string_view words);
 
-    bool is_volatile = false; // or a procedure
+    bool is_volatile = false; // a volatile function, or a procedure
     bool stable = false;
     bool compiled = false;  // in C, or internal
     bool sql = false;       // in SQL or PL/pgSQL
-    bool system = false;    // information_schema's
-    bool keeping = false;   // see state_keeping_functions()
+    bool system = false;    // belongs to information_schema
+    bool keeping = false;   // keeps session state that no probe finds; see state_keeping_functions()
     bool support = false;   // takes the type internal, so only the server can call it
     bool attribute = false; // can be called as row.name
     std::string_view extension;
 
-    // Its extension is known to leave nothing in the session, and to declare the volatility of its functions truly.
+    // Whether the function's extension is known to leave no session state and to declare volatility correctly.
     bool has_known_extension() const;
 };
 
 struct FunctionVerdict {
-    // With kReadsSequenceState if its text asks for currval() or lastval(), and kPinSequence if it draws.
+    // Includes kReadsSequenceState if the text has currval or lastval, and kPinSequence if it may advance a sequence.
     uint32_t effects = kNoEffect;
     bool reads_unknown_tables = false;
     bool changes_unknown_tables = false;

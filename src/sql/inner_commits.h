@@ -1,12 +1,12 @@
-// inner_commits.h: statements that are more than one transaction, or none. Pure.
+// inner_commits.h: recognizes statements that run as several transactions, or outside any transaction. Pure.
 #pragma once
 
 #include <pg_query/pg_query.pb-c.h>
 
 namespace pgbalancer {
 
-// What it has done by the time it fails may have been committed: Classification::commits_inside. Cautious: REINDEX of a
-// table is one transaction, that of a partitioned one is many.
+// Whether the statement may have committed work before it fails (Classification::commits_inside). The answer is
+// cautious: every REINDEX counts, although only that of a partitioned table takes several transactions.
 bool commits_inside(const PgQuery__Node &node);
 
 } // namespace pgbalancer

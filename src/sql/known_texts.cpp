@@ -17,11 +17,11 @@ namespace {
 
 using token_scanner_detail::is_digit;
 
-constexpr ptrdiff_t kSafeDigits = 9; // always fit 32 bits, as the remembered integer does
+constexpr ptrdiff_t kSafeDigits = 9; // nine digits always fit 32 bits, so the literal stays of kind `integer`
 
 } // namespace
 
-// A sink for scan_tokens().
+// A sink for scan_tokens() that records the positions of a text's integers.
 class KnownTexts::IntegersOf {
   public:
     explicit IntegersOf(Text &text) : text_(text) {}
@@ -42,7 +42,7 @@ class KnownTexts::IntegersOf {
     Text &text_;
 };
 
-// Blind to digits, however many there are, and thus to where in the text the other characters stand.
+// The digest ignores digits and the positions of characters, so integers of any length give the same digest.
 uint32_t KnownTexts::digest_of(std::string_view sql) {
     constexpr uint8_t kSomeBits = 0x15;
     uint64_t sum = 0;
@@ -50,7 +50,7 @@ uint32_t KnownTexts::digest_of(std::string_view sql) {
     const char *p = sql.data();
     size_t left = sql.size();
 #ifdef __SSE2__
-    // Before a text's last bytes, so that only those count: sixteen times nothing, sixteen times all.
+    // Sixteen zero bytes, then sixteen 0xff bytes. Loaded at offset `left`, this masks all but the last `left` bytes.
     static constexpr std::array<uint64_t, 4> kLast{0, 0, ~uint64_t{0}, ~uint64_t{0}};
     __m128i sums = _mm_setzero_si128();
     __m128i somes = _mm_setzero_si128();

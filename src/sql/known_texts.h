@@ -1,8 +1,8 @@
-// known_texts.h: which statement a text is if it came lately, or differs from one that did in integers alone.
+// known_texts.h: a fast lookup for texts that equal a recent text, or differ from it only in integers.
 //
-// Applications send the same few texts over and over, word for word or with another key in them. Comparing with the one
-// remembered costs a tenth of the lexical pass behind a fingerprint, and leads to the same statement: a fingerprint
-// counts an integer by its kind only. Bounded; one per StatementCache.
+// Applications repeat the same few texts, unchanged or with another integer key. Comparing with a remembered text costs
+// a tenth of computing a fingerprint. The result is the same statement, because a fingerprint ignores the values of
+// integers. The size is bounded; each StatementCache has one KnownTexts.
 #pragma once
 
 #include "sql/fingerprint.h"
@@ -19,18 +19,18 @@ namespace pgbalancer {
 
 class KnownTexts {
   public:
-    // Null: not known, and `digest` is for keep(). What it points to lasts until then.
+    // Returns null if the text is not known; then pass `digest` to keep(). A result is valid until the next keep().
     const StatementRef *find(std::string_view sql, LexRules rules, uint32_t &digest) const;
-    // `sql` has a fingerprint. Remembered once it comes a second time.
+    // Remembers `sql` when it is offered for the second time. `sql` must have a fingerprint.
     void keep(std::string_view sql, LexRules rules, uint32_t digest, const StatementRef &statement);
 
   private:
     static constexpr size_t kPlaces = 256;
-    static constexpr size_t kShortest = 16; // a shorter one is read as quickly
+    static constexpr size_t kShortest = 16; // for a shorter text, the fingerprint is just as fast
     static constexpr size_t kLongest = 4096;
     static constexpr size_t kMostIntegers = 16;
-    // After keep() has scanned a text. Texts that share a digest, or have too many integers, would be scanned each
-    // time.
+    // How many keep() calls a slot ignores after a scan that gained nothing. Otherwise texts that share a digest, or
+    // have too many integers, would be scanned every time.
     static constexpr uint8_t kPause = 63;
 
     struct Range {
@@ -41,21 +41,21 @@ class KnownTexts {
         StatementRef statement;
         LexRules rules;
         uint8_t count = 0;
-        std::array<Range, kMostIntegers> integers; // in sql, in order; so many
+        std::array<Range, kMostIntegers> integers; // positions in `sql`, in order; the first `count` are valid
         std::string sql;
 
         bool is(std::string_view other) const;
     };
     struct Place {
         uint32_t kept = 0; // the digest of `text`
-        uint32_t seen = 0; // of the last that was not kept
-        uint8_t pause = 0; // so many more calls of keep() for this place do nothing
+        uint32_t seen = 0; // the digest of the last text that keep() was offered
+        uint8_t pause = 0; // how many more calls of keep() this slot ignores
         std::unique_ptr<Text> text;
     };
     class IntegersOf;
     static uint32_t digest_of(std::string_view sql);
 
-    std::array<Place, kPlaces> places_; // by the first byte of the digest
+    std::array<Place, kPlaces> places_; // indexed by the highest byte of the digest
 };
 
 } // namespace pgbalancer

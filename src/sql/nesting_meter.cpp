@@ -13,8 +13,8 @@ struct WordEntry {
     WordRole role;
 };
 
-// Reserved words only (but for the operators, where counting one too many does no harm): no expression can contain a
-// separator other than as part of a dotted name.
+// These are reserved words, so a separator cannot occur as a name, except after a dot. Only operators may be unreserved
+// words, because counting one operator too many does no harm.
 constexpr WordEntry kWords[] = {
     {"and", WordRole::separator},   {"at", WordRole::operation},        {"between", WordRole::operation},
     {"case", WordRole::case_opens}, {"collate", WordRole::operation},   {"else", WordRole::separator},
@@ -57,7 +57,7 @@ void NestingMeter::open(bool is_case) {
 }
 
 void NestingMeter::close(bool is_case) {
-    // An END that ends no CASE, or a parenthesis too many: the parser's business.
+    // Ignore an END that closes no CASE, and an unmatched parenthesis. Any syntax error is left to the parser.
     if (levels_.size() == 1 || top().is_case != is_case) {
         return;
     }

@@ -1,7 +1,7 @@
-// nesting_meter.h: how deeply a text's parse tree may nest, judged from its tokens before anything recurses over it.
+// nesting_meter.h: bounds the depth of a text's parse tree from its tokens, before any code recurses over the text.
 //
-// Fed the tokens in order. At every level of parentheses, brackets and CASE it counts what can make the tree deeper:
-// operators (also those spelled as words) since the last comma, AND or clause; joins since the last comma; set
+// The meter takes the tokens in order. At each level of parentheses, brackets and CASE it counts what can deepen the
+// tree: operators (including words such as LIKE) since the last comma, AND or clause; joins since the last comma; set
 // operations since the last semicolon. The bound is the largest sum over the open levels. Pure.
 #pragma once
 
@@ -15,13 +15,13 @@ class NestingMeter {
   public:
     void word(std::string_view word);
     void operation(std::string_view operation);
-    // Quoted names and literals.
+    // Call this for quoted names and literals.
     void operand() { after_point_ = false; }
 
     size_t bound() const { return bound_; }
 
   private:
-    static constexpr size_t kLevelCost = 4; // of a parenthesis: a sub-select at worst
+    static constexpr size_t kLevelCost = 4; // cost of one level of parentheses, which at worst is a sub-select
 
     struct Level {
         size_t operators = 0;
@@ -35,9 +35,9 @@ class NestingMeter {
     void add(size_t Level::*counter);
 
     std::vector<Level> levels_{1};
-    size_t outer_ = 0; // what the levels below the top one add up to
+    size_t outer_ = 0; // total cost of all open levels except the innermost
     size_t bound_ = 0;
-    bool after_point_ = false; // the next word is part of a name, whatever it is
+    bool after_point_ = false; // the last token was a dot, so the next word is a name even if it is a key word
 };
 
 } // namespace pgbalancer

@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A sink of scan_tokens().
+// A sink for scan_tokens() that finds the highest parameter number.
 struct HighestParameter {
     uint32_t number = 0;
 

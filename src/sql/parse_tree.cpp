@@ -1,7 +1,7 @@
 // libpg_query builds a tree of protobuf messages, and returns it only in serialized form. Serializing the tree and
 // unpacking it again takes ten times as long as the grammar. So this file defines the two functions with which the
-// library serializes a tree. The dynamic linker prefers these definitions, and they hand the tree to the reader as it
-// is. Where the library is linked so that it keeps its own, the serialized tree is unpacked.
+// library serializes a tree. The dynamic linker prefers these definitions, and they pass the tree directly to the
+// reader. If the library is linked so that it uses its own definitions, the serialized tree is unpacked instead.
 #include "sql/parse_tree.h"
 
 #include <cstdint>
@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The reader that has not seen its tree yet. The library's functions have no argument that could carry it.
+// The reader that still waits for its tree. It is global because the library's functions have no argument for it.
 const std::function<void(ParsedStatements)> *waiting_reader = nullptr;
 
 void show_to_reader(const PgQuery__ParseResult &tree) noexcept {

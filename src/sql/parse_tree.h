@@ -1,7 +1,7 @@
 // parse_tree.h: parses a text with libpg_query. The only file that calls the library.
 //
-// The library recurses over what it parses, on the caller's stack and mostly without a limit: bound the nesting first
-// (nesting_meter.h). Any process, one thread.
+// The library recurses on the caller's stack, mostly without a limit, so the caller must bound the nesting first
+// (nesting_meter.h). Usable in any process, from one thread.
 #pragma once
 
 #include <functional>
@@ -18,7 +18,7 @@ using ParsedStatements = std::span<PgQuery__RawStmt *const>;
 // during that call. The reader must not parse another text.
 void read_parse_tree(const std::string &sql, const std::function<void(ParsedStatements)> &reader);
 
-// What `reader` makes of a text that is one statement. For any other text, a value-initialized result.
+// Returns the result of `reader` if the text is exactly one statement, else a value-initialized result.
 template <class Reader> auto read_only_statement(const std::string &sql, Reader reader) {
     decltype(reader(std::declval<const PgQuery__Node *>())) result{};
     read_parse_tree(sql, [&](ParsedStatements statements) {

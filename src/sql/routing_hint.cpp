@@ -20,7 +20,7 @@ void trim(std::string_view &text) {
     }
 }
 
-// Takes `lower_case_word` off the front of `text`, and the white space after it.
+// If `text` starts with the word in any case, removes the word and the white space after it, and returns true.
 bool take(std::string_view &text, std::string_view lower_case_word) {
     if (text.size() < lower_case_word.size()) {
         return false;

@@ -13,13 +13,13 @@ namespace {
 
 struct Call {
     std::string_view name;
-    const char *begin;     // of the name, schema included
-    const char *arguments; // behind the opening parenthesis
+    const char *begin;     // start of the name, including any schema
+    const char *arguments; // position after the opening parenthesis
     const char *end = nullptr;
 };
 
-// A sink of scan_tokens() that finds calls of the functions that are about sequences. One within another's arguments is
-// left to it.
+// A sink for scan_tokens() that finds calls of currval, lastval, nextval and setval. A call inside the arguments of
+// another such call is not listed separately.
 class CallFinder {
   public:
     void word(const char *text, size_t size) { name(text, {text, size}); }
@@ -52,7 +52,7 @@ class CallFinder {
     }
 
   private:
-    enum class Before : uint8_t { nothing, catalog, in_catalog, in_other }; // a schema, and the point behind it
+    enum class Before : uint8_t { nothing, catalog, in_catalog, in_other }; // the last tokens: a schema and its dot
 
     void name(const char *begin, std::string_view text) {
         static constexpr std::string_view kNames[] = {"currval", "lastval", "nextval", "setval"};
@@ -70,10 +70,10 @@ class CallFinder {
     }
 
     std::vector<Call> calls_;
-    std::string_view name_;       // if the last token may be one of the functions
-    const char *begin_ = nullptr; // of it or its schema
+    std::string_view name_;       // set if the last token may name one of the four functions
+    const char *begin_ = nullptr; // start of that name, or of its schema
     int depth_ = 0;
-    int open_ = 0; // depth of the call whose end is awaited
+    int open_ = 0; // depth of the call that is not closed yet; 0 if there is none
     Before before_ = Before::nothing;
 };
 
@@ -82,13 +82,13 @@ std::vector<Call> calls_in(std::string_view sql, LexRules rules) {
     return scan_tokens(sql, rules, finder) ? finder.take() : std::vector<Call>();
 }
 
-// The sequences that the open transaction has drawn from: it holds their locks.
+// A subquery for the sequences that the open transaction has used, recognized by the locks that it holds on them.
 constexpr std::string_view kDrawnSince =
     "(SELECT l.relation FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) "
     "l.relation WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) "
     "'RowExclusiveLock' AND c.relkind OPERATOR(pg_catalog.=) 'S')";
 
-// What it is not known for, the server answers.
+// Returns the SQL that replaces the call, or "" to keep the call. The server supplies any value that is not known.
 std::string answer(const Call &call, const SequenceNumbers &numbers, AskedWhen when) {
     const bool later = when == AskedWhen::later;
     if (call.name == "lastval") {
@@ -126,8 +126,8 @@ void SequenceNumbers::add(SequenceNumbers newer) {
     if (newer.last) {
         last = newer.last;
     } else if (last) {
-        // lastval() is that of a sequence, which setval() may have changed since. Of two with that number it is not
-        // known which it was.
+        // lastval() follows one sequence, which setval() may have changed since. If two sequences have that value, it
+        // is unclear which one lastval() follows, so its value becomes unknown.
         const auto is_last = [this](const SequenceNumber &known) { return known.value == *last; };
         const auto found = std::ranges::find_if(current, is_last);
         const bool one = found != current.end() && std::find_if(found + 1, current.end(), is_last) == current.end();

@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Longer ones are none of pgbalancer's.
+// A longer text is not parsed, and does not count as a command for pgbalancer.
 constexpr size_t kLongestCommand = 4096;
 
 std::string text_of(const char *text) { return text == nullptr ? std::string() : std::string(text); }

@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Texts and results above these are not kept: an entry is bounded in size, and a fingerprint in its odds of collision.
+// Longer texts and larger results are not cached. This bounds an entry's size and the odds of a fingerprint collision.
 constexpr size_t kLongestKept = 256 * 1024;
 constexpr size_t kLargestKept = 8 * 1024;
 
@@ -73,7 +73,7 @@ StatementCache::StatementCache(size_t max_entries)
 
 StatementCache::~StatementCache() = default;
 
-// In a full cache the new entry replaces the first one that was not hit since the hand last passed it.
+// Clock eviction: in a full cache, the new entry replaces the first entry with no hit since the hand last passed it.
 void StatementCache::insert(const Fingerprint &key, const StatementRef &statement) {
     Entries::value_type *entry = &*entries_.emplace(key, Entry{.statement = statement}).first;
     if (clock_.size() < capacity_) {

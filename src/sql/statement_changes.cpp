@@ -17,7 +17,7 @@ Classification names_in(const PgQuery__Node &statement) {
     return found;
 }
 
-// Notes the name if the statement creates a temporary relation.
+// If the relation is temporary, adds its name to `what.temporary` and returns true.
 bool creates_temporary(const PgQuery__RangeVar *relation, Classification &what) {
     if (relation == nullptr || !is_temporary(*relation)) {
         return false;
@@ -67,7 +67,7 @@ bool alters_relation(const PgQuery__Node &statement, const PgQuery__RangeVar *re
 }
 
 // The catalog facts do not list indexes, so an index counts as temporary only if the session is known to have created
-// it. The suffix keeps it from being taken for a table that a function has created.
+// it. The suffix prevents the index from being mistaken for a table that a function has created.
 std::string index_name(const std::string &name) { return name + ".index"; }
 
 bool drops_relations(const PgQuery__DropStmt &drop, Classification &what) {
@@ -84,7 +84,7 @@ bool drops_relations(const PgQuery__DropStmt &drop, Classification &what) {
     return true;
 }
 
-// True: the names that it has noted tell all that the statement does to the catalog.
+// Adds the statement's relations to `what`. Returns true if these names describe all its changes to the catalog.
 bool collect_relations(const PgQuery__Node &statement, Classification &what) {
     switch (statement.node_case) {
     case PG_QUERY__NODE__NODE_CREATE_STMT: return creates_temporary_table(statement, what);

@@ -1,5 +1,5 @@
 // statement_changes.h: which relations a utility statement creates, alters, drops or rewrites, from its parse tree.
-// The session needs the names to tell DDL on temporary tables from DDL that changes the catalog for everybody. Pure.
+// The session needs the names to distinguish DDL on temporary tables from DDL that affects other sessions. Pure.
 #pragma once
 
 #include "sql/classification.h"
@@ -7,7 +7,7 @@
 
 namespace pgbalancer {
 
-// Adds to the members of `what` that describe changes. `is_ddl`: the statement has the effect kDdl.
+// Adds to the members of `what` that describe changes. `is_ddl` says whether the statement has the effect kDdl.
 void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification &what);
 
 } // namespace pgbalancer

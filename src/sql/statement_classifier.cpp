@@ -24,8 +24,8 @@ std::string_view view(const char *text) { return text == nullptr ? std::string_v
 
 template <class Message> const ProtobufCMessage &base(const Message &message) { return message.base; }
 
-// What is plainly temporary is nobody else's catalog. With pg_temp first in the search_path (whose value is a literal),
-// what is created without a schema is temporary, and the text does not show it.
+// An explicitly temporary relation does not change the catalog for other sessions. A relation without a schema is
+// opaque: it is temporary if pg_temp comes first in the search_path, and the text does not show that.
 uint32_t effects_of_creating(const PgQuery__RangeVar *relation) {
     if (relation != nullptr && view(relation->relpersistence) == "t") {
         return kPinTempObject;
@@ -33,7 +33,7 @@ uint32_t effects_of_creating(const PgQuery__RangeVar *relation) {
     return kDdl | (relation == nullptr || view(relation->schemaname).empty() ? kOpaque : kNoEffect);
 }
 
-// Whom CREATE DATABASE copies. A name in quotes for strings is a literal, and those are all alike (canonical_text.h).
+// Returns the template of CREATE DATABASE, or "" if it is a string literal, which canonical_text() has replaced by 'x'.
 const char *template_of(const PgQuery__CreatedbStmt &stmt) {
     for (const PgQuery__Node *option : std::span(stmt.options, stmt.n_options)) {
         const PgQuery__DefElem &named = *option->def_elem;
@@ -58,10 +58,10 @@ void StatementClassifier::inside(const ProtobufCMessage &tree, Inside how) {
     Classification found;
     collect_names(tree, found);
     if (how == Inside::stored) {
-        // What is made in a temporary schema, or from what is in one, goes with the session.
+        // An object in a temporary schema, or one that depends on a temporary object, ends with the session.
         add(found.effects & kPinTempObject);
     } else {
-        // The planner calls stable and immutable functions; what they are called is what the catalog can judge.
+        // The planner calls stable and immutable functions, so keep the names for the catalog facts to judge.
         add(found.effects & (kOpaque | kNamesPrepared));
         const auto append = [](auto &to, auto &from) { to.insert(to.end(), from.begin(), from.end()); };
         append(what_.functions, found.functions);
@@ -80,7 +80,7 @@ void StatementClassifier::ddl(const PgQuery__Node &node, uint32_t effects, Insid
     inside(base(node), how);
 }
 
-// Without a name (CURRENT_USER, ALL) it may be anybody, which no name at all stands for.
+// Notes the affected role or database. CURRENT_USER and ALL add no name; an empty list means that it may be any.
 void StatementClassifier::concerns(const char *role_or_database) {
     if (!view(role_or_database).empty()) {
         what_.concerned.emplace_back(role_or_database);
@@ -93,7 +93,7 @@ void StatementClassifier::creates(const PgQuery__Node &node, const PgQuery__Rang
     inside(base(node), how);
 }
 
-// With what a query gives.
+// Classifies a statement that creates a relation from a query's result: SELECT INTO or CREATE TABLE AS.
 void StatementClassifier::fills(const PgQuery__RangeVar *relation) {
     const uint32_t effects = effects_of_creating(relation);
     set_kind(StatementKind::ddl);
@@ -122,7 +122,7 @@ void StatementClassifier::transaction_options(std::span<PgQuery__Node *const> op
             node->def_elem->arg->node_case != PG_QUERY__NODE__NODE_A_CONST) {
             continue;
         }
-        // These constants are the grammar's, made from key words.
+        // The grammar makes these constants from key words, so canonical_text() has not replaced their values.
         const std::string_view name = view(node->def_elem->defname);
         const PgQuery__AConst &value = *node->def_elem->arg->a_const;
         if (name == "transaction_isolation" && value.val_case == PG_QUERY__A__CONST__VAL_SVAL) {
@@ -165,14 +165,14 @@ void StatementClassifier::variable_set(const PgQuery__VariableSetStmt &stmt) {
         const bool session = what_.name == "session characteristics";
         what_.name.clear();
         set_kind(session ? StatementKind::set : StatementKind::set_local);
-        add(session ? kSetsSetting : kNoEffect); // of default_transaction_isolation and the like
+        add(session ? kSetsSetting : kNoEffect); // sets default_transaction_isolation and the like
         transaction_options({stmt.args, stmt.n_args});
         return;
     }
     const bool reset = stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET ||
                        stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_DEFAULT ||
                        stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET_ALL;
-    // These are set anew at the start of every transaction.
+    // These settings last for one transaction only: the server sets them again when the next one starts.
     const bool of_transaction = what_.name == "transaction_isolation" || what_.name == "transaction_read_only" ||
                                 what_.name == "transaction_deferrable";
     if (stmt.is_local || of_transaction) {
@@ -182,7 +182,7 @@ void StatementClassifier::variable_set(const PgQuery__VariableSetStmt &stmt) {
     const bool authorization = what_.name == "session_authorization";
     add(authorization || what_.name == "role" ? kSetsRole : kNoEffect);
     if (stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_CURRENT) {
-        what_.name.clear(); // FROM CURRENT: its text does not say to what
+        what_.name.clear(); // SET … FROM CURRENT: the text does not show the new value
     }
     if (reset) {
         set_kind(StatementKind::reset);
@@ -230,7 +230,7 @@ void StatementClassifier::declare_cursor(const PgQuery__DeclareCursorStmt &stmt)
 }
 
 void StatementClassifier::explain(const PgQuery__ExplainStmt &stmt) {
-    // The option's value may be a literal, so ANALYZE off counts as ANALYZE.
+    // The option's value may be a literal, which canonical_text() replaces. So ANALYZE off also counts as ANALYZE.
     const bool analyze = std::ranges::any_of(std::span(stmt.options, stmt.n_options), [](const PgQuery__Node *option) {
         return option->node_case == PG_QUERY__NODE__NODE_DEF_ELEM && view(option->def_elem->defname) == "analyze";
     });
@@ -277,8 +277,8 @@ void StatementClassifier::note_pooler_setting() {
 
 namespace {
 
-// What needs no look beyond its kind. Whatever else the grammar has changes catalogs and nothing in the session:
-// CREATE, ALTER, GRANT, COMMENT …
+// Statements whose node type alone decides their classification. Any other statement (CREATE, ALTER, GRANT, COMMENT …)
+// gets kAnyOther: it changes the catalog and nothing in the session.
 struct Plain {
     PgQuery__Node__NodeCase node;
     StatementKind kind;
@@ -297,19 +297,19 @@ constexpr Plain kPlain[] = {
     {PG_QUERY__NODE__NODE_NOTIFY_STMT, StatementKind::notify, kNoEffect, Inside::unread},
     {PG_QUERY__NODE__NODE_LOCK_STMT, StatementKind::lock, kLocks, Inside::runs},
     {PG_QUERY__NODE__NODE_CALL_STMT, StatementKind::call, kRunsCode, Inside::runs},
-    // Migrations are what DO is mostly for.
+    // DO counts as DDL, because it is mostly used for migrations.
     {PG_QUERY__NODE__NODE_DO_STMT, StatementKind::do_block, kOpaque | kDdl | kResetsInside, Inside::unread},
     {PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT, StatementKind::set_local, kNoEffect, Inside::unread},
     {PG_QUERY__NODE__NODE_LOAD_STMT, StatementKind::write, kPinLoad, Inside::unread},
     {PG_QUERY__NODE__NODE_CHECK_POINT_STMT, StatementKind::write, kNoEffect, Inside::unread},
     {PG_QUERY__NODE__NODE_ALTER_SYSTEM_STMT, StatementKind::write, kAltersDefaults, Inside::unread},
-    // These run the functions in indexes, statistics and queries that only the catalog knows.
+    // These statements run the functions in indexes, statistics and stored queries, which only the catalog knows.
     {PG_QUERY__NODE__NODE_VACUUM_STMT, StatementKind::write, kOpaque, Inside::runs},
     {PG_QUERY__NODE__NODE_CLUSTER_STMT, StatementKind::write, kOpaque, Inside::runs},
     {PG_QUERY__NODE__NODE_REINDEX_STMT, StatementKind::write, kOpaque, Inside::runs},
     {PG_QUERY__NODE__NODE_REFRESH_MAT_VIEW_STMT, StatementKind::write, kOpaque, Inside::runs},
     {PG_QUERY__NODE__NODE_INDEX_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
-    // These run scripts.
+    // These statements run scripts or further commands.
     {PG_QUERY__NODE__NODE_CREATE_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
     {PG_QUERY__NODE__NODE_ALTER_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
     {PG_QUERY__NODE__NODE_IMPORT_FOREIGN_SCHEMA_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
@@ -334,7 +334,7 @@ void StatementClassifier::plain(const PgQuery__Node &node) {
     what_.runs_query = what_.writes_relations;
 }
 
-// Whose settings and connections may not be what they were.
+// Classifies a statement that affects the defaults or connections of a role or database. Returns false for others.
 bool StatementClassifier::concerns_roles_or_databases(const PgQuery__Node &node) {
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_ALTER_ROLE_SET_STMT: {
@@ -372,10 +372,10 @@ bool StatementClassifier::concerns_roles_or_databases(const PgQuery__Node &node)
     return true;
 }
 
-// What may be made in a temporary schema.
+// Classifies a statement that creates an object which may go into a temporary schema. Returns false for others.
 bool StatementClassifier::creates_in_schema(const PgQuery__Node &node) {
     const auto relation = [&](const PgQuery__RangeVar *name) { creates(node, name, Inside::stored); };
-    // Only a schema's name can show where it will be.
+    // An object whose name has no schema may become temporary, so the statement is opaque.
     const auto other = [&](size_t name_parts) { ddl(node, name_parts < 2 ? kOpaque : kNoEffect, Inside::stored); };
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_CREATE_STMT: relation(node.create_stmt->relation); break;
@@ -434,7 +434,7 @@ void StatementClassifier::by_kind(const PgQuery__Node &node) {
         what_.writes_relations = true;
         return;
     case PG_QUERY__NODE__NODE_ALTER_TABLE_STMT:
-        what_.writes_relations = true; // may rewrite the table: defaults, constraints, indexes
+        what_.writes_relations = true; // ALTER TABLE may rewrite the table and run its defaults, constraints, indexes
         return ddl(node);
     case PG_QUERY__NODE__NODE_CREATE_TABLE_AS_STMT: return create_table_as(node, *node.create_table_as_stmt);
     default: break;

@@ -1,5 +1,5 @@
-// statement_classifier.h: what a statement does by its text, from its parse tree: one function for each kind of
-// statement that needs a look, a table for the others. Pure.
+// statement_classifier.h: classifies a statement from its parse tree. Each kind of statement whose details matter has a
+// function; a table covers the other kinds. Pure.
 #pragma once
 
 #include "sql/classification.h"
@@ -9,12 +9,12 @@
 
 namespace pgbalancer {
 
-// How much of a statement's inside takes effect when it runs.
+// How much of a statement's content (its expressions and subqueries) is executed when the statement runs.
 enum class Inside {
     runs,    // all of it
-    planned, // functions may be called while planning, nothing else: EXPLAIN
+    planned, // only functions that the planner may call: EXPLAIN
     stored,  // nothing: the body of a view, a column's default
-    unread,  // nothing, and nothing in it tells of the session
+    unread,  // nothing, and the content says nothing about the session, so it is not examined
 };
 
 // Classifies the statements of one text into one Classification.
@@ -23,7 +23,7 @@ class StatementClassifier {
     explicit StatementClassifier(Classification &what) : what_(what) {}
 
     void statement(const PgQuery__Node &node);
-    // The last one was a query that itself writes nothing.
+    // Whether the last statement was a query that itself writes nothing.
     bool was_query() const { return query_; }
 
   private:

@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A sink of scan_tokens() that looks for the end of a statement. Empty ones do not count: nothing answers them.
+// A sink for scan_tokens() that finds the end of the n-th statement. Empty statements get no reply and do not count.
 class StatementCounter {
   public:
     explicit StatementCounter(size_t wanted) : left_(wanted) {}
@@ -23,7 +23,7 @@ class StatementCounter {
             behind_ = text + 1;
         }
     }
-    // Behind the last one wanted, if there is anything else; else null.
+    // Returns the position after the wanted statements, or null if no other statement follows.
     const char *rest() const { return more_ ? behind_ : nullptr; }
 
   private:
@@ -38,7 +38,7 @@ class StatementCounter {
     bool more_ = false;
 };
 
-// Likewise for every end.
+// A sink for scan_tokens() that splits the text after every semicolon.
 struct StatementSplitter {
     std::string_view left;
     std::vector<std::string_view> statements;

@@ -1,20 +1,20 @@
-// token_folder.h: makes token streams alike that differ only in how many constants they list.
+// token_folder.h: shortens lists of constants, so that token streams that differ only in list length become equal.
 //
-// Sits between scan_tokens() and what takes the tokens (the hash, the canonical text), so that INSERT … VALUES with ten
-// rows and with a thousand, or IN lists of any length, are one statement in the cache and small for the parser:
-//   - of `constant , constant , constant …` the first two stay (two, because NULLIF and OVERLAPS want that many);
-//   - of `( … ) , ( … )` with the same tokens inside, constants of any kind being the same, the first stays;
-//   - after a comma or an opening parenthesis a sign before a number goes, any number is an integer, and NULL, TRUE
-//     and FALSE before the next comma or closing parenthesis are constants. Not in a call of set_config: whether the
-//     setting is for the transaction only, and whether it is reset, is worth knowing.
-// What is dropped can be dropped: a constant is a whole operand, so what follows it in the text applies as well to the
-// one before; and a Classification is a union over the tree, in which repetition says nothing.
+// TokenFolder sits between scan_tokens() and an Output (the hash or the canonical text). INSERT … VALUES with any
+// number of rows, or an IN list of any length, becomes one cache entry and a small text for the parser:
+//   - of `constant , constant , constant …` the first two stay (NULLIF and OVERLAPS need two);
+//   - of `( … ) , ( … )` with the same tokens inside, the first group stays; all constants count as equal;
+//   - after a comma or an opening parenthesis, a number loses its sign and becomes an integer. There NULL, TRUE and
+//     FALSE become constants if a comma or closing parenthesis follows, except in a call of set_config: its
+//     arguments show whether the setting is local to the transaction, and whether it is reset.
+// Dropping these tokens is safe. A constant is a whole operand, so what follows it applies equally to the constant
+// before it. And a Classification is a union over the tree, so repetition adds nothing.
 //
-// Output takes word, quoted_word, literal and operation as a sink does, and has
-//   size_t position() const;                     where the next token goes
-//   bool can_rewind(size_t position) const;      whether truncate(position) is possible and everything behind is at
-//   hand void truncate(size_t position);              forgets what was put there and later bool same(TokenRange,
-//   TokenRange) const;     whether they hold the same tokens, constants of any kind being the same
+// An Output has word(), quoted_word(), literal() and operation() like a sink of scan_tokens(), and also:
+//   size_t position() const;                  where the next token goes
+//   bool can_rewind(size_t position) const;   whether the tokens from `position` on can still be compared and removed
+//   void truncate(size_t position);           removes the tokens from `position` on
+//   bool same(TokenRange, TokenRange) const;  whether both hold the same tokens; all constants count as equal
 #pragma once
 
 #include "sql/token_scanner.h"
@@ -104,11 +104,11 @@ template <class Output> class TokenFolder {
   private:
     static constexpr size_t kDeepest = 8; // groups nested more deeply are not compared
     static constexpr std::string_view kSetConfig = "set_config";
-    // What the last token was. A run is constants with commas between.
+    // The kind of the last token. A run is a list of constants separated by commas.
     enum class Last : uint8_t {
         other,
         constant,
-        parenthesis, // an opening one
+        parenthesis, // an opening parenthesis
         comma,
         comma_in_run,
         sign_after_parenthesis,
@@ -117,13 +117,13 @@ template <class Output> class TokenFolder {
     };
     static constexpr uint8_t kSignToOpener = 3;
 
-    // Whether an operand begins here that is nobody's right-hand side.
+    // Whether the next token follows an opening parenthesis or a comma, and so is not an operator's right operand.
     bool at_operand() const { return last_ >= Last::parenthesis && last_ <= Last::comma_in_run; }
 
     void open_group() {
         if (depth_ < kDeepest) {
-            // Positions alone say whether the group before is the neighbour. One that was truncated and written anew is
-            // no danger: what stands there now is compared.
+            // Positions alone decide whether the previous group is adjacent. A group that was truncated and rewritten
+            // does no harm, because the tokens that are now at its position are compared.
             open_[depth_] = out_.position();
             neighbours_[depth_] =
                 last_ == Last::comma && (closed_known_ >> depth_ & 1) != 0 && closed_[depth_].end == comma_;
@@ -150,7 +150,7 @@ template <class Output> class TokenFolder {
             closed_known_ |= 1U << depth_;
         }
     }
-    // Both of one length; `lower` in lower case, letters and underscores only.
+    // Compares ignoring case. Both must have the same length; `lower` has only lower-case letters and underscores.
     static bool is_word(std::string_view word, std::string_view lower) {
         for (size_t i = 0; i < lower.size(); ++i) {
             if (word[i] != lower[i] && (lower[i] == '_' || (word[i] | 0x20) != lower[i])) {
@@ -159,7 +159,7 @@ template <class Output> class TokenFolder {
         }
         return true;
     }
-    // `text` is four or five characters long.
+    // Whether the word is a NULL, TRUE or FALSE that can be folded like a constant. `size` must be 4 or 5.
     bool is_constant(const char *text, size_t size) const {
         const std::string_view word(text, size);
         if (set_config_depth_ != 0 ||
@@ -173,14 +173,14 @@ template <class Output> class TokenFolder {
     Output &out_;
     const char *text_end_;
     Last last_ = Last::other;
-    size_t constants_ = 0; // in the run that the last tokens are
-    size_t comma_ = 0;     // where the last comma was put
-    size_t sign_ = 0;      // where the last sign after an opener was
+    size_t constants_ = 0; // number of constants kept in the current run
+    size_t comma_ = 0;     // output position of the last comma
+    size_t sign_ = 0;      // output position of the last sign after a comma or opening parenthesis
     size_t depth_ = 0;
-    size_t set_config_depth_ = 0; // inside the parentheses of a call of it: their depth
-    std::string_view last_word_;  // unquoted, and not used up by a parenthesis yet
-    // By depth: where the open group begins, whether only a comma separates it from the last closed one, that one (if
-    // its bit in closed_known_ is set).
+    size_t set_config_depth_ = 0; // depth of the open set_config( parenthesis; 0 outside such a call
+    std::string_view last_word_;  // the last unquoted word; an opening parenthesis clears it
+    // For each depth: open_ is where the open group begins, and neighbours_ whether only a comma separates it from the
+    // last closed group. closed_ is that closed group, valid if its bit in closed_known_ is set.
     unsigned closed_known_ = 0;
     size_t open_[kDeepest];
     bool neighbours_[kDeepest];

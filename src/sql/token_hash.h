@@ -1,14 +1,13 @@
 // token_hash.h: the keyed hash behind the fingerprint; an Output of TokenFolder.
 //
-// The token stream becomes a sequence of blocks b1 … bn, numbers between 1 and p-1 with p = 2^61-1, one-to-one: seven
-// bytes of text and a tag saying what they are and whether the token goes on. The hash is the value of the polynomial
-// b1 r^n + b2 r^(n-1) + … + bn r modulo p, for two secret points r drawn independently.
+// The token stream is mapped one-to-one to blocks b1 … bn, which are numbers from 1 to p-1 with p = 2^61-1. A block has
+// seven bytes of text and a tag for the token's kind and whether it continues. The hash is the value of the polynomial
+// b1 r^n + b2 r^(n-1) + … + bn r modulo p, at two secret points r that are chosen independently.
 //
-// Why this one: two different sequences are two different polynomials of degree <= n, and their difference has at most
-// n roots, so they collide for at most (n/p)² of all keys (2^-112 for a text of 32 blocks), whoever chose them. That is
-// proven, not conjectured, for every pair of texts chosen without knowledge of the key; and the values never leave the
-// process, so that all a client can learn is that its texts do not collide. Fast hashes without a proof have known
-// collisions that hold for every key.
+// This hash has a proven collision bound. Two different sequences are two different polynomials of degree <= n, whose
+// difference has at most n roots. So any two texts chosen without knowledge of the key collide for at most (n/p)² of
+// all keys (2^-112 for 32 blocks). Hash values never leave the process, so a client can learn only that its texts do
+// not collide. Fast hashes without such a proof have known collisions that hold for every key.
 #pragma once
 
 #include "sql/fingerprint.h"
@@ -48,7 +47,7 @@ class TokenHash {
         }
     }
 
-    // Positions are numbers of blocks.
+    // A position is a count of blocks from the start of the stream.
     size_t position() const { return absorbed_ + used_; }
     bool can_rewind(size_t position) const { return position >= absorbed_; }
     void truncate(size_t position) { used_ = position - absorbed_; }
@@ -66,7 +65,7 @@ class TokenHash {
         return true;
     }
 
-    // Once, at the end.
+    // Call this once, after the last token.
     Fingerprint finish() {
         const size_t whole = used_ & ~size_t{3};
         absorb(whole);
@@ -75,16 +74,16 @@ class TokenHash {
                 state_[lane] = reduce(Wide{state_[lane] + blocks_[i]} * key_.powers_[lane][0]);
             }
         }
-        // Spread over all 64 bits, one-to-one: tables take the low bits for their index.
+        // The multiplication spreads the value one-to-one over all 64 bits; hash tables index by the low bits.
         return {canonical(state_[0]), canonical(state_[1]) * 0x9e3779b97f4a7c15ULL};
     }
 
   private:
     static constexpr size_t kBlockBytes = 7;
     static constexpr uint64_t kBlockMask = ~uint64_t{0} >> 8;
-    static constexpr size_t kBuffered = 128; // half of it a multiple of four
+    static constexpr size_t kBuffered = 128; // blocks; half of this must be a multiple of four
     static constexpr uint64_t kPrime = (uint64_t{1} << 61) - 1;
-    // In bits 56..60 of a block; never zero, so no block is, and never 31, so none reaches p.
+    // The tag fills bits 56..60 of a block. It is never 0, so no block is 0, and never 31, so no block reaches p.
     enum class Tag : uint64_t { word = 1, word_part, quoted, quoted_part, operation, operation_part, literal, hint };
 
     using Wide = unsigned __int128;
@@ -94,8 +93,8 @@ class TokenHash {
         memcpy(&value, text, sizeof value);
         return value;
     }
-    // The `size` bytes at `text`, 1..7, padded with zeros: no token contains one, so the padding is unambiguous.
-    // Whatever the text's length and wherever it ends, nothing outside is read.
+    // Returns the `size` bytes (1..7) at `text`, padded with zeros. No token contains a zero byte, so the padding is
+    // unambiguous. Never reads outside the scanned text.
     uint64_t load_short(const char *text, size_t size) const {
         const uint64_t mask = ~uint64_t{0} >> (64 - 8 * size);
         const auto left = static_cast<size_t>(text_end_ - text);
@@ -111,7 +110,7 @@ class TokenHash {
         }
         return value;
     }
-    // ASCII upper case to lower, eight bytes at once.
+    // Converts ASCII upper case to lower case, eight bytes at once.
     static uint64_t fold_case(uint64_t bytes) {
         constexpr uint64_t kOnes = 0x0101010101010101ULL;
         const uint64_t low_bits = bytes & (kOnes * 0x7f);
@@ -132,7 +131,7 @@ class TokenHash {
     void push(Tag tag, uint64_t value) {
         blocks_[used_++] = static_cast<uint64_t>(tag) << 56 | value;
         if (used_ == kBuffered) {
-            // The later half stays, so that what was put last can still be taken back.
+            // The newer half stays in the buffer, so that truncate() can still remove the latest tokens.
             absorb(kBuffered / 2);
             memcpy(blocks_.data(), blocks_.data() + kBuffered / 2, sizeof(uint64_t) * (kBuffered / 2));
             used_ = kBuffered / 2;
@@ -140,7 +139,7 @@ class TokenHash {
     }
     static bool is_literal(uint64_t block) { return block >> 56 == static_cast<uint64_t>(Tag::literal); }
 
-    // Congruent modulo p and below 2^61 + 8, for anything below 2^126.
+    // Returns a number below 2^61 + 8 that is congruent to `value` modulo p. `value` must be below 2^126.
     static uint64_t reduce(Wide value) {
         const uint64_t once = (static_cast<uint64_t>(value) & kPrime) + static_cast<uint64_t>(value >> 61);
         return (once & kPrime) + (once >> 61);
@@ -149,8 +148,8 @@ class TokenHash {
         value = (value & kPrime) + (value >> 61);
         return value >= kPrime ? value - kPrime : value;
     }
-    // Horner's rule, four blocks a step: one reduction for four products, which do not wait for each other. `count` is
-    // a multiple of four.
+    // Adds `count` blocks (a multiple of four) to the hash by Horner's rule, four per step. The four products are
+    // independent of each other and share one reduction.
     void absorb(size_t count) {
         for (size_t lane = 0; lane < 2; ++lane) {
             const std::array<uint64_t, 4> &r = key_.powers_[lane];
@@ -168,9 +167,9 @@ class TokenHash {
     const char *text_begin_;
     const char *text_end_;
     std::array<uint64_t, 2> state_{};
-    size_t absorbed_ = 0;                    // blocks in state_; none of them can be taken back
-    size_t used_ = 0;                        // blocks in blocks_
-    std::array<uint64_t, kBuffered> blocks_; // filled before it is read
+    size_t absorbed_ = 0;                    // number of blocks hashed into state_; truncate() cannot remove them
+    size_t used_ = 0;                        // number of blocks in blocks_
+    std::array<uint64_t, kBuffered> blocks_; // not initialized: each element is written before it is read
 };
 
 } // namespace pgbalancer

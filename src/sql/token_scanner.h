@@ -1,13 +1,13 @@
 // token_scanner.h: PostgreSQL's lexical rules (scan.l of PostgreSQL 15) as one pass over a text.
 //
-// scan_tokens() cuts a text into tokens and hands each to a sink, inlined: the fingerprint's hash, the nesting
-// estimate and the rewriting of escape strings are sinks. It never allocates, never reads outside the text, and stops
-// at the first thing it has a doubt about; what the sink got until then is to be thrown away. Any process.
+// scan_tokens() splits a text into tokens and passes each to an inlined sink, such as TokenFolder. It never allocates
+// and never reads outside the text. It stops at the first doubtful token, and the caller must then discard what the
+// sink has received. Usable in any process.
 //
-// A sink has these members (the text pointers lead into the scanned text):
+// A sink has these members (the text pointers point into the scanned text):
 //   void word(const char *text, size_t size);        unquoted identifier or key word, not case-folded
 //   void quoted_word(const char *text, size_t size); what is between the double quotes, doubled quotes kept
-//   void literal(LiteralKind kind);                  what it says is of no interest to any sink
+//   void literal(LiteralKind kind);                  only the kind is passed, not the value
 //   void operation(const char *text, size_t size);   operators, and the punctuation , ( ) [ ] . ; : :: := .. =>
 #pragma once
 
@@ -26,7 +26,7 @@
 namespace pgbalancer {
 
 enum class LiteralKind : uint8_t {
-    integer = 1, // fits 32 bits: the grammar knows the difference
+    integer = 1, // fits 32 bits; the grammar treats larger numbers differently
     numeric,
     string,          // '…', E'…', U&'…', $$…$$
     national_string, // N'…': the grammar adds a type
@@ -89,13 +89,13 @@ inline uint8_t class_of(char c) { return flags_of(c) & kClassMask; }
 inline bool is_newline(char c) { return c == '\n' || c == '\r'; }
 inline bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// `p` is inside an identifier; returns behind it.
+// `p` is inside an identifier. Returns the position after the identifier.
 [[gnu::always_inline]] inline const char *skip_word(const char *p, const char *end) {
 #ifdef __SSE2__
-    // Sixteen characters at once: a loop over bytes mispredicts the end of every word.
+    // Test sixteen characters at once, because a loop over bytes mispredicts a branch at the end of every word.
     while (end - p >= 16) {
         const __m128i text = _mm_loadu_si128(reinterpret_cast<const __m128i *>(p));
-        const auto in_range = [](__m128i value, char first, int count) { // unsigned, by way of a signed comparison
+        const auto in_range = [](__m128i value, char first, int count) { // unsigned test by a signed comparison
             const __m128i shifted = _mm_sub_epi8(value, _mm_set1_epi8(static_cast<char>(first + 128)));
             return _mm_cmplt_epi8(shifted, _mm_set1_epi8(static_cast<char>(count - 128)));
         };
@@ -103,7 +103,7 @@ inline bool is_digit(char c) { return c >= '0' && c <= '9'; }
         const __m128i digit = in_range(text, '0', 10);
         const __m128i mark =
             _mm_or_si128(_mm_cmpeq_epi8(text, _mm_set1_epi8('_')), _mm_cmpeq_epi8(text, _mm_set1_epi8('$')));
-        // The sign bit of `text` itself: bytes of multibyte characters.
+        // `text` itself is included for its sign bits, which mark the bytes of multibyte characters.
         const __m128i part = _mm_or_si128(_mm_or_si128(letter, digit), _mm_or_si128(mark, text));
         const auto others = ~static_cast<unsigned>(_mm_movemask_epi8(part)) & 0xffffU;
         if (others != 0) {
@@ -125,7 +125,7 @@ inline const char *skip_line(const char *p, const char *end) {
     return p;
 }
 
-// `p` is behind the opening /*. Comments nest. Null when unterminated.
+// `p` is after the opening /*. Returns the position after the comment, or null if it is unterminated. Comments nest.
 inline const char *skip_block_comment(const char *p, const char *end) {
     size_t depth = 1;
     while (end - p >= 2) {
@@ -144,7 +144,7 @@ inline const char *skip_block_comment(const char *p, const char *end) {
     return nullptr;
 }
 
-// The first character of the next token, or null at the end of the text or in an unterminated comment.
+// Returns the first character of the next token, or null at the end of the text or in an unterminated comment.
 inline const char *next_token(const char *p, const char *end) {
     while (p != nullptr && p < end) {
         if (class_of(*p) == kSpace) {
@@ -160,8 +160,8 @@ inline const char *next_token(const char *p, const char *end) {
     return nullptr;
 }
 
-// Behind the closing quote of a string: where its next part's content begins (scan.l, {quotecontinue}: white space with
-// a newline in it and another quote), or null.
+// `p` is after a string's closing quote. If white space with a newline and another quote follow, the string continues
+// (scan.l, {quotecontinue}). Returns the start of that part's content, or null if there is none.
 inline const char *string_continuation(const char *p, const char *end) {
     bool newline = false;
     while (p < end) {
@@ -179,8 +179,8 @@ inline const char *string_continuation(const char *p, const char *end) {
     return nullptr;
 }
 
-// `p` is behind the opening quote; returns behind the last closing one, or null when unterminated. A doubled quote
-// stands for one, but not in bit strings.
+// `p` is after the opening quote. Returns the position after the last closing quote, or null if the string is
+// unterminated. A doubled quote stands for one quote, except in bit strings (`doubling` is false).
 inline const char *scan_string(const char *p, const char *end, bool doubling = true) {
     for (;;) {
         p = static_cast<const char *>(memchr(p, '\'', static_cast<size_t>(end - p)));
@@ -198,7 +198,7 @@ inline const char *scan_string(const char *p, const char *end, bool doubling = t
     }
 }
 
-// The same with backslash escapes. What they stand for is not looked at: the server refuses a bad one.
+// Like scan_string(), with backslash escapes. The escapes are not validated, because the server refuses a bad one.
 inline const char *scan_escape_string(const char *p, const char *end) {
     while (p < end) {
         if (*p == '\\') {
@@ -219,7 +219,7 @@ inline const char *scan_escape_string(const char *p, const char *end) {
     return nullptr;
 }
 
-// `p` is at the opening dollar of $tag$ (not followed by a digit); returns behind the closing one, or null.
+// `p` is at the first dollar of $tag$ (no digit follows). Returns the position after the closing tag, or null.
 inline const char *scan_dollar_string(const char *p, const char *end) {
     const char *q = p + 1;
     while (q < end && *q != '$' && (flags_of(*q) & kWordPart) != 0) {
@@ -234,15 +234,15 @@ inline const char *scan_dollar_string(const char *p, const char *end) {
     return close == std::string_view::npos ? nullptr : rest.data() + close + tag.size();
 }
 
-// `p` is at a digit or at a point before one. Null for what some version of PostgreSQL calls trailing junk; others
-// make two tokens of it, or a hexadecimal number.
+// `p` is at a digit, or at a dot before a digit. Returns the position after the number, or null if PostgreSQL versions
+// disagree: some report trailing junk where others read two tokens or a hexadecimal number.
 inline const char *scan_number(const char *p, const char *end, LiteralKind &kind) {
     const char *start = p;
     while (p < end && is_digit(*p)) {
         ++p;
     }
     bool integer = p > start;
-    if (p < end && *p == '.' && !(integer && end - p >= 2 && p[1] == '.')) { // 1..10 is 1 and two points
+    if (p < end && *p == '.' && !(integer && end - p >= 2 && p[1] == '.')) { // 1..10 is 1, "..", 10
         integer = false;
         ++p;
         while (p < end && is_digit(*p)) {
@@ -276,8 +276,8 @@ inline const char *scan_number(const char *p, const char *end, LiteralKind &kind
     return p;
 }
 
-// `p` is at an operator character that starts no comment. Returns behind the operator: it ends where a comment begins,
-// and drops trailing signs unless a character in it allows them.
+// `p` is at an operator character that starts no comment. Returns the position after the operator. An operator ends
+// where a comment begins, and excludes trailing + and - unless it has a kLetsSignEnd character.
 inline const char *scan_operator(const char *p, const char *end) {
     const char *q = p;
     uint8_t seen = 0;
@@ -296,7 +296,7 @@ inline const char *scan_operator(const char *p, const char *end) {
     return q;
 }
 
-// What follows reads one token at `p`, gives it to the sink and returns behind it; null in doubt.
+// Each take function passes one token to the sink. It returns the position after the token, or null if it is doubtful.
 
 template <class Sink> const char *take(Sink &sink, LiteralKind kind, const char *behind) {
     if (behind != nullptr) {
@@ -321,8 +321,8 @@ template <class Sink> const char *take_number(Sink &sink, const char *p, const c
     return take(sink, kind, behind);
 }
 
-// A string with a prefix: E'…', B'…', X'…', N'…', U&'…'. `p` is behind the prefix's letter, at a quote or an ampersand.
-// Null as well when it is no such string: `prefixed` says which.
+// Reads a string with a prefix: E'…', B'…', X'…', N'…', U&'…'. `p` is after the prefix's letter, at a quote or an
+// ampersand. If the token is no such string, returns null and sets `prefixed` to false.
 template <class Sink>
 const char *take_prefixed(Sink &sink, char letter, const char *p, const char *end, LexRules rules, bool &prefixed) {
     prefixed = true;
@@ -337,11 +337,11 @@ const char *take_prefixed(Sink &sink, char letter, const char *p, const char *en
         default: break;
         }
     } else if (letter == 'u' && end - p >= 2) {
-        if (p[1] == '\'' && rules.standard_conforming_strings) { // PostgreSQL refuses it otherwise
+        if (p[1] == '\'' && rules.standard_conforming_strings) { // PostgreSQL refuses U&'…' otherwise
             return take(sink, LiteralKind::string, scan_string(p + 2, end));
         }
         if (p[1] == '\'' || p[1] == '"') {
-            return nullptr; // the name would have to be decoded
+            return nullptr; // doubtful: a U&"…" name would have to be decoded
         }
     }
     prefixed = false;
@@ -377,7 +377,7 @@ template <class Sink> const char *take_quoted_word(Sink &sink, const char *p, co
     }
 }
 
-// A parameter or a dollar-quoted string.
+// Reads a parameter or a dollar-quoted string.
 template <class Sink> const char *take_dollar(Sink &sink, const char *p, const char *end) {
     if (end - p < 2 || !is_digit(p[1])) {
         return take(sink, LiteralKind::string, scan_dollar_string(p, end));
@@ -397,7 +397,7 @@ template <class Sink> const char *take_punctuation(Sink &sink, const char *p, si
     return p + size;
 }
 
-// An operator or a comment.
+// Reads an operator, or skips a comment.
 template <class Sink> const char *take_operator(Sink &sink, const char *p, const char *end) {
     constexpr ptrdiff_t kLongest = 63; // NAMEDATALEN - 1
     if (end - p >= 2) {
@@ -414,7 +414,7 @@ template <class Sink> const char *take_operator(Sink &sink, const char *p, const
 
 } // namespace token_scanner_detail
 
-// False when in doubt: see fingerprint().
+// Returns false if the text is lexically doubtful; see fingerprint().
 template <class Sink> bool scan_tokens(std::string_view sql, LexRules rules, Sink &sink) {
     using namespace token_scanner_detail;
     const char *p = sql.data();
@@ -427,7 +427,7 @@ template <class Sink> bool scan_tokens(std::string_view sql, LexRules rules, Sin
         }
     }
     while (p != nullptr && p < end) {
-        if (*p == ' ' && ++p == end) { // most tokens have one before them
+        if (*p == ' ' && ++p == end) { // fast path: most tokens follow one space
             break;
         }
         const char next = end - p >= 2 ? p[1] : '\0';

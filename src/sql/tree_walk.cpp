@@ -13,9 +13,9 @@ namespace pgbalancer {
 
 namespace {
 
-// A name as the grammar has it: up to three parts, of which the last two matter.
+// The last two parts of a qualified name. The grammar allows three, but the database part does not matter.
 struct DottedName {
-    std::string_view schema; // empty: not given
+    std::string_view schema; // empty if the text gives no schema
     std::string_view name;
 
     bool may_be_builtin() const { return schema.empty() || schema == "pg_catalog"; }
@@ -40,7 +40,7 @@ DottedName dotted_name(PgQuery__Node *const *parts, size_t count) {
     return result;
 }
 
-// pg_temp, or a session's by its number: pg_temp_3.
+// Matches pg_temp, and a session's numbered temporary schema such as pg_temp_3.
 bool is_temp_schema(std::string_view name) {
     if (!name.starts_with("pg_temp")) {
         return false;
@@ -57,7 +57,7 @@ class Collector {
     void visit(const ProtobufCMessage &message) {
         const ProtobufCMessageDescriptor *type = message.descriptor;
         if (type == &pg_query__node__descriptor) {
-            // A union of pointers to messages; asking for each of its hundreds of members would take most of the time.
+            // A Node is a union of hundreds of message pointers. Testing each is slow, so read it through `alias`.
             const auto &node = as<PgQuery__Node>(message);
             if (node.node_case != PG_QUERY__NODE__NODE__NOT_SET && node.alias != nullptr) {
                 visit(*reinterpret_cast<const ProtobufCMessage *>(node.alias));
@@ -91,7 +91,7 @@ class Collector {
         return reinterpret_cast<const T &>(message);
     }
 
-    // Every message below, whatever its type.
+    // Visits every child message, whatever its type.
     void descend(const ProtobufCMessage &message) {
         const auto *base = reinterpret_cast<const std::byte *>(&message);
         const ProtobufCMessageDescriptor &type = *message.descriptor;
@@ -153,7 +153,7 @@ class Collector {
                 what_.effects |= kNow;
             }
         } else if (type == &pg_query__case_expr__descriptor) {
-            what_.computes = true; // CASE x WHEN y asks for x = y
+            what_.computes = true; // CASE x WHEN y evaluates x = y
         } else if (type == &pg_query__sort_by__descriptor) {
             const auto &sort = as<PgQuery__SortBy>(message);
             on_operator(sort.use_op, sort.n_use_op);
@@ -174,7 +174,7 @@ class Collector {
         }
     }
 
-    // The view's rule makes it a SET, or a RESET.
+    // An UPDATE of pg_settings acts as SET or RESET, because of that view's rule.
     void on_update(const PgQuery__UpdateStmt &update) {
         updated_ = update.relation;
         if (update.relation == nullptr || strcmp(update.relation->relname, "pg_settings") != 0) {
@@ -187,12 +187,12 @@ class Collector {
             }
         }
     }
-    // The key word, or DEFAULT.
+    // Whether the node is the key word NULL or DEFAULT.
     static bool is_null(const PgQuery__Node *node) {
         return node != nullptr && (node->node_case == PG_QUERY__NODE__NODE_SET_TO_DEFAULT ||
                                    (node->node_case == PG_QUERY__NODE__NODE_A_CONST && node->a_const->isnull));
     }
-    // Identifiers that are no names of one of the kinds below: schemas, objects of DDL, columns.
+    // Handles any identifier, such as a schema, an object of DDL or a column. A temporary schema pins the session.
     void on_string(const PgQuery__String &string) {
         if (is_temp_schema(string.sval)) {
             what_.effects |= kPinTempObject;
@@ -211,7 +211,7 @@ class Collector {
     void on_call(const PgQuery__FuncCall &call) {
         const DottedName function = dotted_name(call.funcname, call.n_funcname);
         if (function.name == "set_config" && function.may_be_builtin()) {
-            // Without a value it resets.
+            // set_config() with a NULL value resets the setting.
             what_.effects |= call.n_args == 3 && is_null(without_casts(call.args[1])) ? kResetsInside : kNoEffect;
             if (is_transaction_local(call)) {
                 what_.effects |= kVolatile | kSetsLocally;
@@ -227,7 +227,7 @@ class Collector {
         }
         return node;
     }
-    // set_config(name, value, true), the last being the key word: undone at the transaction's end.
+    // Whether the last argument is the key word TRUE. Such a setting is undone when the transaction ends.
     static bool is_transaction_local(const PgQuery__FuncCall &set_config) {
         if (set_config.n_args != 3) {
             return false;
@@ -244,7 +244,7 @@ class Collector {
             if (const auto effects = builtin_function_effects(function.name)) {
                 what_.effects |= *effects;
                 what_.uses_unnamed_tables |= builtin_runs_queries(function.name);
-                if (function.name == "lo_get") { // a hint may send it to a standby
+                if (function.name == "lo_get") { // a hint may send lo_get() to a standby, so note what it reads
                     what_.relations.emplace_back("pg_catalog.pg_largeobject");
                 }
                 if (function.schema.empty()) {
@@ -261,7 +261,7 @@ class Collector {
         case PG_QUERY__A__EXPR__KIND__AEXPR_BETWEEN:
         case PG_QUERY__A__EXPR__KIND__AEXPR_NOT_BETWEEN:
         case PG_QUERY__A__EXPR__KIND__AEXPR_BETWEEN_SYM:
-        case PG_QUERY__A__EXPR__KIND__AEXPR_NOT_BETWEEN_SYM: return; // the name is a key word; >= and <= are meant
+        case PG_QUERY__A__EXPR__KIND__AEXPR_NOT_BETWEEN_SYM: return; // the name is BETWEEN; it uses >= and <=
         default: on_operator(expression.name, expression.n_name);
         }
     }
@@ -274,7 +274,7 @@ class Collector {
     void on_type(const PgQuery__TypeName &type) {
         what_.computes = true;
         const DottedName name = dotted_name(type.names, type.n_names);
-        // x.y%TYPE names a column, whose type only the catalog knows; a function's declaration, nothing that runs.
+        // Skip x.y%TYPE: it names a column, not a type, and occurs only in function declarations, which run nothing.
         if (name.name.empty() || type.pct_type || (name.may_be_builtin() && is_builtin_type(name.name))) {
             return;
         }
@@ -303,7 +303,7 @@ class Collector {
     }
 
     Classification &what_;
-    const PgQuery__RangeVar *updated_ = nullptr; // by the last UPDATE
+    const PgQuery__RangeVar *updated_ = nullptr; // the target of the last UPDATE that was visited
 };
 
 } // namespace

@@ -1,8 +1,8 @@
-// tree_walk.h: collects from a parse tree what does not depend on which statement it is in: the names of functions,
-// operators, types and relations at any depth, and the effects that the builtin ones among them have.
+// tree_walk.h: collects the names of functions, operators, types and relations at any depth of a parse tree, and the
+// effects of the builtin ones. The kind of statement does not matter here.
 //
-// Walks generically, by protobuf's descriptors, so that nothing new or rare in the grammar is overlooked. Constants are
-// never looked into. Recursion is bounded by the caller's bound on nesting. Pure.
+// The walk follows protobuf's descriptors, so it misses no new or rare part of the grammar. It does not examine literal
+// values. The caller must bound the nesting, because the walk recurses. Pure.
 #pragma once
 
 #include "sql/classification.h"
@@ -15,10 +15,10 @@ namespace pgbalancer {
 // Adds to the effects, names and writes_relations of `what`. The name lists stay unsorted, with repetitions.
 void collect_names(const ProtobufCMessage &tree, Classification &what);
 
-// As Classification::relations has it.
+// Returns the name in the form that Classification::relations uses.
 std::string relation_name(const PgQuery__RangeVar &relation);
 std::string relation_name(const PgQuery__List &parts);
-// Whether the text says that it is temporary, by TEMP or by its schema.
+// Whether the text marks the relation as temporary, with TEMP or with a pg_temp schema.
 bool is_temporary(const PgQuery__RangeVar &relation);
 
 } // namespace pgbalancer

@@ -14,21 +14,21 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kLongestName = 63; // PostgreSQL cuts longer identifiers
+constexpr size_t kLongestName = 63; // PostgreSQL truncates longer identifiers
 
 struct WordToken {
     enum class Kind : uint8_t { word, quoted_word, symbol, literal };
     Kind kind = Kind::literal;
-    std::string text; // of a word: in lower case
+    std::string text; // an unquoted word is in lower case
 
     bool is_name() const { return kind == Kind::word || kind == Kind::quoted_word; }
-    // Whether it is one of these key words or symbols.
+    // Whether the token is one of these key words or symbols.
     bool is(std::initializer_list<std::string_view> choices) const {
         return kind != Kind::quoted_word && std::ranges::find(choices, text) != choices.end();
     }
 };
 
-// A sink of scan_tokens().
+// A sink for scan_tokens() that collects all tokens.
 struct WordTokens {
     static constexpr bool kTakesNewerNumbers = true;
     std::vector<WordToken> all;
@@ -74,7 +74,7 @@ class WordReader {
     }
 
   private:
-    // Before the first token and behind the last one there is a semicolon.
+    // Returns token `i`, or a semicolon for positions before the first token and after the last.
     const WordToken &at(size_t i) const { return i < tokens_.size() ? tokens_[i] : semicolon_; }
     bool skip(std::initializer_list<std::string_view> choices) {
         const bool found = next_ < tokens_.size() && at(next_).is(choices);
@@ -134,7 +134,7 @@ class WordReader {
 
     // -- What a body leaves in the session.
 
-    // A builtin counts also without a parenthesis, because value.name calls a function.
+    // A builtin function's name counts even without a parenthesis, because value.name also calls a function.
     uint32_t effects_of_name(size_t i) const {
         constexpr uint32_t kLeavesState = kOpaque | kPinAdvisoryLock | kPinSession | kAltersDefaults | kDdl;
         const std::string &name = tokens_[i].text;
@@ -143,7 +143,7 @@ class WordReader {
                                   name.starts_with("pg_temp") || selects_into_table(i);
         return (leaves_state ? kOpaque : kNoEffect) | (effects & kPinSequence);
     }
-    // set_config(…, true)
+    // Whether token `i` begins set_config(…, true), which lasts only for the transaction.
     bool sets_for_transaction(size_t i) const {
         if (tokens_[i].text != "set_config" || !at(i + 1).is({"("})) {
             return false;
@@ -162,7 +162,7 @@ class WordReader {
     bool selects_into_table(size_t i) const {
         return tokens_[i].is({"into"}) && !at(i - 1).is({"insert", "merge"}) && !has_begin_;
     }
-    // A command that may change the session, or that runs code which its text does not name.
+    // Whether token `i` marks a command that may change the session, or that runs code which its text does not name.
     bool begins_lasting_command(size_t i) const {
         const WordToken &word = tokens_[i];
         if (word.is({"hold"})) {
@@ -180,7 +180,7 @@ class WordReader {
 
     // -- What a text changes.
 
-    // These may stand anywhere, because of WITH and of PL/pgSQL's loops.
+    // Notes writing commands. They may occur in the middle of a statement, because of WITH and PL/pgSQL's loops.
     void note_write(const WordToken &word, const WordToken &before) {
         if (word.is({"update"})) {
             note_update();
@@ -194,7 +194,7 @@ class WordReader {
             note_select_into();
         }
     }
-    // The word also stands in FOR UPDATE, DO UPDATE and ON UPDATE. There no name and SET follow, but for an alias.
+    // UPDATE counts only if a table, an optional alias and SET follow. This excludes FOR UPDATE, DO UPDATE, ON UPDATE.
     void note_update() {
         std::vector<std::string> table;
         if (!at(next_).is({"set"})) {

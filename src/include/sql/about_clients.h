@@ -1,6 +1,6 @@
-// about_clients.h: statements that concern other clients, with what the Classification does not keep. Pure.
+// about_clients.h: reads the details that a Classification omits from statements that affect other clients. Pure.
 //
-// Each function returns nothing if the text is something else, or more than that one statement.
+// Each function returns nullopt unless the text is exactly one statement of its kind.
 #pragma once
 
 #include <cstdint>
@@ -13,9 +13,9 @@ namespace pgbalancer {
 // SELECT pg_cancel_backend(pid) or SELECT pg_terminate_backend(pid), with a constant or with $1.
 struct BackendSignal {
     bool terminates = false;
-    std::optional<uint32_t> pid; // nothing: it is $1
+    std::optional<uint32_t> pid; // nullopt if the argument is $1
     bool cast = false;           // the argument is cast to integer
-    std::string column;          // the name of the result
+    std::string column;          // the name of the result column
 };
 std::optional<BackendSignal> read_backend_signal(std::string_view sql);
 
@@ -26,7 +26,7 @@ struct DatabaseCommand {
         drop_by_force,
         rename,
         move, // SET TABLESPACE
-        copy, // CREATE DATABASE, of which it is the template
+        copy, // CREATE DATABASE with `database` as the template
     };
     Does does = Does::drop;
     std::string database;

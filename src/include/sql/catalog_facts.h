@@ -1,17 +1,16 @@
-// catalog_facts.h: what only one database's catalog can say about a statement.
+// catalog_facts.h: the effects and tables of a statement that only its database's catalog reveals.
 //
-// A statement's text does not show that a function it calls, a trigger it fires or a view it reads changes
-// the session, nor which tables lie behind them. The facts are names collected with one query on a server connection,
-// and answer per Classification. Names are matched the cautious way: a name without schema in the statement matches
-// that name in any schema, whatever the search_path says. Functions and operators must be known to be harmless;
-// relations and types must be known to be harmful. Before they are loaded everything that is not certainly builtin
-// counts as harmful.
+// A statement's text does not show whether its functions, triggers or views change the session, or which tables they
+// use. CatalogFacts loads this with one query on a server connection, and looks up the names of a Classification.
+// Matching is cautious: a name without a schema matches that name in any schema, regardless of search_path. An unlisted
+// function or operator counts as harmful; an unlisted relation or type counts as harmless. Before the facts are loaded,
+// everything that is not certainly builtin counts as harmful.
 //
-// Names that are not all ASCII are one name to them: their bytes depend on the client's encoding.
+// All names with non-ASCII characters count as one name, because their bytes depend on the client's encoding.
 //
-// What they cannot know: what others change in the catalog after the load (read them again now and then, and after a
-// kDdl of one's own), functions that are declared stable and do what volatile ones may, and values that procedural
-// languages other than PL/pgSQL keep per session.
+// The facts miss catalog changes made after the load, so the owner must reload them periodically and after a statement
+// with kDdl. They also miss functions that are declared stable but act like volatile ones, and per-session values of
+// procedural languages other than PL/pgSQL.
 //
 // One object per database, owned by a worker, single-threaded, no I/O: the worker runs the query and feeds the rows.
 #pragma once
@@ -29,74 +28,74 @@ namespace pgbalancer {
 
 class CatalogGraph;
 
-// The text of one simple Query outside a transaction: some SET LOCAL and the SELECTs whose rows are CatalogRows. Runs
-// as any user under any search_path, on a standby too.
+// Returns the catalog query: some SET LOCAL, then SELECTs whose rows are CatalogRows. Send it as one simple Query
+// outside a transaction. It works for any user and search_path, also on a standby.
 std::string_view catalog_facts_query();
-// See catalog_facts_query.cpp. Columns that a row lacks are empty.
+// One row of the catalog query; see catalog_facts_query.cpp. Columns that a row lacks are empty.
 struct CatalogRow {
     std::string_view kind = {}, object = {}, detail = {}, schema = {}, name = {}, text = {};
 };
-// For whom that takes too long: what stands between FROM and a further AND in a query for the functions (pg_proc p)
-// that keep state which no probe finds.
+// Returns an SQL fragment that selects the functions (pg_proc p) which keep session state that no probe finds. It goes
+// after FROM, and the caller may append AND conditions. Probes use it for calls that the facts do not cover yet.
 std::string_view state_keeping_functions();
 
-// Chooses functions by name. It is asked with and without the schema.
+// Selects functions by name. The filter is called with the bare name and with "schema.name".
 using FunctionFilter = std::function<bool(std::string_view name)>;
 
 class CatalogFacts {
   public:
-    // `number` distinguishes the CatalogFacts objects of one worker; it goes into the stamp.
+    // `number` distinguishes the CatalogFacts objects of one worker; it becomes part of stamp().
     explicit CatalogFacts(uint32_t number, std::string_view database = {});
     ~CatalogFacts();
 
-    // A load: begin, a row at a time, finish. What was known stays in force until finish(). A failed load is
-    // ended by abandon(). `is_stateless`: the administrator says that the function leaves nothing in a session.
+    // To load the facts, call begin(), add_row() for each row, then finish(), or abandon() on failure. The old facts
+    // apply until finish(). `is_stateless` selects functions that the administrator declares free of session state.
     void begin(FunctionFilter is_stateless = {});
     void add_row(const CatalogRow &row);
     void finish();
     void abandon();
-    // Back to answering as before the first load: DDL went through, and the facts have not been read again yet.
+    // Makes the facts answer as before the first load. Call it after DDL, when the facts have not been reloaded yet.
     void forget();
 
     bool loaded() const { return loaded_; }
-    size_t rows() const { return names_.rows; } // of the last load
+    size_t rows() const { return names_.rows; } // number of rows in the last load
     bool ever_loaded() const { return generation_ != 0; }
-    // Different after every change of what effects_of() may answer, and between databases.
+    // The stamp changes whenever the answers of effects_of() may change, and differs between databases.
     uint64_t stamp() const { return uint64_t{number_} << 32 | generation_ << 1 | (loaded_ ? 1 : 0); }
 
-    // Effect bits to add to those of the Classification: kOpaque, kRunsCode, kSerialInsert, kPinSession, kNodeBound,
-    // kVolatile, kNow, kResetsInside, kDdl. Of kResetsInside, kPinSession and kDdl, what was known before forget()
-    // holds on: no probe finds what they leave, and a function that was changed usually goes on doing it.
+    // Returns the effect bits to add to the Classification's: kOpaque, kRunsCode, kSerialInsert, kPinSession,
+    // kNodeBound, kVolatile, kNow, kResetsInside, kDdl. kResetsInside, kPinSession and kDdl are still returned after
+    // forget(), because no probe detects them and a changed function usually keeps these effects.
     [[nodiscard]] uint32_t effects_of(const Classification &what) const;
-    // The function that makes the statement opaque, called directly or not. Empty: there is none.
+    // Returns the function, called directly or indirectly, that makes the statement opaque. Empty if there is none.
     std::string_view opaque_function(const Classification &what) const;
-    // A volatile or opaque function that nearly all statements may reach: a cast, an operator class or an operator with
-    // a builtin's name calls it for builtin types. Empty: there is none.
+    // Returns a volatile or opaque function that nearly every statement may reach, or "" if there is none. A cast, an
+    // operator class or an operator with a builtin's name calls such a function for builtin types.
     std::string_view function_of_all() const { return names_.causes[names_.unnamed.cause]; }
-    // Whether an operator, a cast or a domain in the statement may draw from a sequence.
+    // Whether an operator, a cast or a domain in the statement may advance a sequence.
     bool hides_draws(const Classification &what) const {
         return loaded_ && (unnamed_effects(what) & (kOpaque | kMovesSequences)) != 0;
     }
-    // Whether effects_of() can say what a function of that name does.
+    // Whether the facts are loaded and list a function of that name.
     bool knows_function(std::string_view name) const;
-    // Whether a default, a view or a function asks for currval() or lastval(). kSerialInsert stands for those, too.
+    // Whether any default, view or function calls currval() or lastval(). kSerialInsert also covers those calls.
     bool asks_sequences() const { return names_.asks_sequences; }
-    // What function_digest_query() answered when the facts were read.
+    // The result of function_digest_query() at the time when the facts were loaded.
     const std::string &function_digest() const { return names_.function_digest; }
-    // The settings that functions reset; "all" among them: any.
+    // The settings that the database's functions reset. The entry "all" means that any setting may be reset.
     const std::vector<std::string> &reset_settings() const { return names_.reset_settings; }
-    // Whether a text that was not parsed, such as a block's, names a function that resets settings.
+    // Whether an unparsed text, such as a DO block, names a function that resets settings.
     bool names_resetting_function(std::string_view text) const;
 
-    // -- Tables. These answer by the last load, also after forget(): the caller must check loaded().
-    // Replaces the contents of `tables`.
+    // -- Tables. These functions use the last load even after forget(), so the caller must check loaded().
+    // Replaces the contents of `tables` with the tables that the statement reads and changes.
     void tables_of(const Classification &what, StatementTables &tables) const;
     // Whether a permanent relation has that name.
     bool has_relation(std::string_view name) const { return names_.has_relation(name); }
-    // Empty if the key is no table's, or the name is not in ASCII.
+    // Returns "" if no table has this key, or if the table's name is not ASCII.
     std::string_view table_name(TableKey key) const;
-    // The marks of the whole database. The first is raised by changes of unknown tables, and every read checks it. The
-    // second is raised by every change, and reads of unknown tables check it.
+    // Keys of the two marks for the whole database (shm/table_marks.h). A change of unknown tables raises the first,
+    // and every read checks it. Every change raises the second, and reads of unknown tables check it.
     TableKey unknown_change_key() const { return unknown_change_key_; }
     TableKey any_change_key() const { return any_change_key_; }
 
@@ -112,7 +111,7 @@ class CatalogFacts {
     uint32_t database_hash_;
     TableKey unknown_change_key_;
     TableKey any_change_key_;
-    uint32_t generation_ = 0; // of 31 bits
+    uint32_t generation_ = 0; // counts the loads; uses 31 bits
     bool loaded_ = false;
     CatalogNames names_;
     std::unique_ptr<CatalogGraph> loading_;

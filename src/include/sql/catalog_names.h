@@ -1,5 +1,5 @@
-// catalog_names.h: what using each name in one database's catalog does. CatalogGraph computes it, and CatalogFacts
-// looks a statement's names up in it. Plain data.
+// catalog_names.h: the effects and tables behind each name in one database's catalog. CatalogGraph computes them, and
+// CatalogFacts looks up a statement's names here. Plain data.
 #pragma once
 
 #include "sql/table_set.h"
@@ -14,10 +14,10 @@
 
 namespace pgbalancer {
 
-// Of calling a function or operator, casting to a type, reading a relation or writing it.
+// The effects and tables of one use: calling a function or operator, casting to a type, reading or writing a relation.
 struct CatalogUse {
     uint32_t effects = 0; // Effect bits
-    uint32_t cause = 0;   // of kOpaque or kPinSession, else of kRunsCode: a place in CatalogNames::causes
+    uint32_t cause = 0;   // index in CatalogNames::causes: what causes kOpaque or kPinSession, else kRunsCode
     TableSet read;
     TableSet changed;
 };
@@ -27,7 +27,7 @@ struct CatalogNames {
         using is_transparent = void;
         size_t operator()(std::string_view name) const { return std::hash<std::string_view>{}(name); }
     };
-    // From key_of() a name, with and without its schema, to its place in `uses`.
+    // Maps key_of(name), both with and without the schema, to an index in `uses`.
     using Index = std::unordered_map<std::string, uint32_t, NameHash, std::equal_to<>>;
 
     // All names with other than ASCII characters have one key, because their bytes depend on the client's encoding.
@@ -41,24 +41,24 @@ struct CatalogNames {
     Index functions;
     Index operators;
     Index types;
-    Index relations; // the place of reading it; writing it has the next one. Without temporary relations
-    // Functions that can be written like columns, by attribute_hash().
+    Index relations; // index for reading; the next index is for writing. Temporary relations are not listed
+    // Functions that can be called like columns (row.name), keyed by attribute_hash().
     std::unordered_map<uint32_t, uint32_t> attributes;
-    // What the users' casts, operator classes and operators with a builtin's name do for builtin types.
+    // The effects, on builtin types, of user-defined casts, operator classes and operators with a builtin's name.
     CatalogUse unnamed;
 
-    std::unordered_map<TableKey, std::string> table_names; // those in ASCII
+    std::unordered_map<TableKey, std::string> table_names; // ASCII names only
     std::vector<std::string> reset_settings;               // lower case
     std::vector<std::string> causes = {""};                // names of functions
     std::string function_digest;
-    size_t rows = 0; // of the catalog query
+    size_t rows = 0; // number of rows that the catalog query returned
     bool asks_sequences = false;
-    bool rules = false;    // some relation has one that is not a view's own
-    uint32_t defaults = 0; // the place of all defaults and checks: a temporary table may use any of them
-    std::optional<uint32_t> event_triggers; // the place of all of them, if there is one
+    bool rules = false;    // some relation has a rule other than the rule that defines a view
+    uint32_t defaults = 0; // index in `uses` for all defaults and checks together; a temporary table may use any
+    std::optional<uint32_t> event_triggers; // index in `uses` for all event triggers; nullopt if there are none
 };
 
-// `database_hash`: attribute_hash() of its name. `table`: without schema.
+// `database_hash` is attribute_hash() of the database's name. `table` is a name without schema.
 TableKey table_key(uint32_t database_hash, std::string_view table);
 
 } // namespace pgbalancer

@@ -1,12 +1,12 @@
-// fingerprint.h: a statement text's identity, blind to literals, spacing and comments.
+// fingerprint.h: a hash of a statement's text that ignores literal values, spacing and comments.
 //
-// One pass over the text, no allocation: PostgreSQL's own lexical rules (scan.l of PostgreSQL 15) cut it into
-// tokens, and the token stream is hashed with a secret key to 128 bits. Strings, numbers and parameters count by
-// kind only, lists of them as if they were short (token_folder.h), unquoted identifiers case-folded; of comments only a
-// routing hint before the first token counts. Two texts with one fingerprint have the same Classification.
+// One pass without allocation splits the text into tokens, by the lexical rules of PostgreSQL 15 (scan.l). The tokens
+// are hashed to 128 bits with a secret key. Only the kind of a string, number or parameter counts, and lists of them
+// are shortened (token_folder.h). Unquoted identifiers are case-folded. Comments are ignored, except for a routing hint
+// before the first token. Two texts with the same fingerprint have the same Classification.
 //
-// Clients choose the texts, so the hash must not let them make two texts collide: see token_hash.h for why it does
-// not. Pure functions of their arguments; any process.
+// Clients choose the texts, so they must not be able to make two texts collide; token_hash.h explains why they cannot.
+// Pure; usable in any process.
 #pragma once
 
 #include <array>
@@ -22,22 +22,21 @@ struct Fingerprint {
     bool operator==(const Fingerprint &) const = default;
 };
 
-// What the session's settings say about the text.
+// The session's settings that affect how a text is split into tokens.
 struct LexRules {
-    // standard_conforming_strings: off lets a backslash escape in '…' too.
+    // If false, a backslash also starts an escape in an ordinary '…' string.
     bool standard_conforming_strings = true;
     // False for client encodings whose multibyte characters contain ASCII bytes (see encoding_embeds_ascii()).
     bool ascii_is_ascii = true;
     bool operator==(const LexRules &) const = default;
 };
 
-// True for the client encodings in which a byte below 0x80 can be part of a multibyte character: BIG5, GBK, GB18030,
-// JOHAB, SJIS, SHIFT_JIS_2004, UHC. Spelled as PostgreSQL accepts it: case and punctuation do not matter. True
-// as well for a name it does not know.
+// Returns true for the client encodings in which a byte below 0x80 can be part of a multibyte character: BIG5, GBK,
+// GB18030, JOHAB, SJIS, SHIFT_JIS_2004, UHC. Also returns true for an unknown name. As in PostgreSQL, case and
+// punctuation in the name do not matter.
 [[nodiscard]] bool encoding_embeds_ascii(std::string_view client_encoding);
 
-// The secret of one process, drawn from the kernel's CSPRNG. Fingerprints of different keys have nothing to do
-// with each other.
+// One process's secret hash key, taken from the kernel's CSPRNG. Fingerprints of different keys are unrelated.
 class FingerprintKey {
   public:
     FingerprintKey();                                               // random
@@ -48,8 +47,8 @@ class FingerprintKey {
     std::array<std::array<uint64_t, 4>, 2> powers_; // r, r², r³, r⁴ of the two secrets
 };
 
-// No value when in doubt: unterminated or malformed tokens, NUL bytes, characters that start no token, what PostgreSQL
-// versions lex differently. Such a text is of kind `unknown`, unparsed.
+// Returns nullopt if the text is lexically doubtful: it has unterminated or malformed tokens, NUL bytes, characters
+// that start no token, or tokens that PostgreSQL versions read differently. Such a text gets kind `unknown`, unparsed.
 [[nodiscard]] std::optional<Fingerprint> fingerprint(std::string_view sql, const FingerprintKey &key, LexRules rules);
 
 } // namespace pgbalancer

@@ -6,7 +6,7 @@
 
 namespace pgbalancer {
 
-// Cheap: tells whether a function, trigger, view, rule or policy of the database has changed.
+// A cheap query for a digest that changes when a function, trigger, view, rule or policy of the database changes.
 std::string_view function_digest_query();
 // Reads the text of every function. It must follow function_digest_query() in the same Query.
 std::string_view function_details_query();

@@ -8,7 +8,7 @@
 
 namespace pgbalancer {
 
-// The highest N of the $N in the text; 0 if there is none, or the text is lexically in doubt. Pure.
+// Returns the highest N of any $N in the text, or 0 if there is none or the text is lexically doubtful. Pure.
 [[nodiscard]] uint32_t parameter_count(std::string_view sql, LexRules rules);
 
 } // namespace pgbalancer

@@ -1,7 +1,7 @@
-// sequence_questions.h: currval() and lastval() in a text, answered with numbers that are known.
+// sequence_questions.h: replaces calls of currval() and lastval() in a text with known sequence values.
 //
-// PostgreSQL answers them for the server process that drew the number. Where a session has lost that one to others,
-// what it had been told there is put in the place of the question. Pure; any process.
+// PostgreSQL keeps these values in the server process that called nextval(). When a session no longer has that server
+// connection, the values that were read there replace the calls. Pure; usable in any process.
 #pragma once
 
 #include "sql/fingerprint.h"
@@ -15,7 +15,7 @@
 namespace pgbalancer {
 
 struct SequenceNumber {
-    uint32_t sequence; // its number in pg_class
+    uint32_t sequence; // the sequence's OID in pg_class
     int64_t value;     // currval()
 };
 
@@ -24,31 +24,31 @@ struct SequenceNumbers {
     std::vector<SequenceNumber> current;
 
     bool empty() const { return !last && current.empty(); }
-    // Drawn later than these.
+    // Merges in values that were obtained later than the present ones.
     void add(SequenceNumbers newer);
-    // These, and another last one, are drawn anew.
+    // Forgets the values of these sequences and lastval(), because the sequences have been advanced again.
     void drop(const std::vector<uint32_t> &sequences);
 };
 
 enum class AskedWhen : uint8_t {
     at_once,
-    later, // in the same transaction, by FETCH: what that has drawn by then counts
+    later, // FETCH evaluates the call later in the transaction; sequence values obtained by then take precedence
 };
 
-// The text with the answers in it, which have the type, the name as a column and the place of the questions. Empty:
-// there is nothing to replace.
+// Returns the text with the calls replaced by known values. Each replacement has the same type and column name as the
+// call. Returns "" if there is nothing to replace.
 std::string with_answers(std::string_view sql, LexRules rules, const SequenceNumbers &numbers,
                          AskedWhen when = AskedWhen::at_once);
 
-// Which questions a text may ask, by the names that are somewhere in it.
+// Which of currval() and lastval() a text may call, judged by whether these names occur anywhere in it.
 enum class Asked : uint8_t {
     nothing,
-    last, // lastval() alone
+    last, // only lastval()
     any,
 };
 Asked asked_in(std::string_view text);
 
-// From which sequences nextval() and setval() draw, as far as the text names them: without schema.
+// Returns the sequences, without schema, that calls of nextval() and setval() in the text name with a literal.
 std::vector<std::string> sequences_named(std::string_view sql, LexRules rules);
 
 } // namespace pgbalancer

@@ -1,9 +1,8 @@
-// statement_cache.h: text -> what it needs, parsed once per kind of statement.
+// statement_cache.h: maps a statement's text to its Classification, and parses each fingerprint only once.
 //
-// Owned by one worker, single-threaded. A hit costs one lexical pass at most, and no allocation. Bounded: at most the
-// entries asked for, each of a bounded size; the rest is parsed every time and not kept. What is handed out is
-// reference counted and stays valid, unchanged in its Classification, for as long as someone holds it, also after its
-// eviction and after the cache is gone.
+// Owned by one worker, single-threaded. A hit costs at most one lexical pass and no allocation. The number of entries
+// and their size are limited; a text that is too large is parsed every time. Results are reference counted. A result
+// and its Classification stay valid while a reference exists, even after eviction or after the cache is destroyed.
 #pragma once
 
 #include "sql/classification.h"
@@ -28,13 +27,13 @@ class KnownTexts;
 class CachedStatement {
   public:
     const Classification &what() const { return what_; }
-    // The effects visible in the text together with those only the catalog knows. Computed once per state of the facts
-    // and remembered for the last few databases.
+    // Returns the text's effects together with those that the catalog adds. The result is computed once per version of
+    // the facts, and cached for the last two versions or databases.
     uint32_t effects(const CatalogFacts &facts);
-    // CatalogFacts::tables_of(), remembered likewise. Valid until the next call with other facts.
+    // Returns CatalogFacts::tables_of(), cached like effects(). Valid until the next call with other facts.
     const StatementTables &tables(const CatalogFacts &facts);
-    // What its user made of the effects, by rules of its own that have a number: kept as long as the effects are.
-    // 0: nothing is kept.
+    // A value that the caller has derived from the effects, cached as long as they are. `rules` identifies the caller's
+    // rule set. verdict() returns 0 if nothing is cached for these facts and rules.
     uint32_t verdict(const CatalogFacts &facts, uint32_t rules);
     void keep_verdict(const CatalogFacts &facts, uint32_t rules, uint32_t verdict);
 
@@ -47,7 +46,7 @@ class CachedStatement {
     explicit CachedStatement(Classification what) : what_(std::move(what)) {}
 
     struct Memo {
-        uint64_t stamp = ~uint64_t{0}; // CatalogFacts::stamp(); all ones: unused
+        uint64_t stamp = ~uint64_t{0}; // CatalogFacts::stamp(); all bits set if the memo is unused
         uint32_t effects = 0;
         uint32_t rules = 0;
         uint32_t verdict = 0;
@@ -61,7 +60,7 @@ class CachedStatement {
     std::array<Memo, 2> memos_;
 };
 
-// A counted reference; null by default. Copying is an increment, not atomic: one process, one thread.
+// A counted reference to a CachedStatement; null by default. The count is not atomic, because only one thread uses it.
 class StatementRef {
   public:
     StatementRef() = default;
@@ -95,18 +94,18 @@ class StatementCache {
   public:
     struct Counters {
         uint64_t hits = 0;
-        uint64_t misses = 0;    // parsed and kept
-        uint64_t evictions = 0; // made room for a miss
-        uint64_t uncached = 0;  // not kept: lexically doubtful (and not parsed), or too large to keep
+        uint64_t misses = 0;    // texts that were parsed and then cached
+        uint64_t evictions = 0; // entries removed to make room for a miss
+        uint64_t uncached = 0;  // texts not cached: lexically doubtful (and not parsed), or too large
     };
 
-    // Keeps at most max_entries (at least eight).
+    // The cache holds at most `max_entries` entries; a value below eight counts as eight.
     explicit StatementCache(size_t max_entries);
     ~StatementCache();
     StatementCache(const StatementCache &) = delete;
     StatementCache &operator=(const StatementCache &) = delete;
 
-    // Never null. `sql` is a whole Query or Parse text without its terminating NUL.
+    // Never returns null. `sql` is a whole Query or Parse text without its terminating NUL.
     [[nodiscard]] StatementRef classify(std::string_view sql, LexRules rules);
 
     const Counters &counters() const { return counters_; }
@@ -115,7 +114,7 @@ class StatementCache {
   private:
     struct Entry {
         StatementRef statement;
-        bool used = false; // since the hand last passed it
+        bool used = false; // the entry had a hit since the clock hand last passed it
     };
     struct LowBits {
         size_t operator()(const Fingerprint &key) const noexcept { return key.low; }
@@ -127,7 +126,7 @@ class StatementCache {
     FingerprintKey key_;
     size_t capacity_;
     Entries entries_;
-    std::vector<Entries::value_type *> clock_; // all entries, in the order in which the hand passes them
+    std::vector<Entries::value_type *> clock_; // all entries, in the order in which the eviction clock visits them
     size_t hand_ = 0;
     Counters counters_;
 };

@@ -1,6 +1,6 @@
-// statement_rest.h: the statements of a Query's text, and what is left when the first of them have been answered.
+// statement_rest.h: splits a Query's text into statements, and removes those that have already been answered.
 //
-// Pure. For texts that the classifier has read: nothing in them is lexically in doubt (fingerprint.h).
+// Pure. Meant for texts that the classifier has parsed, so they are not lexically doubtful (fingerprint.h).
 #pragma once
 
 #include "sql/fingerprint.h"
@@ -12,11 +12,11 @@
 
 namespace pgbalancer {
 
-// `sql` with its first `answered` statements blanked. Everything behind them stays at its place, which errors tell by a
-// number of characters: `utf8` says how those are counted, otherwise each byte is one. Empty: no statement is left.
+// Returns `sql` with its first `answered` statements replaced by spaces, so that error positions stay the same.
+// Positions count UTF-8 characters if `utf8` is set, else bytes. Returns "" if no statement is left.
 [[nodiscard]] std::string statement_rest(std::string_view sql, size_t answered, LexRules rules, bool utf8);
 
-// All of it, cut behind each semicolon; empty: it is lexically in doubt.
+// Splits the whole text after each semicolon. Returns an empty vector if the text is lexically doubtful.
 std::vector<std::string_view> split_statements(std::string_view sql, LexRules rules);
 
 } // namespace pgbalancer

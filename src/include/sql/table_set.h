@@ -56,8 +56,8 @@ class TableSet {
 struct StatementTables {
     TableSet read;
     TableSet changed;
-    // The statement writes a relation that the catalog facts do not have. `changed` says nothing about that relation:
-    // only the session knows whether it is a temporary table.
+    // The statement writes a relation that the catalog facts do not list. `changed` omits that relation, because only
+    // the session knows whether it is a temporary table.
     bool writes_unlisted = false;
 };
 

@@ -12,12 +12,12 @@
 
 namespace pgbalancer {
 
-// Statements as a client sends them.
+// Classifies a text of statements that a client has sent.
 [[nodiscard]] Classification classify_words(std::string_view sql, LexRules rules);
-// The body of a function in SQL or PL/pgSQL. `filled` is set too, and `effects` tells what the body does by itself:
-// kOpaque if it may leave something in the session, kPinSequence if it draws from a sequence.
+// Classifies the body of an SQL or PL/pgSQL function. Also sets `filled` and the body's own `effects`: kOpaque if it
+// may leave state in the session, kPinSequence if it advances a sequence.
 [[nodiscard]] Classification classify_body(std::string_view body);
-// A DO statement. Any block that is not dollar-quoted PL/pgSQL counts as DDL with dynamic SQL.
+// Classifies a DO statement. Any block that is not dollar-quoted PL/pgSQL counts as DDL with dynamic SQL.
 [[nodiscard]] Classification classify_block(std::string_view statement);
 
 } // namespace pgbalancer
