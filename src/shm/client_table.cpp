@@ -1,4 +1,4 @@
-// client_table.cpp: SharedState searching the clients of all workers (client_layout.h).
+// client_table.cpp: the functions of SharedState that search the clients of all workers (client_layout.h).
 #include "common/clock.h"
 #include "shm/shared_state.h"
 
@@ -6,7 +6,7 @@
 
 namespace pgbalancer {
 
-// A client that is on its way from one worker to another is not visited.
+// Visits every logged-in client, except those that are being handed over between workers.
 template <class Visit> void SharedState::for_each_client(Visit visit) const {
     for (int i = 0; i < worker_count(); i++) {
         const uint32_t used =

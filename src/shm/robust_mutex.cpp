@@ -11,13 +11,13 @@ RobustMutexShm::RobustMutexShm() {
         pthread_mutexattr_setpshared(&attributes, PTHREAD_PROCESS_SHARED) != 0 ||
         pthread_mutexattr_setrobust(&attributes, PTHREAD_MUTEX_ROBUST) != 0 ||
         pthread_mutex_init(&mutex_, &attributes) != 0) {
-        abort(); // Linux has them all
+        abort(); // cannot happen: Linux supports all these attributes
     }
     pthread_mutexattr_destroy(&attributes);
 }
 
 void RobustMutexShm::settle(int outcome) {
-    // Its holder was killed. Without this it would be of no use to anybody once it is unlocked.
+    // The previous holder was killed. Unless it is marked consistent, the mutex becomes unusable after the next unlock.
     if (outcome == EOWNERDEAD) {
         outcome = pthread_mutex_consistent(&mutex_);
     }

@@ -25,11 +25,11 @@ template <class T> void construct(char *base, uint64_t offset, uint64_t count) {
 
 using Lock = boost::interprocess::scoped_lock<RobustMutexShm>;
 
-// Names come from clients: with a keyed hash nobody can choose names that fall on one entry, or on each other.
+// Clients choose the names, so the hash has a secret key: a client cannot pick names that share an entry or a hash.
 uint64_t limit_key(const SegmentShm &segment, LimitKind kind, std::string_view name) {
     unsigned char text[1 + 63];
     text[0] = static_cast<unsigned char>(kind);
-    const size_t size = std::min(name.size(), sizeof text - 1); // PostgreSQL cuts names at 63 bytes
+    const size_t size = std::min(name.size(), sizeof text - 1); // PostgreSQL truncates names at 63 bytes
     memcpy(text + 1, name.data(), size);
     unsigned char digest[EVP_MAX_MD_SIZE];
     if (HMAC(EVP_sha256(), segment.limit_hash_key, sizeof segment.limit_hash_key, text, 1 + size, digest, nullptr) ==
@@ -41,7 +41,7 @@ uint64_t limit_key(const SegmentShm &segment, LimitKind kind, std::string_view n
     return key == 0 ? 1 : key; // 0 marks a free entry
 }
 
-// In what is told of the past.
+// Removes the node's index from all past events or operations in the ring.
 template <class Entry, class Ring> void forget_node(Ring &ring, int index) {
     for (auto &place : ring) {
         Entry entry;
@@ -105,7 +105,7 @@ void SharedState::publish_nodes(std::span<const NodeSnapshot> nodes, int primary
         slot.snapshot.write(nodes[i]);
     }
     if (segment().node_count.exchange(static_cast<uint32_t>(nodes.size())) == 1 && nodes.size() > 1) {
-        table_marks().raise(kAllDatabases, monotonic_now_us()); // with one node, workers raise no marks
+        table_marks().raise(kAllDatabases, monotonic_now_us()); // workers raised no marks while there was one node
     }
     segment().primary_node.store(primary, std::memory_order_release);
     segment().nodes_generation.fetch_add(1, std::memory_order_release);
@@ -170,7 +170,7 @@ void SharedState::vacate_node(int index) {
     place.synchronous.store(false, std::memory_order_relaxed);
     for (int worker = 0; worker < worker_count(); worker++) {
         static_assert(sizeof(NodeCountersShm) % sizeof(CounterShm) == 0);
-        auto *counters = reinterpret_cast<CounterShm *>(&node_counters(worker, index)); // it has nothing else
+        auto *counters = reinterpret_cast<CounterShm *>(&node_counters(worker, index)); // it contains only counters
         std::for_each_n(counters, sizeof(NodeCountersShm) / sizeof(CounterShm),
                         [](CounterShm &counter) { counter.store(0, std::memory_order_relaxed); });
     }
@@ -233,7 +233,8 @@ uint32_t SharedState::begin_worker(int index) {
 
 void SharedState::clear_worker(int index) {
     WorkerShm &slot = worker(index);
-    if (slot.counters.changing.load(std::memory_order_acquire) > 0) { // its transactions may have been committed
+    // If the worker died during changes, they may have been committed, so treat all catalogs and tables as changed.
+    if (slot.counters.changing.load(std::memory_order_acquire) > 0) {
         for (CatalogVersionShm &version :
              std::span(table<CatalogVersionShm>(layout_.catalog_versions), kCatalogVersions)) {
             version.functions++;
@@ -255,7 +256,7 @@ void SharedState::clear_worker(int index) {
     }
     slot.workload.monotonic_ms.store(0, std::memory_order_relaxed);
     slot.workload.lacks_descriptors.store(0, std::memory_order_relaxed);
-    // Whatever was connected to it, or it to, is not any more.
+    // The dead worker's client and server connections are gone, so count them as closed.
     bump(slot.counters.disconnections, slot.counters.sockets.load(std::memory_order_relaxed));
     for (int node = 0; node < node_places(); node++) {
         NodeCountersShm &counters = node_counters(index, node);
@@ -271,7 +272,7 @@ void SharedState::clear_worker(int index) {
 }
 
 void SharedState::set_cancel_key(int worker_index, uint32_t session, uint64_t key) {
-    cancel_keys(worker_index)[session].store(key, std::memory_order_release); // behind its ClientShm
+    cancel_keys(worker_index)[session].store(key, std::memory_order_release); // publishes the ClientShm, too
     std::atomic<uint32_t> &high_water = worker(worker_index).sessions_high_water;
     if (session >= high_water.load(std::memory_order_relaxed)) {
         high_water.store(session + 1, std::memory_order_release);
@@ -298,7 +299,7 @@ std::optional<CancelOwner> SharedState::find_cancel_key(uint64_t key) const {
 }
 
 AddressCells SharedState::cells_of(const PeerAddress &address) const {
-    // Whoever has an IPv6 address has 2^64 of them.
+    // An IPv6 host usually controls 2^64 addresses, so only the /64 network counts.
     constexpr size_t kNetworkBytes = 8;
     const size_t size = address.family == PeerAddress::Family::ipv6 ? kNetworkBytes : 4;
     std::string name(1, static_cast<char>(address.family));
@@ -312,7 +313,7 @@ AddressCells SharedState::cells_of(const PeerAddress &address) const {
     return last_address_.cells;
 }
 
-// With the lock held. Returns the slot that has this key; else gives the key the first slot without clients.
+// Needs the lock. Returns the key's slot; a new key gets the first slot without clients, or else kTooManyNames.
 int SharedState::slot_for(uint64_t key) const {
     LimitKeyShm *keys = table<LimitKeyShm>(layout_.limit_keys);
     const uint32_t names = sizes_.limited_names();
@@ -327,7 +328,7 @@ int SharedState::slot_for(uint64_t key) const {
             vacant = slot;
         }
         if (found == 0) {
-            break; // no search has ever passed this slot
+            break; // this slot was never used, so the key cannot be in a later one
         }
     }
     if (vacant != kTooManyNames) {
@@ -336,7 +337,7 @@ int SharedState::slot_for(uint64_t key) const {
     return vacant;
 }
 
-// With the lock held, by that worker: what its predecessor has left there goes first.
+// Needs the lock. Returns the calling worker's count for the slot, after clearing any counts left by its predecessor.
 std::atomic<uint32_t> &SharedState::own_places(int worker_index, int slot) const {
     WorkerShm &owner = worker(worker_index);
     const std::span<ClientPlacesShm> places = client_places(worker_index);
@@ -363,7 +364,7 @@ uint32_t SharedState::places_taken(int slot) const {
     return total;
 }
 
-// With the lock held.
+// The caller must hold the lock.
 bool SharedState::add_place(int worker_index, int slot, uint32_t limit) const {
     std::atomic<uint32_t> &own = own_places(worker_index, slot);
     if (places_taken(slot) >= limit) {
@@ -393,13 +394,13 @@ void SharedState::give_place_back(int worker_index, int slot) const {
 
 void SharedState::move_place(int slot, int from, uint32_t from_generation, int to) const {
     const Lock lock(segment().mutex);
-    // Otherwise it went with the worker that had it.
+    // If the generation differs, the old worker has died and its counts have already been cleared.
     if (worker(from).places_generation.load(std::memory_order_relaxed) == from_generation) {
         std::atomic<uint32_t> &taken = client_places(from)[static_cast<size_t>(slot)];
         taken.store(taken.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
     }
     std::atomic<uint32_t> &own = own_places(to, slot);
-    // Who is killed between the two takes the client along, and its place.
+    // If this worker is killed between the two stores, the client dies with it, so the count is still correct.
     own.store(own.load(std::memory_order_relaxed) + 1, std::memory_order_release);
 }
 
@@ -460,7 +461,7 @@ void SharedState::write_event(const Event &event) {
     if (is_milestone(event)) {
         uint64_t number = ring.milestones.load(std::memory_order_relaxed);
         Event before;
-        // What is tried again and again and fails for the same reason must not push out what came before it.
+        // A repeated identical event, such as a failing retry, replaces the last milestone so that older ones are kept.
         const bool again = number > 0 && ring.milestone_entries[number % kEventEntries].read(before) &&
                            before.type == event.type && before.node == event.node &&
                            before.old_primary == event.old_primary && before.epoch == event.epoch &&
@@ -514,7 +515,7 @@ std::vector<SharedState::Renewed> SharedState::renewed(uint64_t since, uint64_t 
                            .time_us = place.time_us.load(std::memory_order_relaxed)});
         }
     }
-    // The first of them may have been written over, or be so just now.
+    // If the oldest wanted entry has been overwritten, or is being overwritten, renew everything.
     std::atomic_thread_fence(std::memory_order_acquire);
     if (renewals() - since >= kRenewals) {
         return {{.why = Renewal::role, .whose = kEverybody, .time_us = monotonic_now_us()}};
@@ -524,11 +525,11 @@ std::vector<SharedState::Renewed> SharedState::renewed(uint64_t since, uint64_t 
 
 int64_t SharedState::defaults_changed_us(std::string_view role, std::string_view database) const {
     const uint64_t until = renewals();
-    const uint64_t since = until < kRenewals / 2 ? 0 : until - kRenewals / 2; // these are not written over meanwhile
+    const uint64_t since = until < kRenewals / 2 ? 0 : until - kRenewals / 2; // half the ring: safe from overwriting
     const uint64_t keys[] = {kEverybody, name_key(role), name_key(database)};
     int64_t latest_us = 0;
     for (const Renewed &renewed : renewed(since, until)) {
-        // What was overwritten was no later than the oldest, and may have been anybody's.
+        // An older renewal may have affected these names, so the oldest one that was read always counts.
         const bool defaults = renewed.why == Renewal::defaults || renewed.why == Renewal::role;
         const bool theirs = defaults && std::ranges::find(keys, renewed.whose) != std::end(keys);
         if (theirs || (since > 0 && latest_us == 0)) {

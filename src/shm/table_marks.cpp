@@ -44,8 +44,8 @@ bool NamedCountsShm::read(size_t entry, NamedCount &count) const {
     return true;
 }
 
-// A query that takes one millisecond is paid for when kCatalogTimeShare milliseconds have passed. Queries may run ahead
-// of that by kCatalogCreditMs, so that the workers need not wait for each other after one migration.
+// Each millisecond of query time uses up kCatalogTimeShare milliseconds of the budget's clock. Queries may exceed the
+// budget by kCatalogCreditMs of query time, so that the workers need not wait for each other after one migration.
 bool SharedState::take_catalog_time(int64_t now_ms, int64_t query_ms) const {
     constexpr int64_t kCatalogTimeShare = 50;
     constexpr int64_t kCatalogCreditMs = 200;

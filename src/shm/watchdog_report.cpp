@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Its process writes many times a second.
+// A view older than this is stale, because the watchdog process updates it many times a second.
 constexpr int64_t kStaleUs = 3000000;
 
 std::string_view name_of(WatchdogState state) {
@@ -57,7 +57,7 @@ PeerReport report_of(const WatchdogShm &watchdog, const WatchdogView &view, int 
     return peer;
 }
 
-// What cannot be told any more by who has fallen silent.
+// Clears the parts of the view that are unknown while the watchdog process is not reporting.
 void forget(WatchdogView &view, std::string_view why) {
     view.state = WatchdogState::joining;
     view.quorum = false;

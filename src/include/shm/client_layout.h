@@ -13,18 +13,18 @@
 
 namespace pgbalancer {
 
-// The process ids that pgbalancer makes up for its clients begin here. Those of Linux end at 2^22.
+// The lowest process id that pgbalancer invents for a client. Linux's process ids end at 2^22, so they cannot collide.
 inline constexpr uint32_t kLowestOwnPid = 1U << 30;
 
 struct ClientInfo {
-    uint64_t database = 0; // SharedState::name_key(); 0: a replication connection
+    uint64_t database = 0; // SharedState::name_key() of the database; 0 for a replication connection
     FixedText<64> server_user;
 };
 
 // One for each session slot of each worker, written by that worker.
 struct ClientShm {
     SeqlockShm<ClientInfo> info;
-    std::atomic<int64_t> active_us{0}; // monotonic: the last activity, as of the worker's last tick
+    std::atomic<int64_t> active_us{0}; // monotonic time of the client's last activity, as of the worker's last tick
 
     void note_activity(int64_t time_us) {
         if (time_us > active_us.load(std::memory_order_relaxed)) {
@@ -33,7 +33,7 @@ struct ClientShm {
     }
 };
 
-// When a server process of a database was last terminated: monotonic, by a hash of the name. Written by any worker.
+// Monotonic time at which a server process of each database was last terminated, by name hash. Written by any worker.
 using TerminationsShm = std::array<std::atomic<int64_t>, 1024>;
 
 } // namespace pgbalancer

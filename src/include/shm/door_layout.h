@@ -1,8 +1,8 @@
-// door_layout.h: who is at the door: clients that have not logged in yet, and logins that have failed, by address.
+// door_layout.h: per-address records of failed logins, and of clients "at the door" (connected, not logged in yet).
 //
-// No address has an entry of its own: what is known of it is the smaller of two cells, either of which it may share
-// with others. So anybody may come from any number of addresses, and there is nothing to clear away. Which cells are
-// whose cannot be told from outside.
+// An address has no entry of its own. It hashes to two cells, which other addresses may share, and its value is the
+// smaller of the two. So the tables work for any number of addresses and need no cleanup. The hash has a secret key, so
+// a client cannot predict which cells an address uses.
 #pragma once
 
 #include <array>
@@ -11,14 +11,14 @@
 
 namespace pgbalancer {
 
-inline constexpr uint32_t kAddressCells = 4096; // of each of the two
+inline constexpr uint32_t kAddressCells = 4096; // cells in each half of a table; an address has one cell per half
 using AddressCells = std::array<uint32_t, 2>;
 template <class T> using ByAddressShm = std::array<std::atomic<T>, size_t{2} * kAddressCells>;
 
-// The clients of one worker that have not logged in yet. Written by that worker; cleared by the supervisor when it has
-// died.
+// Counts one worker's clients that have not logged in yet. Written by that worker; the supervisor clears it when the
+// worker has died.
 using ClientsAtDoorShm = ByAddressShm<uint32_t>;
-// When the last failure of each will be forgotten, in milliseconds of the monotonic clock. Written by all workers.
+// When each address's last failed login will be forgotten, in monotonic milliseconds. Written by all workers.
 using FailedLoginsShm = ByAddressShm<int64_t>;
 
 } // namespace pgbalancer

@@ -1,12 +1,12 @@
-// layout.h: every byte that the processes share.
+// layout.h: the layout of the shared memory segment.
 //
 // One anonymous segment, made by the supervisor before its first fork and mapped at the same address in
 // every child. Fixed sizes, no pointers: tables follow each other in the order of SegmentLayout. Structs that live
 // in the segment end in Shm and say who writes them; the plain structs are the values read from and written to them.
 // Times are microseconds since the Unix epoch (wall clock) unless the name says monotonic.
 //
-// Nobody who reads takes a lock, nor does who is the only one to write a value, or writes it in one atomic step. What
-// is left is written with SegmentShm::mutex held: the places of clients, and whose defaults have changed.
+// Readers take no lock. A writer takes none if it is the value's only writer, or writes the value in one atomic step.
+// The remaining data is written with SegmentShm::mutex held: the client counts for limits, and the renewals.
 #pragma once
 
 #include "shm/client_layout.h"
@@ -34,39 +34,39 @@ namespace pgbalancer {
 
 enum class WorkerState : uint32_t { empty, starting, serving, stopping };
 
-// Written by that worker only. When it has died the supervisor clears the gauges; the totals stay, and its
-// successor counts on from them, so that sums over all workers never fall.
+// Written only by the worker. When the worker has died, the supervisor clears the gauges. The totals stay and the next
+// worker continues them, so that sums over all workers never decrease.
 struct alignas(kCacheLineBytes) WorkerCountersShm {
     // Gauges
-    CounterShm clients{0};             // sessions past startup and not gone
-    CounterShm waiting{0};             // of these, queued for a server connection
-    CounterShm server_connections{0};  // open, in whatever state
-    CounterShm active_connections{0};  // of these, leased: so many clients have one
-    CounterShm changing{0};            // sessions with something under way that may change data
-    CounterShm oldest_wait_us{0};      // monotonic time since which the first in the queue has waited; 0 = nobody waits
-    CounterShm held_bytes{0};          // that clients have sent and nobody takes while there is no primary
-    CounterShm sockets{0};             // of clients, also of those that have not logged in
-    CounterShm tls_clients{0};         // of these, encrypted, or about to be
-    CounterShm logging_in{0};          // of `sockets`: have not shown yet who they are
-    CounterShm certificate_expires{0}; // that they are shown: seconds since the Unix epoch; 0 = there is none
+    CounterShm clients{0};             // sessions that have finished startup and not ended
+    CounterShm waiting{0};             // of these, sessions queued for a server connection
+    CounterShm server_connections{0};  // open server connections, in any state
+    CounterShm active_connections{0};  // of these, connections leased to a client
+    CounterShm changing{0};            // sessions with work in progress that may change data
+    CounterShm oldest_wait_us{0};      // monotonic time at which the longest wait began; 0 = no client waits
+    CounterShm held_bytes{0};          // bytes buffered for clients that wait while there is no primary
+    CounterShm sockets{0};             // client sockets, including clients that have not logged in
+    CounterShm tls_clients{0};         // of these, sockets that use TLS or are starting it
+    CounterShm logging_in{0};          // of `sockets`, clients that have not authenticated yet
+    CounterShm certificate_expires{0}; // expiry of the certificate shown to clients, in Unix seconds; 0 = none
     // Totals since the start of the service
     CounterShm connections{0};    // clients accepted
-    CounterShm disconnections{0}; // clients gone, by whichever worker they had been accepted
+    CounterShm disconnections{0}; // clients that have left, whichever worker had accepted them
     CounterShm transactions{0};
-    CounterShm errors{0};         // ErrorResponses sent to clients, whoever made them
+    CounterShm errors{0};         // ErrorResponses sent to clients, from a server or from pgbalancer
     CounterShm reuses{0};         // leases of a server connection that had been leased before
-    CounterShm openings{0};       // server connections made: logged in, ready for use
-    CounterShm statement_hits{0}; // classification cache
+    CounterShm openings{0};       // server connections that were opened and logged in
+    CounterShm statement_hits{0}; // hits of the statement cache
     CounterShm statement_misses{0};
-    CounterShm cancels{0};         // requests of clients that had a session
+    CounterShm cancels{0};         // cancel requests that matched a session
     CounterShm handovers{0};       // clients given to another worker
-    CounterShm client_bytes_in{0}; // counted once for each system call that took any
+    CounterShm client_bytes_in{0}; // updated once for each system call that transferred bytes
     CounterShm client_bytes_out{0};
     CounterShm rollbacks{0};      // of `transactions`: failed, or rolled back
-    CounterShm tls_handshakes{0}; // that have succeeded, and that have not
+    CounterShm tls_handshakes{0}; // successful TLS handshakes; `tls_failures` counts the others
     CounterShm tls_failures{0};
     CounterShm login_failures{0}; // wrong passwords, unknown users
-    CounterShm door_refusals{0};  // clients sent away because too many were logging in
+    CounterShm door_refusals{0};  // clients refused because too many were logging in
 };
 inline constexpr CounterShm WorkerCountersShm::*kWorkerGauges[] = {
     &WorkerCountersShm::clients,
@@ -82,12 +82,12 @@ inline constexpr CounterShm WorkerCountersShm::*kWorkerGauges[] = {
     &WorkerCountersShm::certificate_expires,
 };
 
-// How long queries and batches took, from the moment their first message was sent to the end of their answer. The clock
-// is read once per turn of the worker's loop and exact to a tick of the kernel's (1 to 10 ms), so the sum is right on
-// average, and nothing is said about what is shorter than the first bound.
+// Histogram of how long queries and batches took, from sending their first message to the end of their reply. The
+// worker reads the clock once per loop turn, with the resolution of a kernel tick (1 to 10 ms). So the sum is correct
+// on average, but durations below the first bound cannot be distinguished.
 inline constexpr std::array<uint32_t, 11> kDurationBoundsMs{10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000, 30000};
 struct DurationsShm {
-    std::array<CounterShm, kDurationBoundsMs.size() + 1> counts{}; // each up to its bound and above the one before
+    std::array<CounterShm, kDurationBoundsMs.size() + 1> counts{}; // bucket i: above bound i-1, up to bound i
     CounterShm sum_ms{0};
 
     void add(uint64_t ms) {
@@ -102,40 +102,41 @@ struct DurationsShm {
     }
 };
 
-// What a worker sent to one node, and what came back. Totals, written by that worker only; they stay when it has died.
+// NodeCountersShm has one worker's totals for one node. Only that worker writes them, and they stay when it has died.
 inline constexpr size_t kRouteReasonSlots = 32;
 struct alignas(kCacheLineBytes) NodeCountersShm {
     std::array<CounterShm, kRouteReasonSlots> routed{}; // by RouteReason (shm/route_reason.h): one per Query or batch
-    // Statements sent, each of those in one Query, by what they are.
+    // Statements sent, by verb. Each statement of a multi-statement Query counts.
     CounterShm selects{0};
     CounterShm inserts{0};
     CounterShm updates{0};
     CounterShm deletes{0};
     CounterShm ddl{0};
     CounterShm others{0};
-    // ErrorResponses to what sessions had sent, by severity.
+    // ErrorResponses from the node to sessions' statements, by severity.
     CounterShm panics{0};
     CounterShm fatals{0};
     CounterShm errors{0};
     DurationsShm durations;
-    CounterShm openings{0}; // server connections made, and closed since
+    CounterShm openings{0}; // server connections opened; `closings` counts those closed since
     CounterShm closings{0};
-    CounterShm waiting{0}; // a gauge: clients queued for a connection there, as of the last tick
+    CounterShm waiting{0}; // gauge: clients queued for a connection to this node, as of the last tick
 };
 
-// How much a worker had to do in its last tick: what the others go by when they hand clients over. Written by that
-// worker; cleared by the supervisor when it has died. Shares of time are in thousandths. See
+// A worker's load during its last tick, which other workers read to decide on handing over clients. Written by that
+// worker; the supervisor clears it when the worker has died. `busy` and `queued` are thousandths of the time. See
 // child/worker/workload_policy.h.
 struct alignas(kCacheLineBytes) WorkloadShm {
     std::atomic<uint32_t> busy{0};
     std::atomic<uint32_t> queued{0};
     std::atomic<uint32_t> active_clients{0};
     std::atomic<uint32_t> kept{0};        // server connections that clients keep between their transactions
-    std::atomic<uint32_t> relieved{0};    // 1 = clients had to leave lately
-    std::atomic<uint32_t> refused{0};     // 1 = some server takes no more connections
+    std::atomic<uint32_t> relieved{0};    // 1 = the worker recently handed over clients because it had too many
+    std::atomic<uint32_t> refused{0};     // 1 = some server accepts no more connections
     std::atomic<int64_t> monotonic_ms{0}; // when this was written; 0 = never
 
-    std::atomic<uint32_t> lacks_descriptors{0}; // 1 = it can open few or none; written at once, also by a lone worker
+    // 1 = the worker can open few or no file descriptors. Written immediately, even if there is only one worker.
+    std::atomic<uint32_t> lacks_descriptors{0};
 };
 
 struct alignas(kCacheLineBytes) WorkerShm {
@@ -144,12 +145,12 @@ struct alignas(kCacheLineBytes) WorkerShm {
     std::atomic<uint32_t> state{0}; // WorkerState
     std::atomic<int32_t> pid{0};
     std::atomic<int64_t> start_time_us{0};
-    // Written by the worker: the SegmentShm::hold it has taken up and complied with: of what that holds, nothing is
-    // under way here any more, idle pinned sessions aside.
+    // Written by the worker: the value of SegmentShm::hold that it complies with. None of the work that this hold
+    // forbids is still running in the worker; idle pinned sessions do not count.
     std::atomic<uint64_t> held{0};
     // Written by the worker: cancel keys at and above this index have never been used.
     std::atomic<uint32_t> sessions_high_water{0};
-    // Written with SegmentShm::mutex held: the `generation` whose clients the worker's ClientPlacesShm count.
+    // Written with SegmentShm::mutex held: the `generation` for which this worker's ClientPlacesShm counts are valid.
     std::atomic<uint32_t> places_generation{0};
 
     WorkloadShm workload;
@@ -160,30 +161,30 @@ struct alignas(kCacheLineBytes) WorkerShm {
 
 enum class ConnectionState : uint8_t { unused, connecting, idle, active, pinned, closing };
 
-// What changes rarely in the life of a server connection.
+// The properties of a server connection that rarely change.
 struct ConnectionInfo {
     int32_t node = -1; // index in the node table
     int32_t server_pid = 0;
     int64_t create_time_us = 0;
     FixedText<64> database;
-    FixedText<64> user;          // at the server
+    FixedText<64> user;          // the user that is logged in at the server
     FixedText<24> pinned_reason; // empty = not pinned
     FixedText<64> application_name;
     FixedText<64> client_address;    // of the session that holds the lease, or held the last one
-    FixedText<72> client_encryption; // likewise; empty: none
-    FixedText<64> client_user;       // likewise: as whom it has logged in here
+    FixedText<72> client_encryption; // of the same session; empty if not encrypted
+    FixedText<64> client_user;       // of the same session: the user name of its login to pgbalancer
 };
 
-// What changes with every lease.
+// The properties of a server connection that change with every lease (one session's use of the connection).
 struct ConnectionLease {
     ConnectionState state = ConnectionState::unused;
     uint32_t session = 0;      // index in the worker's session table; meaningful while active or pinned
     int64_t lease_time_us = 0; // start of the present or last lease
-    uint64_t uses = 0;         // leases so far
+    uint64_t uses = 0;         // number of leases so far
 };
 
-// Written by the owning worker. Info and lease are published apart because a lease begins and ends with every
-// transaction: four stores instead of fifty. A reader may therefore see them a moment apart.
+// Written by the owning worker. Info and lease are published separately, because a lease begins and ends with every
+// transaction: that takes four stores instead of fifty. So a reader may see the two from slightly different times.
 class alignas(kCacheLineBytes) ConnectionSlotShm {
   public:
     void publish(const ConnectionInfo &info) { info_.write(info); }
@@ -195,7 +196,7 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
     }
     void clear() { publish(ConnectionLease{}); }
 
-    // Any process. False when the slot is unused or just being written.
+    // Any process may call this. Returns false if the slot is unused or is being written.
     [[nodiscard]] bool read(ConnectionInfo &info, ConnectionLease &lease) const {
         lease.state = static_cast<ConnectionState>(state_.load(std::memory_order_acquire));
         lease.session = session_.load(std::memory_order_relaxed);
@@ -216,33 +217,33 @@ class alignas(kCacheLineBytes) ConnectionSlotShm {
 
 enum class LimitKind : uint8_t { user, database, address };
 
-// A slot is one thing that clients are counted for. The first slot counts all clients. The others form an
-// open-addressed table of users and databases, kept as keyed hashes; a slot without clients is given to the next name
-// that needs one. Guarded by SegmentShm::mutex, as are the places.
+// A limit slot counts clients; each counted client has a "place" in it. Slot 0 counts all clients. The other slots form
+// an open-addressed table of users and databases, stored as keyed hashes. A slot without clients is reused for the next
+// name that needs one. SegmentShm::mutex guards the slots and the places.
 inline constexpr uint32_t kAllClients = 0;
-inline constexpr uint32_t kMostLimitedNames = 32000; // at a time; a session keeps its slots in 16 bits
+inline constexpr uint32_t kMostLimitedNames = 32000; // at one time; a session stores slot numbers in 16 bits
 using LimitKeyShm = std::atomic<uint64_t>;           // 0 = the slot was never used
 
-// How many clients of one worker have a place in one slot. The number counts while WorkerShm::places_generation is the
-// worker's generation, so that the places of a dead worker are gone without a write. Written by that worker, and by the
+// The number of one worker's clients in one limit slot. It is valid only while WorkerShm::places_generation equals the
+// worker's generation, so a dead worker's clients stop counting without a write. Written by that worker, and by a
 // worker that takes over a client from it.
 using ClientPlacesShm = std::atomic<uint32_t>;
 
 // ---- Holding sessions ------------------------------------------------------------------------------
 
-// Why no new transaction may begin, and where. Several reasons may hold at a time. What is open goes on to its end, but
-// not on a primary that is lost: with kHoldFailover workers give up every connection to it before they say that they
-// comply. From then on nobody is told of anything that it may still do, should it come back to life.
+// Why new transactions are held back, and on which nodes. Several reasons may apply at once. Open transactions may
+// finish, except on a lost primary: with kHoldFailover, workers close all connections to it before they report that
+// they comply. So no client gets a reply from the old primary afterwards, even if that server comes back.
 enum HoldReason : uint64_t {
-    kHoldPause = 1,      // an operator's: everywhere
+    kHoldPause = 1,      // on all nodes: an operator has paused the service
     kHoldSwitchover = 2, // on the primary, while another node takes its place
     kHoldFailover = 4,   // on the primary, which is lost and being replaced
     kHoldRestart = 8,    // on the primary, which is being restarted
-    kHoldIsolated = 16,  // on the primary: others may have made another one, see WatchdogShm::writes_until_us
+    kHoldIsolated = 16,  // on the primary: peers may have promoted another node (WatchdogShm::writes_until_us)
 };
-// The primary is about to be stopped.
+// The holds under which the primary is about to be stopped.
 inline constexpr uint64_t kHoldsToStop = kHoldSwitchover | kHoldRestart;
-inline constexpr uint64_t kHoldReasons = 0xff; // the rest of SegmentShm::hold counts its changes
+inline constexpr uint64_t kHoldReasons = 0xff; // mask; the higher bits of SegmentShm::hold count its changes
 
 // ---- Operations on the cluster ---------------------------------------------------------------------
 
@@ -250,19 +251,19 @@ enum class OperationKind : uint8_t { failover, switchover, recovery, restart };
 inline constexpr size_t kOperationKinds = 4;
 enum class OperationState : uint8_t { running, succeeded, failed };
 
-// What takes long, is done by a process of its own, and can be followed.
+// The progress of a long-running operation on the cluster, which runs in a process of its own.
 struct Operation {
-    uint64_t id = 0; // 1, 2, 3, …; also after a restart
+    uint64_t id = 0; // 1, 2, 3, …; the numbering continues after a restart of pgbalancer
     OperationKind kind = OperationKind::failover;
     OperationState state = OperationState::running;
     uint8_t percent = 0;
-    int32_t node = -1;        // index of the node that is to be the primary, or is recovered or restarted
-    int32_t old_primary = -1; // index
+    int32_t node = -1;        // index of the node that is promoted, recovered or restarted
+    int32_t old_primary = -1; // index in the node table; -1 = none
     int64_t started_us = 0;
     int64_t ended_us = 0;   // 0 = still running
     int64_t hold_us = 0;    // for how long sessions were held
-    FixedText<128> phase;   // what it does now, or did last
-    FixedText<512> message; // the outcome, for a person
+    FixedText<128> phase;   // the current step, or the last one
+    FixedText<512> message; // the outcome, as text for an operator
     bool operator==(const Operation &) const = default;
 };
 
@@ -273,20 +274,20 @@ struct OperationRingShm {
     std::array<SeqlockShm<Operation>, kOperationEntries> entries;
 };
 
-// ---- What is to be done later ----------------------------------------------------------------------
+// ---- Scheduled operations --------------------------------------------------------------------------
 
 struct Schedule {
-    uint64_t id = 0;                                // the number of the event that tells of it; 0 = there is none
-    OperationKind kind = OperationKind::switchover; // or restart
-    bool force = false;                             // see RequestBody, as `conditions` and `seconds`
-    int32_t node = -1;                              // index: the primary that is relieved; the server that is restarted
-    int32_t candidate = -1;                         // of a switchover: who takes over; -1 = the most advanced standby
-    RestartConditions conditions;                   // of a restart, as the next one
+    uint64_t id = 0;                                // number of the event that announced it; 0 = nothing is scheduled
+    OperationKind kind = OperationKind::switchover; // switchover or restart
+    bool force = false;                             // as in RequestBody, like `conditions` and `seconds`
+    int32_t node = -1;                              // index of the primary to replace, or of the node to restart
+    int32_t candidate = -1;                         // switchover: the new primary; -1 = the most advanced standby
+    RestartConditions conditions;                   // restart only, like `seconds`
     uint32_t seconds = 0;
     int64_t at_us = 0;
 };
 
-// Written by the supervisor: the switchover first, then the restart of each node, by its place in the node table.
+// Written by the supervisor. Entry 0 is the scheduled switchover; entry 1 + i is the restart of the node with index i.
 using ScheduleShm = SeqlockShm<Schedule>;
 
 // ---- History --------------------------------------------------------------------------------------
@@ -299,87 +300,87 @@ enum class EventType : uint8_t {
     worker_died,
     reloaded,
     node_weight,
-    failover, // this and the next two: an operation has ended, well or not
+    failover, // failover, switchover, recovery: that operation has ended, successfully or not
     switchover,
     recovery,
     paused,
     resumed,
-    configured, // parameters were changed by request
+    configured, // a request has changed parameters
     maintenance_began,
     maintenance_ended,
-    restart,        // an operation, as the three above
-    schedule,       // something is to be done later, or is not any more
-    leader_changed, // another pgbalancer leads, or none
+    restart,        // a restart operation has ended, successfully or not
+    schedule,       // an operation was scheduled, or is no longer scheduled
+    leader_changed, // another pgbalancer is the leader, or there is no leader
 };
 inline constexpr EventType kLastEventType = EventType::leader_changed;
 
 struct Event {
     uint64_t number = 0; // 1, 2, 3, … in the order they happened
     EventType type = EventType::started;
-    int32_t node = -1;        // index in the node table, -1 = about none
-    int32_t old_primary = -1; // of failover and switchover; `node` is the new one
+    int32_t node = -1;        // index in the node table; -1 = the event concerns no node
+    int32_t old_primary = -1; // for failover and switchover; `node` is then the new primary
     uint64_t epoch = 0;
     int64_t time_us = 0;
-    int64_t duration_us = 0; // of an operation
-    int32_t peer = -1;       // number of the pgbalancer that tells of it; -1 = this one
-    FixedText<320> text;     // room for what an operation says, or a server, and a few words more
+    int64_t duration_us = 0; // how long the operation took, if the event ends one
+    int32_t peer = -1;       // number of the pgbalancer that reported the event; -1 = this one
+    FixedText<320> text;     // large enough for an operation's or a server's message and a few more words
 };
 
-// What an operator will want to know long after: the primary has changed, or a server was brought back, or should have.
+// Whether an operator needs the event long afterwards: a change of primary, a failover, a switchover or a recovery.
 constexpr bool is_milestone(const Event &event) {
     switch (event.type) {
     case EventType::failover:
     case EventType::switchover:
     case EventType::recovery: return true;
-    case EventType::primary_changed: // by somebody else than pgbalancer, perhaps
+    case EventType::primary_changed: // may have happened outside pgbalancer
         return event.node >= 0 && event.old_primary >= 0 && event.node != event.old_primary;
     default: return false;
     }
 }
 
-// Written by the supervisor. Event number n is in entry n % kEventEntries until overwritten. Milestones are kept a
-// second time, the n-th of them in n % kEventEntries, where nothing else can push them out.
+// Written by the supervisor. Event n is in entry n % kEventEntries until overwritten. Milestones (is_milestone()) are
+// also kept in a second ring, indexed by their own count, so that ordinary events cannot push them out.
 inline constexpr uint64_t kEventEntries = 256;
 struct EventRingShm {
     std::atomic<uint64_t> last{0}; // number of the latest event
     std::array<SeqlockShm<Event>, kEventEntries> entries;
-    std::atomic<uint64_t> milestones{0}; // so far
+    std::atomic<uint64_t> milestones{0}; // number of milestones so far
     std::array<SeqlockShm<Event>, kEventEntries> milestone_entries;
 };
 
 // ---- Renewals -------------------------------------------------------------------------------------
 
-// Why pooled server connections are not what new ones would be.
+// Why pooled server connections, or what workers have cached about them, must be replaced.
 enum class Renewal : uint8_t {
-    defaults,      // a role or a database begins with other settings
-    role,          // likewise, or the name is another role's now: also who has it by SET ROLE
-    room,          // those of a role or a database are in the way
-    configuration, // the server has read its files anew: connections follow by themselves, what is remembered does not
-    node,          // an operator wants new ones
+    defaults,      // the default settings of a role or a database have changed
+    role,          // likewise, or the name now belongs to another role; also affects users of SET ROLE
+    room,          // a role or a database has reached its connection limit, and a pool needs a connection
+    configuration, // the server reloaded its configuration: connections stay valid, cached settings do not
+    node,          // an operator has asked for new connections to a node
 };
 
 struct RenewalShm {
     std::atomic<Renewal> why{};
-    std::atomic<uint64_t> whose{0};  // SharedState::Renewed
+    std::atomic<uint64_t> whose{0};  // see SharedState::Renewed::whose
     std::atomic<int64_t> time_us{0}; // monotonic
 };
 inline constexpr uint64_t kRenewals = 64;
 
-// Names, as SharedState::name_key(); 0 = an unused place.
+// A set of names, each stored as SharedState::name_key(); 0 = an unused entry.
 using NameKeysShm = std::array<std::atomic<uint64_t>, 64>;
 
 // ---- The supervisor and its children ---------------------------------------------------------------
 
-// Written by one child, see common/heartbeat.h. The supervisor gives each child one that is free.
+// Written by one child process; see common/heartbeat.h. The supervisor assigns a free entry to each child.
 using HeartbeatShm = std::atomic<uint32_t>;
-inline constexpr uint32_t kMostOtherChildren = 16; // than workers
+inline constexpr uint32_t kMostOtherChildren = 16; // limit on child processes that are not workers
 
-// What keeps this instance from doing its work, as the supervisor finds it once a second.
+// Problems that keep this instance from working. The supervisor checks for them once a second.
 struct SupervisionShm {
-    std::atomic<int64_t> looked_monotonic_us{0}; // 0 = never
-    SeqlockShm<FixedText<128>> silent_children;  // their names; empty: all respond
-    std::atomic<bool> health_is_away{false};     // the health process is silent, or is being replaced
-    SeqlockShm<FixedText<64>> storage_error;     // why work_dir cannot be written, as strerror() says; empty: it can
+    std::atomic<int64_t> looked_monotonic_us{0}; // time of the last check; 0 = never
+    SeqlockShm<FixedText<128>> silent_children;  // names of children that do not respond; empty if all do
+    std::atomic<bool> health_is_away{false};     // the health process does not respond, or is being replaced
+    SeqlockShm<FixedText<64>> storage_error;     // strerror() text if work_dir cannot be written, else empty
 };
 
 // ---- The segment ----------------------------------------------------------------------------------
@@ -388,50 +389,50 @@ struct alignas(kCacheLineBytes) SegmentShm {
     // Written by the supervisor before the first fork.
     uint8_t limit_hash_key[16];
     int64_t start_time_us;
-    // Grows after every change of what a worker routes by: nodes, positions, `hold`. The one word that it compares for
-    // each client message.
+    // Grows after every change of the data that workers route by: nodes, positions, `hold`. A worker compares only this
+    // word for each client message.
     alignas(kCacheLineBytes) std::atomic<uint64_t> changes;
     // Written by the supervisor. Grows after every change of a NodeSnapshot or of primary_node.
     alignas(kCacheLineBytes) std::atomic<uint64_t> nodes_generation;
-    std::atomic<uint32_t> node_count;  // places taken in the node table; grows with nodes that a reload adds
+    std::atomic<uint32_t> node_count;  // entries used in the node table; grows when a reload adds nodes
     std::atomic<int32_t> primary_node; // index, -1 = none
-    std::atomic<uint64_t> hold;        // HoldReasons that apply now, and above them a count of changes
-    // What makes the cluster this one, see main/nodes/node_policy.h; 0, -1 = not known.
+    std::atomic<uint64_t> hold;        // low bits: the HoldReasons that apply now; high bits: a change count
+    // The cluster's identity and history; see main/nodes/node_policy.h. 0 or -1 = not known.
     std::atomic<uint64_t> system_identifier;
     std::atomic<uint32_t> timeline;
-    std::atomic<int32_t> former_primary;       // index of the node that took writes last
-    std::atomic<int64_t> maintenance_since_us; // 0 = off, see main/nodes/maintenance.h
+    std::atomic<int32_t> former_primary;       // index of the node that last accepted writes
+    std::atomic<int64_t> maintenance_since_us; // 0 = not in maintenance; see main/nodes/maintenance.h
     // Written by the supervisor: operations that have succeeded, by OperationKind.
     std::array<std::atomic<uint64_t>, kOperationKinds> operations_succeeded;
     // Written by the health process. Grows after every publication of a NodePosition.
     alignas(kCacheLineBytes) std::atomic<uint64_t> positions_generation;
-    std::atomic<uint64_t> primary_lsn; // up to where a primary had written when it was last asked; outlasts its loss
-    // As NodeShm::synchronous: an acknowledged commit is on at least so many of these standbys; 0 = not known.
+    std::atomic<uint64_t> primary_lsn; // the primary's WAL position at the last check; kept after the primary is lost
+    // An acknowledged commit is on at least this many of the standbys with NodeShm::synchronous; 0 = not known.
     std::atomic<uint32_t> num_sync;
     std::atomic<SynchronousDoubt> synchronous_doubt;
     SeqlockShm<TimelineHistory> timelines;
-    // Written by any worker: when a client last may have made a server read its configuration. Monotonic; 0 = never.
+    // Written by any worker: when a client may last have reloaded a server's configuration (monotonic); 0 = never.
     std::atomic<int64_t> server_reload_us;
     // Raised by any worker after DDL in any database, also on temporary tables: prepared statements may have changed.
     alignas(kCacheLineBytes) std::atomic<uint64_t> ddl_generation;
-    // Monotonic milliseconds; see SharedState::take_catalog_time().
+    // Monotonic milliseconds until which the catalog queries' budget is spent; see SharedState::take_catalog_time().
     std::atomic<int64_t> catalog_paid_ms;
-    // Renewals so far, and the last of them: number n in n % kRenewals. Written by any process with `mutex` held, the
-    // entry first.
+    // The number of renewals so far, and a ring of the latest: renewal n is in entry n % kRenewals. Written by any
+    // process with `mutex` held; the entry is written before the count.
     std::atomic<uint64_t> renewals;
     std::array<RenewalShm, kRenewals> last_renewals;
-    // Written by the health process: of what roles and databases begin with, as last told to workers; 0 = not known.
+    // Written by the health process: digest of the role and database defaults last announced to workers; 0 = not known.
     std::atomic<uint64_t> defaults_digest;
-    // Written by the health process: the first roles and databases with CONNECTION LIMIT 0.
+    // Written by the health process: roles and databases with CONNECTION LIMIT 0, as many as fit.
     NameKeysShm closed_roles;
     NameKeysShm closed_databases;
-    // Grows when a server has no connection left for a pool that has none there.
+    // Grows when a server is out of connections and refuses a pool that has no connection to that server.
     std::atomic<uint64_t> room_wanted;
-    std::atomic<bool> ddl_prepared; // COMMIT PREPARED may change the catalog
+    std::atomic<bool> ddl_prepared; // a transaction with DDL was prepared, so COMMIT PREPARED may change the catalog
     // Latest monotonic time at which any worker was about to acknowledge something that may have changed data.
     alignas(kCacheLineBytes) std::atomic<int64_t> last_write_us;
     alignas(kCacheLineBytes) RobustMutexShm mutex;
-    // The other pgbalancers.
+    // State of the watchdog, which coordinates this instance with the other pgbalancers.
     WatchdogShm watchdog;
     SupervisionShm supervision;
 };
@@ -441,11 +442,11 @@ struct SharedStateSizes {
     uint32_t max_pool = 0;            // connection slots per worker
     uint32_t sessions_per_worker = 0; // cancel table entries per worker
     uint32_t nodes = 0;
-    uint32_t spare_nodes = 0; // that may be added later
+    uint32_t spare_nodes = 0; // extra entries for nodes that are added later
 
     constexpr uint32_t node_places() const { return nodes + spare_nodes; }
     constexpr uint32_t children() const { return workers + kMostOtherChildren; }
-    // Each client has one user and one database, and one worker has room for all clients.
+    // Two names for each client (its user and database); one worker's session table is large enough for all clients.
     constexpr uint32_t limited_names() const { return std::min(2 * sessions_per_worker, kMostLimitedNames); }
     constexpr uint32_t limit_slots() const { return 1 + limited_names(); }
 };
@@ -488,7 +489,7 @@ struct SegmentLayout {
         return layout;
     }
     static constexpr uint32_t schedule_places(const SharedStateSizes &sizes) { return 1 + sizes.node_places(); }
-    // Entries of a worker's row in the cancel table: whole cache lines, so that workers do not share one.
+    // Entries in a worker's row of the cancel table, rounded up to whole cache lines so that workers share no line.
     static constexpr uint64_t cancel_row(const SharedStateSizes &sizes) {
         constexpr uint64_t per_line = kCacheLineBytes / sizeof(uint64_t);
         return (sizes.sessions_per_worker + per_line - 1) / per_line * per_line;

@@ -1,4 +1,4 @@
-// names.h: the words that people and programs read for values in shared memory: in SHOW, in reports, in the REST API.
+// names.h: the display names of values in shared memory, used in SHOW, in reports and in the REST API.
 #pragma once
 
 #include "common/host_port.h"
@@ -32,7 +32,7 @@ constexpr std::string_view name_of(NodeRole role) {
     return {};
 }
 
-// "db1:5432", "[::1]:5432", "/run/postgresql:5432": a socket directory.
+// Returns "db1:5432", "[::1]:5432" or, for a socket directory, "/run/postgresql:5432".
 inline std::string address_of(const NodeSnapshot &node) { return host_and_port(node.hostname.view(), node.port); }
 
 constexpr std::string_view warning_of(SynchronousDoubt doubt) {
@@ -48,7 +48,7 @@ constexpr std::string_view warning_of(SynchronousDoubt doubt) {
 inline constexpr std::string_view kMaintenanceMeaning =
     "pgbalancer does not fail over automatically; only an operator can promote a standby";
 
-// The parameter that names the user.
+// Returns the parameter that sets the user for this purpose.
 constexpr std::string_view name_of(LoginPurpose purpose) {
     switch (purpose) {
     case LoginPurpose::health: return "health_check_user";

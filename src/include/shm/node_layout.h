@@ -1,4 +1,4 @@
-// node_layout.h: what the processes share about the servers. Part of layout.h, which says how.
+// node_layout.h: the shared memory that describes the nodes. Part of layout.h, whose conventions apply.
 #pragma once
 
 #include "shm/seqlock.h"
@@ -13,15 +13,15 @@ namespace pgbalancer {
 
 enum class NodeStatus : uint8_t {
     connecting, // not probed yet
-    up,         // takes connections
+    up,         // accepts connections
     starting,   // alive, but refuses connections for now (57P03)
     down,
-    draining,    // asked to be detached: what is under way there may end, nothing new begins
+    draining,    // being detached: running work may finish, but no new work starts
     detached,    // taken out by an operator: still checked, never used
-    quarantined, // alive, but not a member of this cluster as it is now; NodeSnapshot::last_error says why
-    removed,     // no node any more: the configuration has lost it. Its place may become another's
+    quarantined, // alive, but not currently a valid member of the cluster; NodeSnapshot::last_error says why
+    removed,     // no longer in the configuration; its index may be reused for another node
 };
-// By an operator.
+// Whether an operator has taken the node out of service.
 constexpr bool is_taken_out(NodeStatus status) {
     return status == NodeStatus::draining || status == NodeStatus::detached;
 }
@@ -30,11 +30,11 @@ enum class NodeRole : uint8_t { unknown, primary, standby };
 // Why a server that answers is not used (doc/FAILOVER.md).
 enum class NodeFault : uint8_t {
     none,
-    other_cluster,  // another system identifier
-    older_timeline, // a former primary: the cluster's history went on elsewhere
-    starved,        // a standby to which nothing comes any more: what it shows grows older and older
+    other_cluster,  // it has another system identifier
+    older_timeline, // a former primary: the cluster has moved to a newer timeline
+    starved,        // a standby that has stopped receiving WAL, so its data is getting stale
     second_primary,
-    unsteady, // came back, and must stay up for a while first
+    unsteady, // it has come back, and must stay up for a while before it is used
     refuses_logins,
     not_following, // a standby that has not been seen on the primary's timeline
     diverged,      // a standby that has replayed WAL which the primary has not written; it needs recovery
@@ -42,7 +42,7 @@ enum class NodeFault : uint8_t {
     wal_gone,      // a standby that needs WAL which the primary has removed; it needs recovery
 };
 
-// What the supervisor has decided about a node, and what routing goes by.
+// The supervisor's decisions about a node. Workers route by them.
 struct NodeSnapshot {
     int32_t id = 0; // N of backend_*N
     uint16_t port = 0;
@@ -52,33 +52,33 @@ struct NodeSnapshot {
     double weight = 0;
     int64_t last_status_change_us = 0;
     FixedText<256> hostname; // host name, address or socket directory
-    FixedText<64> address;   // what a host name stands for now; empty = it needs no looking up, or is not known yet
+    FixedText<64> address;   // the host name's current address; empty = no lookup needed, or not known yet
     FixedText<256> last_error;
-    // It takes no new connections, while those that exist go on working; and nothing else is the matter with it.
+    // The node refuses new connections, but existing ones still work, and it has no other fault.
     bool refuses_logins = false;
     NodeFault fault = NodeFault::none;
     // A standby that has not been seen on the primary's history. It gets no reads, even while it is up.
     bool unconfirmed = false;
 
-    // Where to connect to. Connections to elsewhere are to another server.
+    // Returns the address to connect to. A connection made to another address counts as one to another server.
     std::string_view where() const { return address.view().empty() ? hostname.view() : address.view(); }
-    // Otherwise last_error says why not, unless somebody wanted it so. What is neither primary nor standby gets
-    // nothing.
+    // Whether statements may be routed to the node, which requires a known role. If not, last_error says why, unless an
+    // operator has taken the node out.
     bool is_used() const { return status == NodeStatus::up && role != NodeRole::unknown; }
 };
 
 enum class ProbeOutcome : uint8_t {
-    none,     // not finished once
+    none,     // no probe has finished yet
     answered, // the probe's query was answered: in_recovery is known
     alive,    // a PostgreSQL server answered, but the probe cannot learn its role (no user, login refused)
     starting, // 57P03: starting up, shutting down or recovering
-    failed,   // nobody answered, or not in time, or not PostgreSQL
+    failed,   // no answer in time, or the answer did not come from PostgreSQL
 };
 
 enum class HistoryVerdict : uint8_t {
     unknown,
-    same_number, // its timeline has the number of the primary's, and nothing speaks against it
-    follows,     // it has replayed what the primary wrote on that timeline
+    same_number, // the standby's timeline has the same number as the primary's, and nothing shows a divergence
+    follows,     // the standby has replayed WAL that the primary wrote on that timeline
     diverged,
 };
 
@@ -88,75 +88,75 @@ enum class StandbyHindrance : uint8_t { unknown, no_source, other_source, slot_m
 // How a standby's history compares with a primary's (health/history_evidence.h).
 struct StandbyHistory {
     int32_t primary = -1;  // index of the node that it was compared with; -1 = none
-    uint32_t timeline = 0; // of that node
+    uint32_t timeline = 0; // that node's timeline
     HistoryVerdict verdict = HistoryVerdict::unknown;
     StandbyHindrance hindrance = StandbyHindrance::unknown;
 
     bool operator==(const StandbyHistory &) const = default;
 };
 
-// What the health process saw at a node: gossip, as far as the supervisor is concerned.
+// What the health process has observed at a node. It is only evidence: the supervisor decides (NodeSnapshot).
 struct NodeObservation {
     ProbeOutcome outcome = ProbeOutcome::none; // after retries
     bool in_recovery = false;
     int32_t server_version = 0;     // PQserverVersion()
-    uint64_t system_identifier = 0; // of the cluster that initdb made; 0 = not known
+    uint64_t system_identifier = 0; // the identifier that initdb gave the cluster; 0 = not known
     uint32_t timeline = 0;          // 0 = not known
-    bool receiving = false;         // a standby: write-ahead log streams in from some server
-    bool refuses_logins = false;    // see NodeSnapshot; last_error says how
-    bool is_full = false;           // it has refused the last login because it has too many connections
+    bool receiving = false;         // the node is a standby that streams WAL from some server
+    bool refuses_logins = false;    // see NodeSnapshot::refuses_logins; last_error has the message
+    bool is_full = false;           // the server refused the last login because it has too many connections
     StandbyHistory history;
-    // When the first of the checks began that have all failed since; 0 = the last check has not failed.
+    // Start of the first check in the current series of failed checks; 0 = the last check did not fail.
     int64_t silent_since_monotonic_us = 0;
     uint32_t consecutive_failures = 0;
     uint64_t checks = 0;
     uint64_t successes = 0;
     uint64_t failures = 0;
     uint64_t retries = 0;
-    uint32_t max_retries = 0; // of one check
+    uint32_t max_retries = 0; // the most retries that one check has needed
     int64_t last_check_us = 0;
     int64_t last_success_us = 0;
     int64_t last_failure_us = 0;
     int64_t last_duration_us = 0;
-    int64_t min_duration_us = 0; // of successful checks, as are the next two
+    int64_t min_duration_us = 0; // minimum, maximum and total cover successful checks only
     int64_t max_duration_us = 0;
     int64_t total_duration_us = 0;
-    FixedText<64> address;     // see NodeSnapshot; of the last server that answered
-    FixedText<256> last_error; // kept after a success
+    FixedText<64> address;     // like NodeSnapshot::address, for the last server that answered
+    FixedText<256> last_error; // not cleared by a successful check
 };
 
-// Where a node stands in the write-ahead log, as far as the health process knows. Monotonic times are microseconds of
+// A node's position in the write-ahead log, as far as the health process knows. Monotonic times are microseconds of
 // CLOCK_MONOTONIC.
 struct NodePosition {
-    // NodeSnapshot::epoch of the primary that positions are compared with. With any other epoch than the present
-    // primary's, this says nothing yet.
+    // NodeSnapshot::epoch of the primary that this position was compared with. If the current primary has another
+    // epoch, the position is not valid yet.
     uint64_t epoch = 0;
-    // The primary: the end of all it has written, on disk or not. A standby: of what it has replayed, and shows. 0 =
-    // not known.
+    // For the primary: the end of all WAL that it has written, flushed or not. For a standby: the end of the WAL that
+    // it has replayed, which its queries see. 0 = not known.
     uint64_t lsn = 0;
-    // The primary: the one it writes. A standby: the same, once it has received on it, so that `lsn` is a place in the
-    // primary's log. 0 = not known.
+    // For the primary: the timeline that it writes. For a standby: the same timeline, once the standby has received WAL
+    // on it, so that `lsn` is a position in the primary's WAL. 0 = not known.
     uint32_t timeline = 0;
-    uint64_t flushed_lsn = 0;         // the primary: end of what it has on disk, and can send
-    uint64_t received_lsn = 0;        // a standby: end of what it has on disk
-    int64_t sampled_monotonic_us = 0; // taken before the server was asked for these
-    // A standby: it shows everything that the primary had written at this monotonic time. 0 = not known. Moves back
-    // only to 0.
+    uint64_t flushed_lsn = 0;         // primary: end of the WAL that it has on disk and can send
+    uint64_t received_lsn = 0;        // standby: end of the WAL that it has on disk
+    int64_t sampled_monotonic_us = 0; // taken before the server was asked for these positions
+    // The standby has replayed everything that the primary had written by this monotonic time. 0 = not known. The value
+    // never decreases, except to 0.
     int64_t fresh_until_us = 0;
-    int64_t received_until_us = 0; // likewise: it has on disk everything that the primary had flushed then
-    uint64_t lag_bytes = 0;        // a standby: behind flushed_lsn; meaningful when both have an lsn
-    int64_t delay_us = -1;         // a standby: age of what it shows; -1 = not known
-    // As the primary's pg_stat_replication shows the standby; empty = not there, or not allowed to see it.
+    int64_t received_until_us = 0; // the standby has on disk all that the primary had flushed by this time
+    uint64_t lag_bytes = 0;        // standby: bytes behind the primary's flushed_lsn; valid if both have an lsn
+    int64_t delay_us = -1;         // standby: age of the data that its queries see; -1 = not known
+    // From the standby's row in the primary's pg_stat_replication; empty = there is no row, or no privilege to read it.
     FixedText<16> replication_state = {};
     FixedText<16> replication_sync_state = {};
-    // Of the settings that change the answer of a read (health/settings_comparison.h), in any epoch. 0 = not known.
+    // Digest of settings that affect a read's result (health/settings_comparison.h); valid in any epoch. 0 = not known.
     uint64_t settings_digest = 0;
-    int64_t settings_asked_us = 0; // monotonic, before the server was asked for them
+    int64_t settings_asked_us = 0; // monotonic time, taken before the server was asked for those settings
 
     bool operator==(const NodePosition &) const = default;
 };
 
-// Who receives from a server, as its pg_stat_replication shows it. Empty = the server does not tell us.
+// One WAL receiver of a server: a row of its pg_stat_replication. A field is empty if the server does not show it.
 struct WalReceiver {
     FixedText<64> user;
     FixedText<64> application_name;
@@ -166,67 +166,66 @@ struct WalReceiver {
     int32_t sync_priority = 0;
 };
 
-// What is only shown to who monitors a server, and decides nothing. Asked for every two seconds.
+// NodeDetails are for monitoring only, and no decision depends on them. They are queried every two seconds.
 inline constexpr size_t kShownReceivers = 16;
 struct NodeDetails {
-    int64_t postmaster_start_us = 0; // 0 = nothing of all this is known
-    bool pending_restart = false;    // some parameter was changed that takes one
-    // Of a standby:
-    int64_t replayed_commit_us =
-        0; // when the transaction replayed last was committed, by the primary's clock; 0 = none
+    int64_t postmaster_start_us = 0; // 0 = none of these details is known
+    bool pending_restart = false;    // a changed parameter needs a restart to take effect
+    // For a standby only:
+    int64_t replayed_commit_us = 0; // commit time of the last replayed transaction, by the primary's clock; 0 = none
     bool replay_paused = false;
-    bool has_archive = false; // it may take its log from one (restore_command)
-    uint32_t receivers = 0;   // so many are meaningful; there may be more
+    bool has_archive = false; // the standby can fetch WAL from an archive (restore_command)
+    uint32_t receivers = 0;   // valid entries in `receiver`; the server may have more receivers
     std::array<WalReceiver, kShownReceivers> receiver{};
 };
 
-// How a cluster came to its timeline, as a primary's history file has it: the latest ones, oldest first.
+// One entry of the primary's timeline history file. TimelineHistory keeps the latest entries, oldest first.
 struct TimelineEnd {
-    uint32_t timeline = 0; // that ended
-    uint64_t lsn = 0;      // where the next one begins
-    int64_t time_us = 0;   // when that was made; 0 = not known
+    uint32_t timeline = 0; // the timeline that ended
+    uint64_t lsn = 0;      // where the next timeline begins
+    int64_t time_us = 0;   // when the next timeline was created; 0 = not known
     FixedText<96> reason;
 };
 struct TimelineHistory {
-    uint32_t timeline = 0; // the present one; 0 = nothing is known
+    uint32_t timeline = 0; // the current timeline; 0 = nothing is known
     uint32_t count = 0;
     std::array<TimelineEnd, 64> ends{};
 };
 
-// How far a server has got, as it says itself to who operates the cluster (server/standing.h).
+// A server's role and WAL position, as it reports them to cluster_admin_user (server/standing.h).
 struct ServerStanding {
     bool in_recovery = false;
-    bool receives = false;      // from some server
-    bool may_have_more = false; // than received_lsn: a standby that was restarted has not replayed all of its files yet
-    bool may_promote = false;   // who has asked
-    uint32_t timeline = 0;      // the newest that it has anything of
+    bool receives = false;      // it receives WAL from some server
+    bool may_have_more = false; // it may have WAL beyond received_lsn: after a restart, not all files are replayed yet
+    bool may_promote = false;   // the user that asked has the privilege to promote it
+    uint32_t timeline = 0;      // the newest timeline for which it has any WAL
     uint64_t system_identifier = 0;
-    uint64_t received_lsn = 0; // a standby: end of what it has, replayed or not
+    uint64_t received_lsn = 0; // standby: end of the WAL that it has, replayed or not
     uint64_t replayed_lsn = 0;
 };
 
-// What pgbalancer logs in to servers for, each with a user of its own or the same.
+// The purposes for which pgbalancer itself logs in to servers. Each purpose may have its own user.
 enum class LoginPurpose : uint8_t { health, positions, operations, passwords };
 inline constexpr std::array kLoginPurposes{LoginPurpose::health, LoginPurpose::positions, LoginPurpose::operations,
                                            LoginPurpose::passwords};
 
 enum class LoginVerdict : uint8_t {
     unknown,   // not tried yet, not needed, or the server has never answered
-    accepted,  // when it was tried last
+    accepted,  // the last login succeeded
     refused,   // the password is wrong, the role is gone, pg_hba.conf has no line for it
-    powerless, // it may log in, but not do what it is for
+    powerless, // the user can log in, but lacks the privileges for this purpose
 };
 struct LoginResult {
     LoginVerdict state = LoginVerdict::unknown;
-    FixedText<192> error; // with refused and powerless
+    FixedText<192> error; // set if `state` is refused or powerless
 
     bool is_bad() const { return state == LoginVerdict::refused || state == LoginVerdict::powerless; }
 };
 
-// Whether a server lets pgbalancer do its work, tried with new connections.
+// Whether a server accepts each of pgbalancer's own logins, tested with new connections.
 struct NodeLogins {
     std::array<LoginResult, kLoginPurposes.size()> results;
-    // As it was told to the login for operations; 0 = never.
+    // When `standing` was read, through the login for operations; 0 = never.
     int64_t standing_monotonic_us = 0;
     ServerStanding standing;
 
@@ -241,7 +240,7 @@ struct NodeAnswers {
 };
 
 struct alignas(kCacheLineBytes) NodeShm {
-    // Written by the supervisor: how often an operator has taken it out, and in again.
+    // Written by the supervisor: how often an operator has detached the node, and attached it again.
     CounterShm detaches{0};
     CounterShm attaches{0};
     SeqlockShm<NodeSnapshot> snapshot;       // written by the supervisor
@@ -250,18 +249,18 @@ struct alignas(kCacheLineBytes) NodeShm {
     SeqlockShm<NodeLogins> logins;           // written by the health process
     SeqlockShm<NodeDetails> details;         // written by the health process
     SeqlockShm<NodeAnswers> answers;         // written by the health process
-    // Written by the health process: which settings keep reads from this standby.
+    // Written by the health process: a message that names the settings because of which this standby gets no reads.
     SeqlockShm<FixedText<1024>> settings_remark;
-    // Written by the health process, and before it begins by the supervisor, from what was remembered: commits on the
-    // primary wait for this standby, or others like it, or did and it may be the only one that has them
-    // (health/synchronous_set.h). Outlasts the loss of both.
+    // Commits on the primary wait for this standby (or for a group that includes it), or did so and it may be the only
+    // standby that has them (health/synchronous_set.h). Written by the health process; before that starts, by the
+    // supervisor from the saved state. The value stays when the primary or the standby is lost.
     std::atomic<bool> synchronous{false};
 };
 
-// Why a commit may be acknowledged that no node but the primary has, although replication is synchronous.
+// Why an acknowledged commit may exist on no node except the primary, although replication is synchronous.
 enum class SynchronousDoubt : uint8_t {
     none,
-    strangers, // for enough standbys that are no nodes, as far as names tell
+    strangers, // enough synchronous standbys to acknowledge a commit match no node's application name
 };
 
 } // namespace pgbalancer

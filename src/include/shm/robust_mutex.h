@@ -1,9 +1,9 @@
-// robust_mutex.h: a mutex in the segment, for what several processes write and cannot write in one step.
+// robust_mutex.h: a mutex in shared memory, for data that several processes write and cannot write in one atomic step.
 //
-// It outlives its holder: whoever comes after a process that was killed with it gets it. What it guards is therefore
-// written so that it is whole after each single store, and needs no other repair. Held for less than a microsecond,
-// without a system call or an allocation; never taken by the supervisor, nor on the way of a transaction.
-// boost::interprocess::scoped_lock takes it.
+// If a process is killed while it holds the mutex, the next process still gets it. So the guarded data must be
+// consistent after every single store; nothing repairs it. The mutex is held for less than a microsecond, without a
+// system call or an allocation. The supervisor never takes it, and an ordinary transaction does not need it. Lock it
+// with boost::interprocess::scoped_lock.
 #pragma once
 
 #include <pthread.h>
@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 class RobustMutexShm {
   public:
-    // In the segment, before the first fork. It goes with the segment.
+    // Construct the mutex in the segment before the first fork. It needs no destructor: it disappears with the segment.
     RobustMutexShm();
     RobustMutexShm(const RobustMutexShm &) = delete;
     RobustMutexShm &operator=(const RobustMutexShm &) = delete;

@@ -1,10 +1,9 @@
 // seqlock.h: a value one process writes and any other reads, without a lock.
 //
-// Lives in shared memory. One writer at a time (which one is said where it is declared); readers never
-// make it wait. A reader copies the words and then looks whether the sequence moved. All accesses are
-// atomic, so there is no data race to reason about; the fences are those of Boehm, "Can seqlocks get
-// along with programming language memory models?" (2012). A writer that is killed half-way leaves an odd
-// sequence: reads fail until the next write, which carries on from there.
+// The value lives in shared memory and has one writer at a time, which each declaration names. Readers never make the
+// writer wait: a reader copies the words and then checks whether the sequence has changed. All accesses are atomic, so
+// there is no data race. The fences follow Boehm, "Can seqlocks get along with programming language memory models?"
+// (2012). A writer that is killed during a write leaves an odd sequence, and reads fail until the next write.
 #pragma once
 
 #include <array>
@@ -21,7 +20,7 @@ template <class T> class SeqlockShm {
     static constexpr size_t kWords = (sizeof(T) + sizeof(uint64_t) - 1) / sizeof(uint64_t);
 
   public:
-    // The single writer only.
+    // Only the value's single writer may call this.
     void write(const T &value) {
         std::array<uint64_t, kWords> raw{};
         memcpy(raw.data(), &value, sizeof value);
@@ -34,7 +33,7 @@ template <class T> class SeqlockShm {
         sequence_.store(odd + 1, std::memory_order_release);
     }
 
-    // Any process. False when never written, or when a writer is at work (or died at it) on every one of a few tries.
+    // Returns false if the value was never written, or if every attempt meets an unfinished or abandoned write.
     [[nodiscard]] bool read(T &value) const {
         for (int attempt = 0; attempt < kAttempts; attempt++) {
             const uint64_t before = sequence_.load(std::memory_order_acquire);

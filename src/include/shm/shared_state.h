@@ -1,10 +1,10 @@
-// shared_state.h: the one way to the memory that the processes share.
+// shared_state.h: the only interface to the memory that the processes share.
 //
-// Made by the supervisor before its first fork and used through the same object, at the same address, in
-// every child; the segment is anonymous and goes with the last process. Nothing here blocks or allocates, and
-// only what says so takes a lock (robust_mutex.h). Indices come from the caller and must be in range: workers
-// 0..workers-1, slots 0..max_pool-1, sessions 0..sessions_per_worker-1, nodes 0..node_count()-1. What the tables hold
-// and who may write which of them is said in layout.h.
+// The supervisor creates the SharedState before its first fork, and every child uses the same object at the same
+// address. The segment is anonymous and disappears with the last process. A function takes a lock (robust_mutex.h) only
+// if its comment says so; no other function blocks, and only a few allocate. The caller must pass valid indices:
+// workers 0..workers-1, slots 0..max_pool-1, sessions 0..sessions_per_worker-1, nodes 0..node_count()-1. layout.h
+// describes the tables and names their writers.
 #pragma once
 
 #include "common/auth_address.h"
@@ -22,7 +22,7 @@
 
 namespace pgbalancer {
 
-// Whose session a cancel key belongs to.
+// The worker and session that a cancel key belongs to.
 struct CancelOwner {
     int worker;
     uint32_t worker_generation;
@@ -31,23 +31,23 @@ struct CancelOwner {
 
 class SharedState {
   public:
-    // The supervisor, once. Fails when the kernel gives no memory of that size.
+    // The supervisor calls this once. Fails if the kernel cannot provide that much memory.
     static Result<SharedState> create(const SharedStateSizes &sizes);
 
     const SharedStateSizes &sizes() const { return sizes_; }
     int worker_count() const { return static_cast<int>(sizes_.workers); }
-    // Places taken in the node table, those of removed nodes among them. Grows when a reload adds nodes, up to
-    // node_places(); a place keeps its index for as long as the service runs.
+    // Entries used in the node table, including those of removed nodes. Grows when a reload adds nodes, up to
+    // node_places(). An entry keeps its index as long as the service runs.
     int node_count() const { return static_cast<int>(segment().node_count.load(std::memory_order_acquire)); }
     int node_places() const { return static_cast<int>(sizes_.node_places()); }
     int64_t start_time_us() const { return segment().start_time_us; }
 
-    // Grows with whatever nodes_generation(), positions_generation() and hold() tell.
+    // Grows whenever nodes_generation(), positions_generation() or hold() changes.
     uint64_t changes() const { return segment().changes.load(std::memory_order_acquire); }
 
-    // -- Nodes. Whoever remembers a generation and finds it changed reads the snapshots again.
+    // -- Nodes. A process that caches the snapshots reads them again when this generation changes.
     uint64_t nodes_generation() const { return segment().nodes_generation.load(std::memory_order_acquire); }
-    // Index of the node that takes writes, -1 = none.
+    // Index of the node that accepts writes; -1 = none.
     int primary_node() const { return segment().primary_node.load(std::memory_order_acquire); }
     [[nodiscard]] bool read_node(int index, NodeSnapshot &snapshot) const {
         return node(index).snapshot.read(snapshot);
@@ -55,61 +55,61 @@ class SharedState {
     [[nodiscard]] bool read_observation(int index, NodeObservation &observation) const {
         return node(index).observation.read(observation);
     }
-    // Times that an operator has taken a node out, and in again.
+    // How often an operator has detached the node, and attached it again.
     uint64_t detaches(int index) const { return node(index).detaches.load(std::memory_order_relaxed); }
     uint64_t attaches(int index) const { return node(index).attaches.load(std::memory_order_relaxed); }
-    // The cluster's history: the identity that initdb gave it, its latest timeline, and who took writes last.
+    // The cluster's history: its identifier from initdb, its latest timeline, and the node that last accepted writes.
     uint64_t system_identifier() const { return segment().system_identifier.load(std::memory_order_relaxed); }
     uint32_t timeline() const { return segment().timeline.load(std::memory_order_relaxed); }
     int former_primary() const { return segment().former_primary.load(std::memory_order_relaxed); }
-    // Supervisor.
+    // Called by the supervisor.
     void note_lineage(uint64_t system_identifier, uint32_t timeline, int last_primary) {
         segment().system_identifier.store(system_identifier, std::memory_order_relaxed);
         segment().timeline.store(timeline, std::memory_order_relaxed);
         segment().former_primary.store(last_primary, std::memory_order_relaxed);
     }
-    // Supervisor: makes a decision visible; nodes.size() is node_count() from then on.
+    // Called by the supervisor to publish its decisions about the nodes. node_count() becomes nodes.size().
     void publish_nodes(std::span<const NodeSnapshot> nodes, int primary);
-    // Health process.
+    // Called by the health process.
     void publish_observation(int index, const NodeObservation &observation) {
         node(index).observation.write(observation);
     }
 
     [[nodiscard]] bool read_logins(int index, NodeLogins &logins) const { return node(index).logins.read(logins); }
-    // Health process.
+    // Called by the health process.
     void publish_logins(int index, const NodeLogins &logins) { node(index).logins.write(logins); }
 
     [[nodiscard]] bool read_details(int index, NodeDetails &details) const { return node(index).details.read(details); }
-    // Health process.
+    // Called by the health process.
     void publish_details(int index, const NodeDetails &details) { node(index).details.write(details); }
     [[nodiscard]] bool read_answers(int index, NodeAnswers &answers) const { return node(index).answers.read(answers); }
     void publish_answers(int index, const NodeAnswers &answers) { node(index).answers.write(answers); }
 
     [[nodiscard]] bool read_timelines(TimelineHistory &history) const { return segment().timelines.read(history); }
-    // Health process.
+    // Called by the health process.
     void publish_timelines(const TimelineHistory &history) { segment().timelines.write(history); }
 
-    // -- Replication positions. As with nodes, whoever finds the generation changed reads them again.
+    // -- Replication positions. A process that caches them reads them again when this generation changes.
     uint64_t positions_generation() const { return segment().positions_generation.load(std::memory_order_acquire); }
     [[nodiscard]] bool read_position(int index, NodePosition &position) const {
         return node(index).position.read(position);
     }
-    // Health process.
+    // Called by the health process.
     void publish_position(int index, const NodePosition &position) {
         node(index).position.write(position);
         segment().positions_generation.fetch_add(1, std::memory_order_release);
         note_change();
     }
-    // Which settings keep reads from a standby, and what to do; empty if none do. The health process publishes it.
+    // The health process's message that names the settings which keep reads off this standby, and the remedy; or "".
     std::string settings_remark(int index) const;
     void publish_settings_remark(int index, std::string_view remark);
-    // A worker: a client may just have made a server read its configuration. Changes positions_generation().
+    // Called by a worker when a client may have reloaded a server's configuration. Raises positions_generation().
     void note_server_reload();
     int64_t server_reload_us() const { return segment().server_reload_us.load(std::memory_order_relaxed); }
-    // Health process: the primary had written up to here. Any process: the last that is known; 0 = nothing.
+    // The health process notes the primary's WAL position. Any process may read the last known one; 0 = not known.
     void note_primary_lsn(uint64_t lsn) { segment().primary_lsn.store(lsn, std::memory_order_relaxed); }
     uint64_t primary_lsn() const { return segment().primary_lsn.load(std::memory_order_relaxed); }
-    // Likewise: the standbys that commits wait for, or that alone may have some, and on how many of these each one is.
+    // The health process notes these, and any process reads them: see NodeShm::synchronous and SegmentShm::num_sync.
     void note_synchronous(int index, bool on) { node(index).synchronous.store(on, std::memory_order_relaxed); }
     bool is_synchronous(int index) const { return node(index).synchronous.load(std::memory_order_relaxed); }
     void note_num_sync(uint32_t number) { segment().num_sync.store(number, std::memory_order_relaxed); }
@@ -129,32 +129,32 @@ class SharedState {
         return table<NodeCountersShm>(
             layout_.node_counters)[static_cast<uint64_t>(worker) * sizes_.node_places() + static_cast<uint64_t>(node)];
     }
-    // Server connections at a node that a transaction has, and those that a session keeps beyond its transactions.
+    // Counts of a node's server connections: in use by a transaction (active), or kept by a session (pinned).
     struct Leases {
         int active = 0;
         int pinned = 0;
         bool none() const { return active == 0 && pinned == 0; }
     };
     Leases leases(int node) const;
-    // Queries and batches that this node has answered, whichever worker asked.
+    // The number of queries and batches that this node has answered, summed over all workers.
     uint64_t answers(int node) const;
     // Clients of all workers together.
     uint64_t clients_total() const;
-    // Likewise, of those that have not shown yet who they are.
+    // Clients of all workers that have not authenticated yet.
     uint64_t logging_in_total() const;
-    // Supervisor: before a worker is forked, and after it was reaped. begin_worker returns the new generation.
+    // The supervisor calls these before forking a worker and after reaping it. begin_worker returns the generation.
     uint32_t begin_worker(int index);
     void clear_worker(int index);
-    // Some worker has a server connection there, or may have.
+    // Whether any worker has, or may have, a server connection to this node.
     bool is_connected(int node) const;
-    // Another node is given this place, of which nobody knows anything any more: neither do counters and events.
+    // Frees this index for another node: clears its data and counters, and removes it from past events and operations.
     void vacate_node(int index);
 
-    // -- Holding sessions. The supervisor says what may not begin; each worker says what it complies with
-    // (WorkerShm::held).
+    // -- Holding sessions. The supervisor sets the reasons for which transactions may not begin. Each worker reports
+    // the hold that it complies with (WorkerShm::held).
     uint64_t hold() const { return segment().hold.load(std::memory_order_acquire); }
     void set_hold(HoldReason reason, bool on);
-    // Every worker that serves complies with the present hold; if this instance leads others, theirs, too.
+    // Whether all running workers comply with the current hold, including the peers' workers if this instance leads.
     bool all_held() const { return workers_held() && all_comply(); }
     bool workers_held() const;
     bool all_comply() const {
@@ -162,19 +162,19 @@ class SharedState {
         return wanted == 0 || watchdog().complied_revision.load(std::memory_order_acquire) >= wanted;
     }
 
-    // -- Maintenance: while it lasts, nobody is promoted unless an operator asks for it. Supervisor: sets since when;
-    // 0 = not now.
+    // -- Maintenance: while it lasts, only an operator can promote a node. The supervisor sets its start time; 0 means
+    // that maintenance is off.
     bool in_maintenance() const { return maintenance_since_us() != 0; }
     int64_t maintenance_since_us() const { return segment().maintenance_since_us.load(std::memory_order_acquire); }
     void note_maintenance(int64_t since_us) {
         segment().maintenance_since_us.store(since_us, std::memory_order_release);
     }
 
-    // -- Cancel keys. The worker sets those of its own sessions; 0 = none. Any worker may ask.
+    // -- Cancel keys. A worker sets the keys of its own sessions; 0 = none. Any worker may look up a key.
     void set_cancel_key(int worker, uint32_t session, uint64_t key);
     std::optional<CancelOwner> find_cancel_key(uint64_t key) const;
 
-    // -- Clients that have logged in (client_table.cpp). An entry counts while its session has a cancel key.
+    // -- Clients that have logged in (client_table.cpp). An entry is valid while its session has a cancel key.
     ClientShm &client(int worker, uint32_t session) const {
         return table<ClientShm>(layout_.clients)[static_cast<uint64_t>(worker) * sizes_.sessions_per_worker + session];
     }
@@ -182,45 +182,45 @@ class SharedState {
         uint64_t cancel_key;
         ClientInfo info;
     };
-    // The client that was told this process id at login. Nothing: there is none, or more than one.
+    // Returns the client that got this process id at login, or nullopt if there is none or more than one.
     std::optional<FoundClient> find_client(uint32_t pid) const;
-    // The clients of a database, without the one that has `own_key`, and without those that have been idle since the
-    // last note_termination() for it.
+    // Counts the clients of a database, except the client with `own_key` and those that have been idle since the last
+    // note_termination() for that database.
     uint32_t count_clients(std::string_view database, uint64_t own_key) const;
     void note_termination(std::string_view database) const;
-    std::vector<uint64_t> cancel_keys_in(std::string_view database) const; // of all its clients
+    std::vector<uint64_t> cancel_keys_in(std::string_view database) const; // keys of all its clients
 
-    // -- Limits that hold over all workers. These four take the lock: of two clients that come for the last place,
-    // exactly one gets it. The worker itself asks. False: `limit` clients have a place in that slot already.
+    // -- Client limits across all workers. A worker calls the next four functions for itself. They take the lock, so
+    // only one of two clients gets the last place. take_place() returns false if the slot has `limit` clients already.
     [[nodiscard]] bool take_place(int worker, int slot, uint32_t limit) const;
-    // Returns the slot of that user or database, which is valid until the place is given back, or one of these two.
+    // take_named_place() returns the name's slot, valid until the place is given back, or one of these two errors.
     static constexpr int kLimitReached = -1;
-    static constexpr int kTooManyNames = -2; // more than kMostLimitedNames have clients
+    static constexpr int kTooManyNames = -2; // more than kMostLimitedNames users and databases have clients
     [[nodiscard]] int take_named_place(int worker, LimitKind kind, std::string_view name, uint32_t limit) const;
     void give_place_back(int worker, int slot) const;
-    // The worker `to`: has the client now, which kept its place in a worker of that generation while on its way.
+    // Called by worker `to` after a handover. The client's place moves from worker `from`, where it counted until now.
     void move_place(int slot, int from, uint32_t from_generation, int to) const;
-    // Of all workers that live.
+    // The number of clients in this slot, summed over all live workers.
     uint32_t places_taken(int slot) const;
 
-    // -- Who is at the door, see door_layout.h; what that means: child/auth/door.h.
+    // -- Clients that have not logged in yet, and failed logins. See door_layout.h and child/auth/door.h.
     AddressCells cells_of(const PeerAddress &address) const;
     ClientsAtDoorShm &clients_at_door(int worker) const {
         return table<ClientsAtDoorShm>(layout_.clients_at_door)[worker];
     }
     FailedLoginsShm &failed_logins() const { return *table<FailedLoginsShm>(layout_.failed_logins); }
 
-    // -- Grow when a worker saw DDL / found a server full. Compared once per loop turn.
+    // -- ddl_generation grows after DDL, room_wanted when a server is full. Workers compare them once per loop turn.
     std::atomic<uint64_t> &ddl_generation() const { return segment().ddl_generation; }
     std::atomic<uint64_t> &room_wanted() const { return segment().room_wanted; }
     std::atomic<bool> &ddl_prepared() const { return segment().ddl_prepared; }
 
-    // -- Pooled connections that are to be made anew. Anybody tells; workers look once per loop turn. renew()
-    // takes the lock.
+    // -- Renewals: requests to replace pooled server connections. Any process may call renew(), which takes the lock.
+    // Workers check for new renewals once per loop turn.
     struct Renewed {
         Renewal why = Renewal::defaults;
         uint64_t whose = 0;  // name_key() of a role or database, node_key(), or kEverybody
-        int64_t time_us = 0; // monotonic: what has been opened since needs no renewal
+        int64_t time_us = 0; // monotonic; connections opened after this time need no renewal
         bool operator==(const Renewed &) const = default;
     };
     static constexpr uint64_t kEverybody = 0;
@@ -228,23 +228,23 @@ class SharedState {
     static constexpr uint64_t node_key(int index) { return static_cast<uint64_t>(index) + 1; }
     void renew(Renewal why, uint64_t whose = kEverybody) const;
     uint64_t renewals() const { return segment().renewals.load(std::memory_order_acquire); }
-    // Those from `since` up to `until`; if they are too many, one that is everybody's.
+    // Returns the renewals from `since` up to `until`. If some are overwritten, returns one renewal for kEverybody.
     std::vector<Renewed> renewed(uint64_t since, uint64_t until) const;
-    // When one of these names last got other defaults, as far as is known: monotonic, at the latest; 0 = never.
+    // Returns the latest monotonic time at which this role or database may have got other defaults; 0 = never.
     int64_t defaults_changed_us(std::string_view role, std::string_view database) const;
-    // Health process: see SegmentShm.
+    // Written by the health process; see SegmentShm.
     uint64_t defaults_digest() const { return segment().defaults_digest.load(std::memory_order_relaxed); }
     void note_defaults_digest(uint64_t digest) { segment().defaults_digest.store(digest, std::memory_order_relaxed); }
     NameKeysShm &closed_roles() const { return segment().closed_roles; }
     NameKeysShm &closed_databases() const { return segment().closed_databases; }
 
-    // -- Who is a member of which role.
+    // -- Role memberships, see role_members.h.
     RoleMembersShm &role_members() const { return *table<RoleMembersShm>(layout_.role_members); }
 
-    // -- The newest change acknowledged to any client, in microseconds of the monotonic clock; 0 = none.
+    // -- When the latest change was acknowledged to any client, in microseconds of the monotonic clock; 0 = never.
     int64_t last_write_us() const { return segment().last_write_us.load(std::memory_order_relaxed); }
     void note_write(int64_t monotonic_us);
-    // The same with what is under way: the largest value then.
+    // Like last_write_us(), but returns the maximum int64_t while any session may be changing data.
     int64_t last_change_us() const;
 
     // -- Changes by table, see table_marks.h.
@@ -253,13 +253,13 @@ class SharedState {
         return table<NamedCountsShm>(
             layout_.named_counts)[static_cast<size_t>(worker) * kCountedKinds + static_cast<size_t>(what)];
     }
-    // Of all workers since the service started, the table with the most reads first. This allocates.
+    // Returns the counts of all workers since the service started, the highest first. This allocates.
     std::vector<NamedCount> counts(Counted what) const;
     CatalogVersionShm &catalog_version(std::string_view database) const {
         return table<CatalogVersionShm>(layout_.catalog_versions)[name_key(database) % kCatalogVersions];
     }
     FunctionChecksShm &function_checks() const { return *table<FunctionChecksShm>(layout_.function_checks); }
-    // The catalog queries of all workers share a budget of server time. False: it is used up, and nothing was taken.
+    // Charges a catalog query to the time budget that all workers share. Returns false if the budget is used up.
     [[nodiscard]] bool take_catalog_time(int64_t now_ms, int64_t query_ms) const;
 
     // -- The other pgbalancers, see watchdog_layout.h.
@@ -268,22 +268,22 @@ class SharedState {
     // -- The supervisor and its children.
     SupervisionShm &supervision() const { return segment().supervision; }
     std::span<HeartbeatShm> heartbeats() const { return {table<HeartbeatShm>(layout_.heartbeats), sizes_.children()}; }
-    // Why the state cannot be stored in work_dir; empty: it can.
+    // Returns the reason why the state cannot be stored in work_dir, or "" if it can.
     std::string storage_error() const {
         FixedText<64> error;
         return supervision().storage_error.read(error) ? std::string(error.view()) : std::string();
     }
 
-    // -- Operations. The supervisor publishes each anew as it proceeds; `id` tells where.
+    // -- Operations. The supervisor publishes an operation again at each step; its `id` selects the entry.
     void publish_operation(const Operation &operation);
-    // Since the start of the service.
+    // Counted since the service started.
     uint64_t operations_succeeded(OperationKind kind) const {
         return segment().operations_succeeded[static_cast<size_t>(kind)].load(std::memory_order_relaxed);
     }
     uint64_t last_operation() const { return operations().last.load(std::memory_order_acquire); }
-    // False when there was none with this number, or it is overwritten already.
+    // Returns false if no operation had this id, or if its entry has been overwritten.
     [[nodiscard]] bool read_operation(uint64_t id, Operation &operation) const;
-    // All that are still there, oldest first.
+    // Visits all operations that are still in the ring, oldest first.
     template <class Visit> void for_each_operation(Visit visit) const {
         const uint64_t last = last_operation();
         Operation operation;
@@ -294,20 +294,20 @@ class SharedState {
         }
     }
 
-    // -- What is to be done later, the next first.
+    // -- Scheduled operations. schedules() returns them with the earliest first.
     std::vector<Schedule> schedules() const;
-    // Supervisor. There is one switchover, and one restart of each node, so it takes the place of another.
+    // Called by the supervisor. Replaces any scheduled switchover, or any scheduled restart of the same node.
     void publish_schedule(const Schedule &schedule);
     void withdraw_schedule(const Schedule &schedule);
 
-    // -- History. The supervisor appends (number is filled in); any process reads by number.
+    // -- History. The supervisor appends events, which assigns their numbers. Any process may read an event by number.
     uint64_t append_event(Event event);
-    // One of an earlier service, with the number it had then; before any other, the oldest first.
+    // Restores an event of an earlier run with its old number. Call this oldest first, and before any append_event().
     void restore_event(const Event &event);
     uint64_t last_event() const { return events().last.load(std::memory_order_acquire); }
-    // False when it was never written or is overwritten already.
+    // Returns false if the event was never written, or has been overwritten.
     [[nodiscard]] bool read_event(uint64_t number, Event &event) const;
-    // All that are still there, oldest first: the latest, and before them the milestones that are older.
+    // Visits all stored events, oldest first: the milestones that have left the main ring, then the main ring.
     template <class Visit> void for_each_event(Visit visit) const {
         const uint64_t last = last_event();
         const uint64_t first = last > kEventEntries ? last - kEventEntries + 1 : 1;
@@ -316,7 +316,7 @@ class SharedState {
         uint64_t visited = 0;
         Event event;
         for (uint64_t n = milestones > kEventEntries ? milestones - kEventEntries + 1 : 1; n <= milestones; n++) {
-            // A newer one may have taken its place just now.
+            // Check the number, because a newer milestone may just have overwritten this entry.
             if (ring.milestone_entries[n % kEventEntries].read(event) && event.number > visited &&
                 event.number < first) {
                 visited = event.number;
@@ -364,9 +364,9 @@ class SharedState {
     SharedStateSizes sizes_;
     SegmentLayout layout_;
     mutable struct {
-        std::string name; // empty: none yet
+        std::string name; // the address's family and bytes; empty = nothing is cached yet
         AddressCells cells{};
-    } last_address_; // an application's connections come from one, and the hash takes microseconds
+    } last_address_; // cache for cells_of(): the hash takes microseconds, and connections often share an address
 };
 
 } // namespace pgbalancer

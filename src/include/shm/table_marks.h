@@ -1,8 +1,8 @@
 // table_marks.h: when each table was last changed through this pgbalancer, and which tables keep reads on the primary.
 //
 // A *mark* is the time of a table's last commit, in microseconds of the monotonic clock. Workers raise the marks of the
-// tables that a transaction has changed. A standby may serve a read if it is fresh until after the marks of all tables
-// that the read uses. No process takes a lock.
+// tables that a transaction has changed. A standby may serve a read if its NodePosition::fresh_until_us is later than
+// the marks of all tables that the read uses. No process takes a lock.
 #pragma once
 
 #include "shm/seqlock.h"
@@ -19,14 +19,14 @@ namespace pgbalancer {
 
 // A hash of a database's name and a table's name without its schema. All workers compute the same keys.
 using TableKey = uint32_t;
-// Marks changes that concern all databases. Every read checks it.
+// The key of the mark for changes that affect all databases. Every read checks this mark.
 inline constexpr TableKey kAllDatabases = 0;
 
 // Two tables may hash to the same entry and share a mark. A shared mark can only send more reads to the primary.
 class TableMarksShm {
   public:
-    // A mark is rounded up to the end of its millisecond. Most commits then find the value that they would write, and
-    // the cache line stays with its readers.
+    // A mark is rounded up to the end of its millisecond. Most commits then need not write it, so the cache line stays
+    // valid in the readers' caches.
     void raise(TableKey table, int64_t time_us) {
         std::atomic<int64_t> &mark = marks_[table % kEntries];
         const int64_t rounded_us = time_us | 1023;
@@ -34,7 +34,7 @@ class TableMarksShm {
         while (before < rounded_us && !mark.compare_exchange_weak(before, rounded_us, std::memory_order_release)) {
         }
     }
-    // 0: the table has not been changed since the service started.
+    // Returns 0 if the table has not been changed since the service started.
     int64_t of(TableKey table) const { return marks_[table % kEntries].load(std::memory_order_acquire); }
 
   private:
@@ -44,10 +44,10 @@ class TableMarksShm {
 };
 
 enum class Counted : uint8_t {
-    // Reads that ran on the primary because no standby showed the last change of a table. The name is empty if a mark
-    // of the whole database held the reads, or if it is not ASCII.
+    // Reads that ran on the primary because no standby had replayed the last change of a table. The name is empty if
+    // the cause was a mark of the whole database, or if the table's name is not ASCII.
     held_reads,
-    probes, // by their cause (child/state/probe.h)
+    probes, // probes, counted by their cause (child/state/probe.h)
 };
 inline constexpr size_t kCountedKinds = 2;
 
@@ -62,12 +62,12 @@ struct NamedCount {
 // replaces the one with the lowest count.
 class NamedCountsShm {
   public:
-    // `key`: a hash of both names. False: it has no entry yet; call add().
+    // Counts one occurrence. `key` is a hash of both names. Returns false if the key has no entry yet; then call add().
     bool count(TableKey key);
     void add(TableKey key, std::string_view database, std::string_view name);
 
     static constexpr size_t kEntries = 256;
-    // False: the entry is unused, or is being written.
+    // Returns false if the entry is unused or is being written.
     [[nodiscard]] bool read(size_t entry, NamedCount &count) const;
 
   private:
@@ -88,7 +88,7 @@ class NamedCountsShm {
 struct CatalogVersionShm {
     std::atomic<uint64_t> facts;     // the catalog facts must be read again
     std::atomic<uint64_t> functions; // raised before `facts` if a function or trigger may have been created or replaced
-    // Monotonic time at which a session last had such DDL in an open transaction. It is renewed at each tick.
+    // When a session last had DDL on functions or triggers in an open transaction (monotonic). Renewed at each tick.
     std::atomic<int64_t> defining_ms;
 };
 inline constexpr size_t kCatalogVersions = 16384;
@@ -101,7 +101,7 @@ class FunctionChecksShm {
         entries_[finding % kEntries].store((finding & ~kTimeBits) | (static_cast<uint64_t>(time_ms) & kTimeBits),
                                            std::memory_order_relaxed);
     }
-    // 0: no worker has found it, or another finding has taken its entry.
+    // Returns 0 if no worker has noted this finding, or if another finding has taken its entry.
     int64_t time_of(uint64_t finding) const {
         const uint64_t entry = entries_[finding % kEntries].load(std::memory_order_relaxed);
         return ((entry ^ finding) & ~kTimeBits) == 0 ? static_cast<int64_t>(entry & kTimeBits) : 0;

@@ -1,4 +1,4 @@
-// watchdog_layout.h: what the processes share about the other pgbalancers. Part of layout.h, which says how.
+// watchdog_layout.h: the shared memory that describes the other pgbalancers. Part of layout.h, whose conventions apply.
 //
 // Times are microseconds of CLOCK_MONOTONIC.
 #pragma once
@@ -14,119 +14,119 @@
 
 namespace pgbalancer {
 
-inline constexpr size_t kPeerPlaces = 16; // numbers 0 .. 15
+inline constexpr size_t kPeerPlaces = 16; // peers are numbered 0 to 15
 
 enum class WatchdogState : uint8_t {
     disabled, // use_watchdog is off
-    joining,  // has not found the others yet, or does not know yet what they have agreed on
-    isolated, // no majority is in reach
-    standby,  // another one leads
+    joining,  // this instance has not found its peers yet, or does not know the agreed state yet
+    isolated, // this instance cannot reach a majority
+    standby,  // another instance is the leader
     leader,
 };
 
 enum class PeerState : uint8_t {
-    none,    // there is none with this number
-    unknown, // never heard of since the start
+    none,    // no peer has this number
+    unknown, // no message from the peer since this instance started
     alive,
     lost,
-    stopped, // in good order: the majority counts without it
+    stopped, // shut down cleanly, so the quorum is computed without it
 };
 
-// One pgbalancer of the cluster, as this one sees it.
+// One pgbalancer of the cluster, as this instance sees it.
 struct PeerView {
     PeerState state = PeerState::none;
     bool voter = false;
-    bool witness = false; // serves no clients
-    bool address = false; // it has the virtual address
-    bool no_disk = false; // it cannot write to its work_dir
+    bool witness = false; // the peer serves no clients
+    bool address = false; // the peer has the virtual address
+    bool no_disk = false; // the peer cannot write to its work_dir
     int32_t priority = 0;
     uint16_t wd_port = 0;
     uint16_t pgbalancer_port = 0;
-    int64_t heard_us = 0;       // 0 = never
-    uint64_t revision = 0;      // of the agreed state that is in force there
-    int64_t clock_ahead_us = 0; // its time of day before this one's; negative: behind
-    FixedText<24> version;      // of its program; empty = not known
-    FixedText<200> gap;         // what of the agreed configuration is not in force there, and why; empty: all is
+    int64_t heard_us = 0;       // time of the peer's last message; 0 = never
+    uint64_t revision = 0;      // revision of the agreed state that the peer has applied
+    int64_t clock_ahead_us = 0; // how far the peer's wall clock is ahead of this instance's; negative = behind
+    FixedText<24> version;      // the peer's pgbalancer version; empty = not known
+    FixedText<200> gap;         // agreed configuration that the peer has not applied, and why; empty = none
     FixedText<256> hostname;
 };
 
 struct WatchdogView {
     WatchdogState state = WatchdogState::disabled;
-    bool quorum = false;      // a majority is in reach
-    int32_t self = -1;        // number of this one
-    int32_t leader = -1;      // -1 = none is known
-    uint64_t term = 0;        // of the leader
-    uint64_t revision = 0;    // of the agreed state, as known here
-    int64_t since_us = 0;     // when that one began to lead, as seen here, or when nobody led any more; 0 = not known
-    FixedText<400> reason;    // why nobody leads; empty: somebody does
-    FixedText<200> kept_out;  // which other is refused, or refuses this one, and why; empty: none
-    FixedText<200> hindrance; // why this one cannot follow a leader, also shown as `kept_out`; empty: it can
+    bool quorum = false;      // this instance can reach a majority
+    int32_t self = -1;        // this instance's number
+    int32_t leader = -1;      // the leader's number; -1 = no leader is known
+    uint64_t term = 0;        // the leader's term
+    uint64_t revision = 0;    // revision of the agreed state that this instance knows
+    int64_t since_us = 0;     // when this instance saw the leader take over, or lost its leader; 0 = not known
+    FixedText<400> reason;    // why there is no leader; empty if there is one
+    FixedText<200> kept_out;  // which peer is refused or refuses this instance, and why; empty = none
+    FixedText<200> hindrance; // why this instance cannot follow a leader, or empty; also shown as `kept_out`
     std::array<PeerView, kPeerPlaces> peers{};
 };
 
-// Which nodes a peer's health process finds lost, or finds at all; a bit for each node number.
+// A peer's votes, one bit per node number: the nodes that its health process finds lost, and those that it knows.
 struct PeerVotesShm {
     std::array<std::atomic<uint64_t>, 2> lost{};
     std::array<std::atomic<uint64_t>, 2> known{};
-    std::atomic<int64_t> heard_us{0}; // 0 = it has no say now
+    std::atomic<int64_t> heard_us{0}; // when the peer last reported; 0 = its votes do not count now
 };
 
 inline constexpr int64_t kForEver = std::numeric_limits<int64_t>::max();
 
-// With read_your_writes = global: who acknowledges changes, and who knows of it; see watchdog/leases/silence.h.
+// For read_your_writes = global: when this instance and its peers may acknowledge changes (watchdog/leases/silence.h).
 struct alignas(kCacheLineBytes) SpeechShm {
-    // Until then workers may acknowledge changes: all others count every moment as written.
+    // Workers may acknowledge changes until this time, because until then all peers assume a write at every moment.
     std::atomic<int64_t> speaks_until_us{0};
-    // From when on, and until when, no other pgbalancer has acknowledged anything. `quiet_until_us` is read first.
+    // No other pgbalancer has acknowledged a change between these two times. Read `quiet_until_us` first.
     std::atomic<int64_t> quiet_since_us{0};
     std::atomic<int64_t> quiet_until_us{0};
-    // Written by workers: when one of them last had something to acknowledge, or will soon.
+    // Written by workers: when a worker last had a change to acknowledge, or expected one soon.
     alignas(kCacheLineBytes) std::atomic<int64_t> wanted_us{std::numeric_limits<int64_t>::min() / 2};
 };
 
-// Written by the watchdog process, but for what says otherwise.
+// Written by the watchdog process, unless a member's comment names another writer.
 struct alignas(kCacheLineBytes) WatchdogShm {
-    // This instance leads, and nobody else can, before this time; 0 = it does not lead. Whoever acts on it looks at the
-    // clock right before.
+    // Until this time this instance is the leader, and no peer can become one; 0 = it is not the leader. Compare with
+    // the clock immediately before acting as the leader.
     std::atomic<int64_t> leads_until_us{0};
-    // No other node can have been made the primary without our knowing before this time: from then on nothing may be
-    // written. kForEver = there are no others. With use_watchdog the supervisor begins with 0.
+    // Writes are allowed only before this time, because afterwards a peer may promote another node without this
+    // instance knowing. kForEver = there are no peers. With use_watchdog, the supervisor starts the value at 0.
     std::atomic<int64_t> writes_until_us{kForEver};
-    // A majority of the pgbalancers is in reach, or was half a second ago.
+    // This instance can reach a majority of the pgbalancers, or could half a second ago.
     std::atomic<bool> majority{false};
-    // From then on the virtual address can be on no other machine, as long as this instance leads; kForEver = not known
-    // yet.
+    // From this time on, no other machine can have the virtual address, as long as this instance is the leader.
+    // kForEver = not known yet.
     std::atomic<int64_t> address_free_us{kForEver};
-    // Written by the supervisor.
+    // Written by the supervisor: this machine has the virtual address.
     std::atomic<bool> address_here{false};
-    // Written by the supervisor: the kernel may have the address, whatever `address_here` says. Set before the lease is
-    // read for the last time, so the watchdog sees it when it has ended the lease.
+    // Written by the supervisor: the kernel may have the virtual address, even if `address_here` is false. It is set
+    // before the supervisor's last check of the lease, so the watchdog process sees it after ending the lease.
     std::atomic<bool> address_possible{false};
-    // Written by the supervisor: this instance is to hand leadership to a peer of which that is not true, and not to
-    // stand beside one. It is going down, cannot set the virtual address, or is cut off. Where it is true of all,
-    // anybody leads.
+    // Written by the supervisor: this instance is a witness, is shutting down, cannot set the virtual address, or is
+    // cut off. It then hands leadership to a fit peer, and does not stand for election against one. If all instances
+    // are unfit, any of them may lead.
     std::atomic<bool> unfit_to_lead{false};
-    // Written by the supervisor, again and again: now. One that stands still, on a disk that does not answer, say,
-    // neither keeps the address nor begins anything.
+    // Written by the supervisor, regularly: the current time. A supervisor that hangs (on an unresponsive disk, for
+    // example) can neither keep the virtual address nor start an operation, so is_unfit() checks this time.
     std::atomic<int64_t> supervisor_seen_us{0};
-    // Written by the process that asks them: none of `trusted_servers` answers here.
+    // None of `trusted_servers` answers this machine. Written by the process that checks them.
     std::atomic<bool> cut_off{false};
-    // Of the agreed state: every peer that serves complies with what is held in it.
+    // The revision of the agreed state whose hold every serving peer complies with.
     std::atomic<uint64_t> complied_revision{0};
     // Written by the supervisor: the revision whose hold an operation waits for; 0 = none.
     std::atomic<uint64_t> hold_revision{0};
-    // Likewise: who does not comply with it is to lose his right to write, and then is not waited for any more. False:
-    // a peer that is there may finish what it has begun.
+    // Written by the supervisor: a peer that does not comply with that hold loses its right to write, and is then no
+    // longer waited for. If false, a reachable peer may finish the work that it has begun.
     std::atomic<bool> hold_is_final{false};
-    // Written by the supervisor: as PeerView::gap, of this instance.
+    // Written by the supervisor: this instance's own PeerView::gap.
     SeqlockShm<FixedText<200>> gap;
     SpeechShm speech;
     std::array<PeerVotesShm, kPeerPlaces> votes;
     SeqlockShm<WatchdogView> view;
 
-    // Before this time a server may be promoted under the hold that was set last; 0 = not now. Look at it right before:
-    // a lease may have ended and come back since all complied, and then they have to comply again. Of that
-    // `complied_revision` tells before `leads_until_us` does, so they are read the other way round.
+    // Returns the time until which a server may be promoted under the latest hold; 0 = not now. Check it immediately
+    // before promoting: if the lease ended and was regained, all peers must comply again. The writer then changes
+    // `complied_revision` before `leads_until_us`, so this function reads them in the opposite order.
     int64_t promotes_until_us() const {
         const int64_t until_us = leads_until_us.load(std::memory_order_acquire);
         return complied_revision.load(std::memory_order_acquire) >= hold_revision.load(std::memory_order_acquire)

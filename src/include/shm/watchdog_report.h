@@ -1,5 +1,5 @@
-// watchdog_report.h: what this instance knows of the other pgbalancers, read at one moment and in words, for all who
-// show it. Reads shared memory only.
+// watchdog_report.h: a snapshot, with display texts, of what this instance knows about the other pgbalancers. All code
+// that shows the watchdog's state uses it. It reads only shared memory.
 #pragma once
 
 #include "shm/shared_state.h"
@@ -15,8 +15,8 @@ struct PeerReport {
     int number = 0;
     std::string_view status = {}; // LEADER, STANDBY, JOINING, LOST, SHUTDOWN or UNKNOWN
     PeerView view;
-    int64_t silent_us = -1;           // -1 = never heard of
-    std::vector<int> lost_nodes = {}; // numbers of the servers that it does not reach
+    int64_t silent_us = -1;           // time since the peer's last message; -1 = there was none
+    std::vector<int> lost_nodes = {}; // numbers of the nodes that the peer cannot reach
     bool leads() const { return status == "LEADER"; }
     bool alive() const { return view.state == PeerState::alive; }
 };
@@ -24,7 +24,7 @@ struct PeerReport {
 struct WatchdogReport {
     WatchdogState state = WatchdogState::disabled;
     std::string_view state_name = {}; // DISABLED, JOINING, ISOLATED, STANDBY or LEADER
-    std::string reason = {};          // why nobody leads; empty: somebody does, or there is no watchdog
+    std::string reason = {};          // why there is no leader; empty if there is one, or no watchdog
     std::string kept_out = {};        // as WatchdogView::kept_out
     std::string hindrance = {};       // as WatchdogView::hindrance
     bool quorum = false;
@@ -32,21 +32,21 @@ struct WatchdogReport {
     const PeerReport *leader() const;
     uint64_t term = 0;
     uint64_t revision = 0;
-    int64_t since_us = 0;                // by the wall clock, as WatchdogView::since_us; 0 = not known
-    bool writes = true;                  // are accepted here
-    int64_t refuses_writes_since_us = 0; // by the wall clock; 0 = they are accepted, or never were
+    int64_t since_us = 0;                // WatchdogView::since_us, converted to the wall clock; 0 = not known
+    bool writes = true;                  // this instance accepts writes
+    int64_t refuses_writes_since_us = 0; // wall clock; 0 = writes are accepted, or have never been accepted
     bool address_here = false;
     std::vector<PeerReport> peers = {};
 
     bool enabled() const { return state != WatchdogState::disabled; }
     int64_t alive() const;
-    // Most of the others are out of this one's reach.
+    // Whether this instance cannot reach a majority of the pgbalancers.
     bool cut_off() const { return enabled() && state != WatchdogState::joining && !quorum; }
 };
 
-// `enabled`: use_watchdog. Its process may have said nothing yet, or no longer.
+// `enabled` is use_watchdog. The state is JOINING if the watchdog process has not started yet or no longer responds.
 WatchdogReport read_watchdog(const SharedState &shared, bool enabled);
-// WatchdogReport::writes
+// Returns only WatchdogReport::writes, without building a report.
 bool accepts_writes(const SharedState &shared);
 
 } // namespace pgbalancer
