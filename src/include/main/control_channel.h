@@ -1,8 +1,8 @@
 // control_channel.h: one end of the socketpair between the supervisor and a child.
 //
-// Carries the messages of control_message.h. Non-blocking on both sides: whoever holds an end registers
-// fd() for reading in its own event loop and calls receive() until there is nothing left. Owns the
-// descriptor. Used by the supervisor and by every child.
+// Carries the messages of control_message.h. Both ends are non-blocking: the owner of an end registers fd() for reading
+// in its event loop, and calls receive() until no message is left. Owns the descriptor. Used by the supervisor and by
+// every child.
 #pragma once
 
 #include "common/result.h"
@@ -23,9 +23,9 @@ namespace pgbalancer {
 struct ControlMessage {
     ControlType type{};
     std::vector<std::byte> body;
-    UniqueFd fd; // set where the type says that a descriptor comes along
+    UniqueFd fd; // set if the message type carries a descriptor
 
-    // The body as the struct that belongs to the type; nothing unless the length is exactly its size.
+    // Returns the body as the struct `Body`, or nullopt if the body's length is not exactly the size of that struct.
     template <class Body> std::optional<Body> body_as() const {
         static_assert(std::is_trivially_copyable_v<Body>);
         if (body.size() != sizeof(Body)) {
@@ -39,7 +39,7 @@ struct ControlMessage {
 
 class ControlChannel {
   public:
-    // Larger bodies are not sent and not accepted. What is long travels in a sealed memfd.
+    // Larger bodies are neither sent nor accepted. Long texts are passed in a sealed memfd.
     static constexpr size_t kMaxBodyBytes = 65536;
 
     struct Pair {
@@ -51,25 +51,25 @@ class ControlChannel {
     explicit ControlChannel(UniqueFd fd) : fd_(std::move(fd)) {}
     int fd() const { return fd_.get(); }
 
-    // One packet, whole or not at all. False: the peer's queue is full, or the peer is gone, which receive() then
-    // says too. `fd` is duplicated into the message and stays the caller's.
+    // Sends one message, whole or not at all. Returns false if the peer's queue is full, or if the peer is gone, which
+    // receive() then reports too. `fd` is duplicated into the message; the caller still owns it.
     [[nodiscard]] bool send(ControlType type, std::span<const std::byte> body = {}, int fd = -1);
     template <class Body> [[nodiscard]] bool send_body(ControlType type, const Body &body) {
         static_assert(std::is_trivially_copyable_v<Body> && sizeof(Body) <= kMaxBodyBytes);
         return send(type, std::as_bytes(std::span(&body, 1)));
     }
 
-    // nullopt: nothing there now. Error: end of file (the peer is gone) or not a message; the channel is of no
-    // more use then.
+    // Returns the next message, or nullopt if none is waiting. Fails at end of file (the peer is gone) or on a
+    // malformed message; the channel is unusable after that.
     Result<std::optional<ControlMessage>> receive();
 
   private:
     UniqueFd fd_;
 };
 
-// The configuration's text on its way to the children: a memfd that nobody can change or shrink any more.
+// Copies a text, such as the configuration, into a sealed memfd that no process can change or shrink.
 Result<UniqueFd> seal_text(std::string_view text);
-// Checks the seals, of which there may be more. Leaves the file position alone, which all receivers share.
+// Reads a memfd if it has at least the seals of seal_text(). Does not move the file position, which receivers share.
 Result<std::string> read_sealed_text(const UniqueFd &fd);
 
 } // namespace pgbalancer

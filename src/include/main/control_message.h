@@ -1,10 +1,9 @@
-// control_message.h: what the supervisor and its children say to each other.
+// control_message.h: the messages between the supervisor and its children.
 //
-// Every child has one socketpair(AF_UNIX, SOCK_SEQPACKET) to the supervisor: a packet is a message,
-// a message is a ControlHeader and its fixed-size body, in the host's byte order. Both ends are the same binary of the
-// same fork tree, but length and type are checked all the same; a message with leftovers or an unknown type is fatal to
-// the receiver if it is a child, and to the child if the supervisor receives it. End of file on a child's side means
-// the supervisor died: exit at once.
+// Every child has one socketpair(AF_UNIX, SOCK_SEQPACKET) to the supervisor. Each packet is one message: a
+// ControlHeader and its fixed-size body, in the host's byte order. Both ends run the same binary, but length and type
+// are still checked. A message with extra bytes or an unknown type ends the child, whether the child sent or received
+// it. End of file on a child's side means that the supervisor died, and the child exits at once.
 #pragma once
 
 #include "common/auth_address.h"
@@ -21,40 +20,40 @@ enum class ControlType : uint16_t {
     reload = 2,      // no body; one descriptor (SCM_RIGHTS): a sealed memfd with the configuration's text
     reopen_logs = 3, // no body
     cancel = 4,      // CancelBody: also worker → supervisor, which passes it to the owner
-    look = 5,        // no body, to workers: nodes or `hold` in shared memory have changed, and some may be asleep
-    cancel_done = 6, // CancelSender: the way back of `cancel`, when the request has had its effect
+    look = 5,        // no body; wakes a worker, because nodes or `hold` in shared memory have changed
+    cancel_done = 6, // CancelSender: the reply to `cancel`, sent when the request has taken effect
     // child → supervisor
-    ready = 16,          // no body: the child serves
-    node_suspect = 17,   // NodeBody: a connection to that node failed; passed on to health, which probes it at once
-    facts_changed = 18,  // no body: DDL was seen (the supervisor bumps nothing; it is in shared memory). Reserved.
-    reload_done = 19,    // text: the latest configuration is in force here, but for this; usually empty
-    drained = 20,        // no body: smart shutdown, the last session of this worker has gone
+    ready = 16,          // no body: the child has started and is serving
+    node_suspect = 17,   // NodeBody: a connection to the node failed; forwarded to health, which checks it at once
+    facts_changed = 18,  // no body: DDL was seen. Reserved; the supervisor ignores it, as shared memory has the news
+    reload_done = 19,    // text: the child has applied the latest configuration, except for what the text names
+    drained = 20,        // no body: during a smart shutdown, this worker's last session has ended
     node_report = 21,    // NodeBody, from health only: the node's observation in shared memory has changed
     sync_report = 22,    // no body, from health only: NodeShm::synchronous has changed
-    reload_refused = 23, // no body: in place of reload_done; what was in force stays so, and the log says why
-    members = 24,        // MembersBody, from health only: what backend_discovery was answered is another now
-    // whoever acts for an operator (REST API process, `pgbalancer ctl`) → supervisor, and back
-    request = 32, // RequestBody; with RequestKind::configure a sealed memfd: lines of `name = value`, or `name` alone
-                  // to forget it
-    answer = 33,  // AnswerBody: once what was asked for is in force, or has been begun
+    reload_refused = 23, // no body, instead of reload_done: the child keeps its old configuration, and logs why
+    members = 24,        // MembersBody, from health only: the member list from backend_discovery has changed
+    // REST API process or `pgbalancer ctl` → supervisor, and back
+    request = 32, // RequestBody; `configure` adds a sealed memfd: lines of `name = value`, or `name` to reset it
+    answer = 33,  // AnswerBody: sent when the request has taken effect, or its operation has started
     // process of an operation → supervisor
     operation_report = 40, // OperationReportBody
-    proceed = 41,          // no body: supervisor → process of an operation, which has asked
+    proceed = 41,          // no body, supervisor → operation: permits the promotion that the operation asked for
     // worker → worker, through the receiver's inbox
-    session = 48,         // what child/session/session_handover.cpp writes, and the client's socket
-    open_connection = 49, // AccountBody: such a session may come, if a server takes its login
-    tls_client = 50,      // TlsClientBody, and its socket: it is about to be encrypted, and stays then
-    client = 51,          // no body, and its socket: it has just connected
+    session = 48,         // a session as child/session/session_handover.cpp serializes it, and the client's socket
+    open_connection = 49, // AccountBody: open a server connection, so that a session of this account can follow
+    tls_client = 50,      // TlsClientBody and the socket of a client that is about to start TLS, and cannot move later
+    client = 51,          // no body; the socket of a client that has just connected
     // between the supervisor and the watchdog process; texts come in a sealed memfd
-    agreed = 56, // AgreedBody, text: the agreed state (watchdog/agreed/agreed_state.h), whole: watchdog → supervisor
-    in_force = 57,      // InForceBody: supervisor → watchdog, after each `agreed`, and when it has changed
-    propose = 58,       // TagBody, text: a command for the agreed state: supervisor → watchdog
-    proposed = 59,      // ProposedBody: watchdog → supervisor
-    ask_leader = 60,    // PeerRequestBody, perhaps a text: a request for the leader's supervisor; on its way there, too
-    leader_answer = 61, // PeerAnswerBody, perhaps a text: the way back
-    distant_cancel = 62, // DistantCancelBody: a cancel request whose key no session of this instance has: worker →
-                         // supervisor → watchdog → that of each peer → supervisor there
-    leave = 63, // no body, supervisor → watchdog: this instance stops in good order; its process ends when done
+    agreed = 56,   // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed/agreed_state.h)
+    in_force = 57, // InForceBody, supervisor → watchdog: sent when the applied revision has changed
+    propose = 58,  // TagBody, supervisor → watchdog; the text is a command that changes the agreed state
+    proposed = 59, // ProposedBody: watchdog → supervisor
+    ask_leader = 60,    // PeerRequestBody and an optional text: a request on its way to the leader's supervisor
+    leader_answer = 61, // PeerAnswerBody and an optional text: the reply to ask_leader
+    // DistantCancelBody: a cancel request whose key matches no session of this instance. It travels worker → supervisor
+    // → watchdog → each peer's watchdog → that peer's supervisor.
+    distant_cancel = 62,
+    leave = 63, // no body, supervisor → watchdog: leave the cluster for an orderly shutdown, then exit
 };
 
 enum class ShutDownMode : uint8_t { smart, fast, immediate };
@@ -62,14 +61,14 @@ enum class ShutDownMode : uint8_t { smart, fast, immediate };
 struct ControlHeader {
     uint16_t type;
     uint16_t reserved;
-    uint32_t length; // of the body
+    uint32_t length; // of the body, in bytes
 };
 
 struct ShutDownBody {
     ShutDownMode mode;
 };
 
-// The session that waits until its cancel request has had its effect.
+// Identifies the session that sent a cancel request and waits for its effect.
 struct CancelSender {
     uint64_t identity = 0; // 0: no session waits
     uint32_t worker = 0;
@@ -84,23 +83,23 @@ struct CancelBody {
     uint32_t session; // index in that worker's session table
     uint32_t key_pid;
     uint32_t key_secret;
-    bool terminates = false; // pg_terminate_backend(): the session ends
+    bool terminates = false; // from pg_terminate_backend(): end the session
     CancelSender sender{};
 };
 
-// Texts end with a zero byte: PostgreSQL's names are no longer.
+// A database and user, with the login secret. The texts end with a zero byte; PostgreSQL's names always fit.
 struct AccountBody {
     char database[64];
     char user[64];
-    bool only_secret;    // no session is to come: the receiver takes the secret and opens no connection
-    bool has_client_key; // SCRAM's (RFC 5802, section 3): who has only a verifier needs it to log in
+    bool only_secret;    // no session follows: the receiver stores the secret and opens no connection
+    bool has_client_key; // SCRAM ClientKey (RFC 5802, section 3), needed to log in if the secret is only a verifier
     unsigned char client_key[32];
-    char secret[512]; // as in pool_passwd; empty: that has it in clear text or as md5
+    char secret[512]; // in pool_passwd's format; empty if pool_passwd has it in clear text or as md5
 };
 
 struct TlsClientBody {
-    bool has_asked; // and is to be answered; otherwise it has begun by itself
-    bool proxied;   // by one who has said that it is `client`
+    bool has_asked; // the client sent an SSLRequest and awaits the answer; otherwise it began TLS directly
+    bool proxied;   // the client came through a proxy, which reported its address as `client`
     PeerSocket client;
 };
 
@@ -108,61 +107,67 @@ struct NodeBody {
     int32_t node; // index in the node table
 };
 
-// Texts end with a zero byte.
+// One member found by backend_discovery. The texts end with a zero byte.
 struct MemberBody {
     char name[128];
-    char host[256]; // empty: it has no server yet
+    char host[256]; // empty if the member has no server yet
     char tags[512]; // see DiscoveredNode
     uint16_t port;
 };
 
-// More are no cluster.
+// The maximum number of discovered members; no real cluster has more.
 inline constexpr size_t kMostMembers = 64;
 
 struct MembersBody {
-    uint32_t complete; // 1: a member that is not listed is gone
-    int32_t leader;    // index; -1: nobody leads, or nobody knows
+    uint32_t complete; // 1 = the list is complete, so an unlisted member has been removed
+    int32_t leader;    // index in `members`; -1 = no leader, or not known
     uint32_t count;
     MemberBody members[kMostMembers];
 };
 
 enum class RequestKind : uint16_t {
-    attach,     // node, force (also one that does not answer now, or whose data are to be taken for the cluster's)
-    detach,     // node, seconds (to let transactions end; then their sessions are ended; 0 = no limit), force (at once,
-                // and the primary, too)
-    set_weight, // node, weight
-    promote,    // node (-1: the most advanced standby), leader, force (writes may be lost). A switchover, or a failover
-                // without primary
-    recover,    // node
-    pause,      // seconds (answered when nothing is under way any more, or after this time)
-    resume,     //
-    reload,     //
+    // Uses node and force. force accepts a node that does not answer now, or declares its data to be the cluster's.
+    attach,
+    // Uses node, seconds and force. Sessions whose transactions still run after `seconds` (0 = no limit) are ended.
+    // force detaches at once, even the primary.
+    detach,
+    set_weight, // uses node and weight
+    // A switchover, or a failover if there is no primary. Uses node (-1 = the most advanced standby), leader and force
+    // (writes may be lost).
+    promote,
+    recover,     // uses node
+    pause,       // answered when no transaction is running, or after `seconds`
+    resume,      //
+    reload,      //
     reopen_logs, //
-    stop,        // mode
-    configure,   // a descriptor
-    // For who cannot read shared memory: answered with a sealed memfd, text for people.
+    stop,        // uses mode
+    configure,   // the changes come in a sealed memfd
+    // Reports for requesters that cannot read shared memory. The answer is readable text in a sealed memfd.
     show_nodes,
     show_history,
     show_operations,
     show_forecast,
-    reconnect, // node (-1: all): server connections are made anew as they become idle
+    reconnect, // replaces the server connections to `node` (-1 = all) as they become idle
     begin_maintenance,
     end_maintenance,
     show_maintenance,
-    enable,     // node: it is in service, whatever it answers now, and used if it belongs to the cluster
-    restart,    // node, conditions, seconds (within which it must take connections again; 0 = startup_grace), force
-                // (also if transactions there do not end within switchover_drain_timeout, or its files have mistakes)
-    unschedule, // schedule
+    enable, // puts `node` in service without a check; it is used if it belongs to the cluster
+    // Uses node, conditions, seconds and force. The server must accept connections again within `seconds` (0 =
+    // startup_grace). force restarts it even if its transactions outlast switchover_drain_timeout, or its configuration
+    // files have errors.
+    restart,
+    unschedule, // uses schedule
     show_schedules,
-    // `node` is the number of another pgbalancer. The supervisor passes them on with ask_leader, also if it leads
-    // itself: the leader's watchdog process answers.
-    transfer_lead, // it is to lead; -1: any other
-    remove_peer,   // it will not come back: the majority counts without it. force: also if no majority can agree on it,
-                   // since so many are gone for ever
+    // In the next two requests, `node` is the number of a pgbalancer. The leader's watchdog process answers them, so
+    // the supervisor forwards them with ask_leader even if it is the leader.
+    transfer_lead, // makes that pgbalancer the leader; -1 = any other
+    // Removes a pgbalancer that will not return, so that the majority is counted without it. force does so even if too
+    // many are gone for a majority to agree.
+    remove_peer,
 };
 
 struct RequestBody {
-    uint64_t tag; // the requester's own; comes back with the answer
+    uint64_t tag; // chosen by the requester, and returned in the answer
     RequestKind kind;
     bool force;
     ShutDownMode mode;
@@ -170,38 +175,38 @@ struct RequestBody {
     uint32_t seconds;
     double weight;
 
-    // promote, restart: when; microseconds since the Unix epoch, by the wall clock. 0 = now. What is to be done later
-    // is kept by the supervisor and published (SharedState::schedules()); the answer is `done`, with its number. There
-    // is one switchover at most: a new one takes the former one's place. There is one restart per node at most: a
-    // second is a `conflict` until the first is deleted. A time that has passed is `invalid`.
+    // For promote and restart: the start time, in wall-clock microseconds since the Unix epoch; 0 = now. The supervisor
+    // stores and publishes a later start (SharedState::schedules()), and answers `done` with the schedule's number. At
+    // most one switchover is scheduled: a new one replaces it. At most one restart per node is scheduled: a second is a
+    // `conflict` until the first is deleted. A time in the past is `invalid`.
     int64_t at_us = 0;
-    // promote: the node that must be the primary, now and when the time has come; else it is a `conflict`, or reported
-    // and dropped. -1 = whichever is the primary now. Named as `node` is.
+    // For promote: the node that must be the primary, now and at the scheduled time. Otherwise the answer is
+    // `conflict`, or the schedule is dropped and reported. -1 = the current primary. Numbered like `node`.
     int32_t leader = -1;
-    // restart: when they do not hold, the operation fails and says which. They count when the time has come.
+    // For restart: checked when the restart begins. If a condition does not hold, the operation fails and names it.
     RestartConditions conditions = {};
-    uint64_t schedule = 0; // unschedule: Schedule::id. show_operations: Operation::id, for its outcome alone
-    bool patient = false;  // detach: the answer comes when the node is detached, however long that takes
+    uint64_t schedule = 0; // unschedule: Schedule::id. show_operations: Operation::id, to get only its outcome
+    bool patient = false;  // detach: answer only when the node is detached, however long that takes
 };
 
 enum class AnswerCode : uint16_t {
-    done,        // in force: visible in shared memory and in the next statement that is routed
-    begun,       // an operation runs: `operation`
+    done,        // in effect: visible in shared memory and to the next statement that is routed
+    begun,       // an operation has started; its number is in `operation`
     invalid,     // a value out of range, or a configuration with errors
     conflict,    // not possible in the present state
-    unavailable, // the supervisor is going down, or something failed
-    incomplete,  // of pause: in force, but something was still under way when `seconds` were over
-    unknown,     // of unschedule: there is none with that number
+    unavailable, // the supervisor is shutting down, or something failed
+    incomplete,  // pause: in effect, but transactions were still running after `seconds`
+    unknown,     // unschedule: no schedule has that number
 };
 
 struct AnswerBody {
     uint64_t tag;
     AnswerCode code;
     uint64_t operation;   // id, see Operation in shm/layout.h
-    double former_weight; // of set_weight
-    char message[512];    // for a person; ends with a zero byte
-    uint64_t schedule;    // what is to be done later: Schedule::id; else 0
-    bool not_stored;      // the change is in force, but a restart would forget it; `message` says so
+    double former_weight; // set_weight: the weight before the change
+    char message[512];    // shown to the operator; ends with a zero byte
+    uint64_t schedule;    // Schedule::id if the request was scheduled for later; otherwise 0
+    bool not_stored;      // the change is in effect but not saved, so a restart would lose it; `message` says so
 };
 
 // ---- The watchdog ----
@@ -209,41 +214,41 @@ struct AnswerBody {
 struct AgreedBody {
     uint64_t revision;
     uint64_t term;
-    bool leads; // this instance does, and knows everything that was agreed before
+    bool leads; // this instance is the leader, and knows everything that was agreed before
 };
 
 struct InForceBody {
-    uint64_t revision; // of the agreed state that this instance goes by
-    uint64_t complied; // of the latest whose hold every worker here complies with
+    uint64_t revision; // the revision of the agreed state that this instance has applied
+    uint64_t complied; // the latest revision whose hold all local workers comply with
 };
 
 struct TagBody {
-    uint64_t tag; // the supervisor's own; comes back
+    uint64_t tag; // chosen by the supervisor, and returned in ProposedBody
 };
 
 enum class ProposalOutcome : uint8_t {
-    in_force, // committed, and in force on every peer that serves
-    outdated, // something that it was decided on has changed
-    refused,  // this instance does not lead: nothing has happened
-    unknown,  // leadership was lost on the way: the agreed state will tell
+    in_force, // committed, and applied on every peer that serves clients
+    outdated, // rejected, because a part that the proposal depends on has changed
+    refused,  // rejected, because this instance is not the leader
+    unknown,  // leadership was lost meanwhile; the next agreed state shows the outcome
 };
 
 struct ProposedBody {
     uint64_t tag;
     ProposalOutcome outcome;
-    uint64_t revision; // with in_force
+    uint64_t revision; // set if the outcome is in_force
 };
 
-// Nodes go by their numbers, as over the control socket.
+// A request for the leader. It names nodes by number, as on the control socket.
 struct PeerRequestBody {
-    uint64_t ticket; // of who asks
-    int32_t peer;    // who asks; -1 = this instance
+    uint64_t ticket; // chosen by the asking supervisor, to match the answer
+    int32_t peer;    // the pgbalancer that asks; -1 = this instance
     RequestBody request;
 };
 
 struct PeerAnswerBody {
     uint64_t ticket;
-    int32_t peer; // who has asked
+    int32_t peer; // the pgbalancer that asked
     AnswerBody answer;
 };
 
@@ -252,16 +257,16 @@ struct DistantCancelBody {
     uint32_t key_secret;
 };
 
-// What the process of an operation has come to. The supervisor publishes it (Operation in shm/layout.h) and does what
-// the step asks of it; one that ends without `succeeded` or `failed` has failed.
+// A step that an operation's process reports. The supervisor publishes it (Operation in shm/layout.h) and acts on it.
+// An operation whose process exits without reporting `succeeded` or `failed` has failed.
 enum class OperationStep : uint16_t {
-    progress, // percent, text = phase; empty: still the same
-    hold, // text = phase. Hold new transactions on the primary (HoldReason by kind); all_held() tells when that is so
-    promoting, // with other pgbalancers: may `node` be promoted? Answered with ControlType::proceed
-    promoted,  // `node` takes writes from now on: it is the primary, and what was held goes on there
-    release,   // what was held goes on where it was
+    progress,  // sets percent and the phase (text); an empty text keeps the phase
+    hold,      // text = phase. Hold new transactions on the primary (HoldReason by kind); all_held() shows success
+    promoting, // with other pgbalancers: asks for permission to promote `node`; answered with ControlType::proceed
+    promoted,  // `node` is now the primary, and the held transactions continue there
+    release,   // ends the hold without changing the primary
     succeeded, // text = the outcome
-    failed,    // text = why
+    failed,    // text = the reason
 };
 
 struct OperationReportBody {

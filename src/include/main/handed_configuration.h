@@ -1,4 +1,4 @@
-// handed_configuration.h: a child takes over the configuration that the supervisor hands it when it has been reloaded.
+// handed_configuration.h: how a child loads the configuration that the supervisor sends it on a reload.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -10,8 +10,8 @@
 
 namespace pgbalancer {
 
-// The supervisor has validated this text; what fails here is that it did not arrive. The log and the supervisor have
-// been told then, and there is nothing. `path` as in load_config_text().
+// Loads the configuration from the sealed memfd `text`. The supervisor has validated it, so failure is unexpected: this
+// function then logs it, sends reload_refused and returns nullopt. `path` is as in load_config_text().
 std::optional<ConfigLoad> receive_configuration(const UniqueFd &text, const std::string &path, ControlChannel &control);
 
 } // namespace pgbalancer
