@@ -1,8 +1,8 @@
-// attendant.h: a process beside the service for what may take long or block, and goes on until it is told to finish.
-// Supervisor only.
+// attendant.h: Attendant, a helper process for work that may block or take long. The process runs until the supervisor
+// dismisses it. Supervisor only.
 //
-// There is no more to say between the two than that, so a pipe does: its end closes when the process is to finish what
-// it has begun, undo what must not stay, and end; also when the supervisor dies.
+// The dismissal is the only message, so a pipe is enough. When the pipe closes, the process finishes its current work,
+// undoes what must not remain, and exits. The pipe also closes when the supervisor dies.
 #pragma once
 
 #include "common/result.h"
@@ -20,14 +20,14 @@ class ProcessTitle;
 
 class Attendant {
   public:
-    // `watch`: see ChildSpec.
+    // For `watch`, see ChildSpec.
     Attendant(ProcessTitle &title, ChildWatch *watch) : title_(title), watch_(watch) {}
 
-    // `body` runs in the new process and returns its exit code. It is handed the descriptor that closes, and has those
-    // in `keep` besides.
+    // Forks the process. `body` runs there and returns the exit code; its argument is the pipe that closes on
+    // dismissal. The process also inherits the descriptors in `keep`.
     Status start(const std::string &role, const std::function<int(int)> &body, std::vector<int> keep = {});
     void dismiss() { order_.reset(); }
-    // True if that was it; it may be started anew.
+    // Returns true if `pid` was the helper process, which can then be started again.
     bool reap(pid_t pid);
 
     bool running() const { return pid_ != 0; }
@@ -40,7 +40,8 @@ class Attendant {
     UniqueFd order_;
 };
 
-// In that process: whether it is to finish. Waits that long for it, a second at most, and is a heartbeat.
+// Called in the helper process: returns true if it has been dismissed. Waits up to `wait_ms` for the dismissal, which
+// must not exceed a second. Each call counts as a heartbeat.
 bool is_dismissed(int order, int wait_ms = 0);
 
 } // namespace pgbalancer

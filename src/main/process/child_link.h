@@ -1,6 +1,6 @@
 // child_link.h: the supervisor's end of a child's control channel, registered in its event loop.
 //
-// What the child's queue does not take at once waits here, in order. Supervisor only.
+// Messages that do not fit into the socket's queue wait here, in order. Supervisor only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -17,7 +17,7 @@ class ChildLink {
     class Owner {
       public:
         virtual void on_message(ControlMessage message) = 0;
-        // The child closed its end or sent what is not a message. No call follows. The link must outlive this call.
+        // The child closed its end or sent a malformed message. This last callback must not destroy the link.
         virtual void on_link_lost(const Error &why) = 0;
 
       protected:
@@ -26,12 +26,12 @@ class ChildLink {
 
     ChildLink(EventLoop &loop, UniqueFd fd, Owner &owner);
 
-    // False: dropped, because the child is gone or has not read for very long.
+    // Returns false if the message was dropped, because the child is gone or has not read for a very long time.
     [[nodiscard]] bool send(ControlType type, std::span<const std::byte> body = {}, int fd = -1);
     template <class Body> [[nodiscard]] bool send_body(ControlType type, const Body &body) {
         return send(type, std::as_bytes(std::span(&body, 1)));
     }
-    // Delivers what has arrived and was not read yet: a child that has ended may have said something before.
+    // Delivers all unread messages to the owner. A child that has exited may have sent messages just before.
     void drain();
 
   private:

@@ -23,7 +23,7 @@ namespace pgbalancer {
 
 namespace {
 
-// No handler of the supervisor may run in a child: libevent's would write into the supervisor's own wake-up socket.
+// A child must not run the supervisor's signal handlers: libevent's would write to the supervisor's wake-up socket.
 void reset_signals() {
     for (const int ignored : {SIGINT, SIGTERM, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGPIPE}) {
         signal(ignored, SIG_IGN);
@@ -34,9 +34,9 @@ void reset_signals() {
     sigprocmask(SIG_SETMASK, &none, nullptr);
 }
 
-// Other children's control channels above all: as long as a copy is open, nobody sees that the supervisor has died.
-// The supervisor's event loop is closed by its descriptor, never by its destructor, which would change the epoll set
-// that the supervisor goes on using.
+// Closes all inherited descriptors except `keep`. This matters most for other children's control channels: while a copy
+// is open, those children cannot see the supervisor die. The supervisor's event loop is closed by descriptor only,
+// because its destructor would change the epoll set that the supervisor still uses.
 void close_others(std::vector<int> keep) {
     keep.push_back(STDERR_FILENO);
     keep.push_back(log_descriptor());
@@ -51,12 +51,12 @@ void close_others(std::vector<int> keep) {
     close_descriptors(from);
 }
 
-// Whether the supervisor is dead, its locks released and its children passed on. A child learns of its end by a closed
-// channel, which is closed a moment before: one that ends without an order waits for that moment.
+// Returns true if the supervisor is dead, so that its locks are released and its children reparented. The control
+// channel closes a moment before that, so a child that exits without being `ordered` to waits up to a second here.
 bool supervisor_died(const UniqueFd &supervisor, pid_t pid, bool ordered) {
     constexpr int kMomentMs = 1000;
     if (!supervisor) {
-        return getppid() != pid; // a kernel before 5.3
+        return getppid() != pid; // no pidfd: the kernel is older than 5.3
     }
     pollfd state{.fd = supervisor.get(), .events = POLLIN, .revents = 0};
     return poll(&state, 1, ordered ? 0 : kMomentMs) > 0;
@@ -68,7 +68,7 @@ std::string title_of(const ChildSpec &spec) {
 
 [[noreturn]] void run_child(ProcessTitle &title, const ChildSpec &spec, pid_t supervisor) {
     reset_signals();
-    // Who is stopped does not see the supervisor die, and would keep its port from a successor.
+    // Wake the child if the supervisor dies. A stopped child would otherwise keep the port from a successor.
     prctl(PR_SET_PDEATHSIG, SIGCONT);
     close_others(spec.keep);
     give_up_file_rights();
@@ -84,8 +84,8 @@ std::string title_of(const ChildSpec &spec) {
             remove_abandoned(left, supervisor);
         }
     }
-    // Not _exit(): a sanitizer reports at exit. Nothing of the supervisor's is destroyed, since its stack is not
-    // unwound.
+    // exit() rather than _exit(), so that a sanitizer can report. The supervisor's objects are not destroyed, because
+    // the stack is not unwound.
     exit(code);
 }
 
@@ -96,7 +96,7 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
     sigset_t before;
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, &before);
-    // What is still buffered would be written twice.
+    // Flush stdio first, or both processes would write the buffered output.
     fflush(nullptr);
     const pid_t supervisor = getpid();
     HeartbeatShm *beats = spec.watch == nullptr ? nullptr : spec.watch->free_heartbeat();

@@ -1,6 +1,6 @@
-// child_process.h: the fork, and what makes the new process a clean one.
+// child_process.h: forks a child and resets its signals, descriptors and rights.
 //
-// Supervisor and authenticator; the only place that forks once the service runs.
+// Used by the supervisor and the authenticator; the only place that forks once the service runs.
 #pragma once
 
 #include "common/result.h"
@@ -18,18 +18,18 @@ class ChildWatch;
 class ProcessTitle;
 
 struct ChildSpec {
-    std::string role;                     // as in log lines and the process title
-    int number = -1;                      // among its kind; -1 = there is only one
-    std::vector<int> keep;                // descriptors it inherits besides standard input, output, error and the log
-    std::function<int()> body;            // runs in the child; returns the exit code
-    std::span<const LeftFile> left_files; // the child removes these when it ends because the supervisor was killed
+    std::string role;          // name in log lines and in the process title
+    int number = -1;           // index among the children with this role; -1 = there is only one
+    std::vector<int> keep;     // descriptors that the child inherits besides the standard streams and the log
+    std::function<int()> body; // runs in the child; returns the exit code
+    std::span<const LeftFile> left_files; // the child removes these files if the supervisor was killed
     bool keeps_network_rights = false;    // see rights.h
-    ChildWatch *watch = nullptr;          // kills it when it has no heartbeat (common/heartbeat.h); null: nobody does
+    ChildWatch *watch = nullptr; // kills the child if its heartbeat stops (common/heartbeat.h); null = not watched
 };
 
-// Forks. In the child: signals that a terminal or service manager sends to everybody are ignored (orders come over the
-// control channel), every descriptor not named is closed, then `body` runs and the process ends. Returns in the
-// parent only.
+// Forks a child. The child ignores the signals that a terminal or service manager sends to all processes, because its
+// orders come over the control channel. It closes every descriptor not named in `spec`, runs `body` and exits. Returns
+// only in the parent.
 Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec);
 
 } // namespace pgbalancer

@@ -13,7 +13,7 @@ namespace pgbalancer {
 
 namespace {
 
-// 0 if the kernel does not tell: the child then counts as one that does not run.
+// Returns 0 if the kernel does not report the time; the child then counts as not running.
 std::chrono::nanoseconds processor_time_of(pid_t pid) {
     clockid_t clock = 0;
     timespec used{};
@@ -49,7 +49,7 @@ void ChildWatch::remove(pid_t pid) {
 
 void ChildWatch::tick(std::chrono::milliseconds timeout) {
     for (Child &child : children_) {
-        // A process that waits for a disk may outlast SIGKILL. It stays silent until it is reaped.
+        // A process that waits for a disk may survive SIGKILL for a while. It counts as silent until it is reaped.
         if (!child.killed) {
             look_at(child, timeout);
         }
@@ -68,7 +68,7 @@ void ChildWatch::look_at(Child &child, std::chrono::milliseconds timeout) {
     if (verdict == SilenceVerdict::kill) {
         log_at(LogLevel::error, "%s (PID %d) did not respond within child_response_timeout; killing the process",
                child.name.c_str(), child.pid);
-        kill(child.pid, SIGKILL); // it has not been reaped, so the number is still its own
+        kill(child.pid, SIGKILL); // the child has not been reaped, so its pid cannot have been reused
         child.killed = true;
     } else if (silent != was_silent) {
         log_at(silent ? LogLevel::warning : LogLevel::notice, "%s (PID %d) %s", child.name.c_str(), child.pid,

@@ -1,7 +1,7 @@
 // child_watch.h: finds children that have stopped working, and kills them. Supervisor only.
 //
-// fork_child() enters a child here. A child that is killed is reaped and replaced by its owner, as after any other
-// death. Process ids are kept in this table and not in shared memory, where a child could change them.
+// fork_child() registers each child here. A killed child is reaped and replaced by its owner, as after any other death.
+// Process ids are kept in this table and not in shared memory, where a child could change them.
 #pragma once
 
 #include "shm/layout.h"
@@ -17,19 +17,19 @@ namespace pgbalancer {
 
 class ChildWatch {
   public:
-    // `heartbeats` must outlive this.
+    // `heartbeats` must outlive this object.
     explicit ChildWatch(std::span<HeartbeatShm> heartbeats) : heartbeats_(heartbeats) {}
 
-    // For the next child; null: none is left, and the child is not watched.
+    // Returns an unused heartbeat slot for the next child, or null if none is left. The child is then not watched.
     HeartbeatShm *free_heartbeat() const;
     void add(pid_t pid, std::string name, HeartbeatShm &heartbeat);
-    // That process has been reaped.
+    // Stops watching a process that has been reaped.
     void remove(pid_t pid);
 
-    // Every kSupervisorTick. `timeout`: child_response_timeout.
+    // Checks all children; call it every kSupervisorTick. `timeout` is child_response_timeout.
     void tick(std::chrono::milliseconds timeout);
     bool is_silent(pid_t pid) const;
-    // "health, worker 1"; empty: all children respond.
+    // Lists the children that do not respond, such as "health, worker 1". Empty if all respond.
     std::string silent_names() const;
 
   private:
@@ -38,7 +38,7 @@ class ChildWatch {
         std::string name;
         HeartbeatShm *heartbeat = nullptr;
         uint32_t last_beat = 0;
-        std::chrono::nanoseconds processor_time{0}; // so far
+        std::chrono::nanoseconds processor_time{0}; // total at the last tick
         std::chrono::nanoseconds silence{0};
         bool silent = false;
         bool killed = false;

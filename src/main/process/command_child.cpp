@@ -11,7 +11,7 @@
 
 namespace pgbalancer {
 
-// What it starts may stay for good, such as a server.
+// The command may start a process that runs for good, such as a server, so it must not inherit pgbalancer's state.
 void become_command(const std::string &text, const std::vector<std::pair<std::string, std::string>> &environment,
                     int output, int errors) {
     setsid();

@@ -1,4 +1,4 @@
-// command_child.h: what a new process does to become an operator's command.
+// command_child.h: turns a forked process into an operator's shell command.
 #pragma once
 
 #include <string>
@@ -7,13 +7,13 @@
 
 namespace pgbalancer {
 
-// In the child, after fork: runs it with /bin/sh as a command expects to be started, in a session of its own, which has
-// no terminal, and without our descriptors and signals. Never returns.
+// Called in the child after fork: executes `text` with /bin/sh. The command gets a new session without a terminal,
+// default signal handling, and none of pgbalancer's descriptors. Never returns.
 [[noreturn]] void become_command(const std::string &text,
                                  const std::vector<std::pair<std::string, std::string>> &environment, int output,
                                  int errors);
 
-// How a command has ended, for who reads that it did: "ended with exit code 1"; empty: well.
+// Describes how a command failed, such as "ended with exit code 1". Returns an empty string on success.
 std::string end_of_command(int wait_status);
 
 } // namespace pgbalancer

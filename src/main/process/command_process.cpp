@@ -23,17 +23,17 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// How often the listener is asked whether to go on.
+// How often the listener is asked whether the command should continue.
 constexpr auto kTurn = 100ms;
 constexpr size_t kLongestLine = 4096;
 
-// Cuts what comes into lines. A carriage return ends one, too: that is how progress is shown.
+// Splits a command's output into lines. A carriage return also ends a line, because progress displays use it.
 class LineReader {
   public:
     LineReader(UniqueFd fd, CommandRunner::Listener &listener) : fd_(std::move(fd)), listener_(listener) {}
 
     int fd() const { return fd_.get(); }
-    // What there is. False: nothing will come any more.
+    // Reads all available output. Returns false at end of file or on an error.
     bool read_on() {
         std::array<char, 4096> buffer;
         for (;;) {
@@ -99,7 +99,7 @@ Status CommandProcess::run(const Command &command, Listener &listener) {
         return failed(std::string("could not fork: ") + strerror(errno));
     }
     output.reset();
-    // Its end is what is waited for, not that of its output: a server it has started keeps that open.
+    // Wait for the process to exit, not for the end of its output: a server that it started keeps the pipe open.
     const UniqueFd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
     const auto began = monotonic_now();
     bool open = true;
@@ -112,7 +112,7 @@ Status CommandProcess::run(const Command &command, Listener &listener) {
             why = late ? "did not finish within " + std::to_string(command.timeout.count()) + " ms" : "was canceled";
         }
         if (!why.empty()) {
-            kill(-pid, SIGKILL); // again and again: at first it may not lead its group yet
+            kill(-pid, SIGKILL); // repeated in every turn: the child may not have created its process group yet
         }
         std::array<pollfd, 2> watched{pollfd{.fd = process.get(), .events = POLLIN, .revents = 0},
                                       pollfd{.fd = open ? lines.fd() : -1, .events = POLLIN, .revents = 0}};

@@ -1,5 +1,5 @@
-// command_process.h: an operator's command as a process group of its own, with a time-out. Blocks: for the process of
-// an operation, never for the supervisor.
+// command_process.h: runs an operator's command in its own process group, with a time limit. Blocks, so the process of
+// an operation may use it, but never the supervisor.
 #pragma once
 
 #include "cluster/command_runner.h"
@@ -12,7 +12,7 @@ namespace pgbalancer {
 class CommandProcess final : public CommandRunner {
   public:
     CommandProcess() = default;
-    // `outside`: in a service of their own, if that is not empty; see outside_command.h.
+    // If the socket path `outside` is not empty, commands run in a separate service; see outside_command.h.
     explicit CommandProcess(std::string outside) : outside_(std::move(outside)) {}
     Status run(const Command &command, Listener &listener) override;
 

@@ -14,7 +14,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int kSeals = F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE | F_SEAL_SEAL;
-// Linux 6.3, which may be told (vm.memfd_noexec) to add the seal that goes with it, or to make no other files.
+// Linux 6.3 and later can be set (vm.memfd_noexec) to add this flag's seal, or to refuse memfds without the flag.
 constexpr unsigned kNotExecutable = 0x0008; // MFD_NOEXEC_SEAL
 constexpr off_t kMaxTextBytes = 64 << 20;
 
@@ -55,7 +55,7 @@ bool is_known(uint16_t type) {
     return false;
 }
 
-// Takes the descriptor out of the ancillary data; what else may be in there is closed.
+// Returns the descriptor in the ancillary data. If there are several, all but the last are closed.
 UniqueFd take_descriptor(msghdr &message) {
     UniqueFd taken;
     for (cmsghdr *c = CMSG_FIRSTHDR(&message); c != nullptr; c = CMSG_NXTHDR(&message, c)) {

@@ -14,7 +14,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What comes through the pipe: one byte, the exit code, then the message to the end of file.
+// The pipe carries one byte with the exit code, then the message up to end of file.
 [[noreturn]] void wait_for_notice(const UniqueFd &pipe, pid_t intermediate) {
     waitpid(intermediate, nullptr, 0);
     std::string notice;
@@ -37,7 +37,7 @@ namespace {
     exit(static_cast<unsigned char>(notice[0]));
 }
 
-// Otherwise whoever reads our output would wait for its end as long as the service runs.
+// Redirects the standard streams to /dev/null. Otherwise a reader of the output would wait until the service ends.
 Status detach_standard_streams() {
     const UniqueFd null(open("/dev/null", O_RDWR | O_CLOEXEC));
     if (!null) {
@@ -56,7 +56,7 @@ Status detach_standard_streams() {
 void StartNotice::tell(int exit_code, std::string_view message) {
     if (pipe_) {
         const std::string notice = static_cast<char>(exit_code) + std::string(message);
-        // Should nobody be waiting any more, nobody wants to know either.
+        // A write error is ignored: it means that the original process no longer waits.
         [[maybe_unused]] const ssize_t n = write(pipe_.get(), notice.data(), notice.size());
     }
     pipe_.reset();
@@ -78,7 +78,7 @@ Result<StartNotice> become_daemon() {
         writer.reset();
         wait_for_notice(reader, intermediate);
     }
-    // A session of our own has no terminal, and what is not its leader cannot get one.
+    // A new session has no terminal. The second fork makes the daemon a non-leader, which can never acquire one.
     setsid();
     const pid_t daemon = fork();
     if (daemon != 0) {
@@ -87,7 +87,7 @@ Result<StartNotice> become_daemon() {
     if (chdir("/") != 0) {
         return system_error("chdir");
     }
-    // Whatever our caller had open is none of ours, and somebody may wait for its last copy to be closed.
+    // Close all inherited descriptors: another process may be waiting for the last copy of one to be closed.
     constexpr int kFirst = STDERR_FILENO + 1;
     reader.reset();
     if (writer.get() != kFirst) {

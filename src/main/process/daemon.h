@@ -1,4 +1,4 @@
-// daemon.h: leaving the terminal, and telling the process that was started by hand how it went.
+// daemon.h: detaches from the terminal, and reports the result of the start to the process that the user started.
 #pragma once
 
 #include "common/result.h"
@@ -8,21 +8,21 @@
 
 namespace pgbalancer {
 
-// The daemon's line to the process that waits for it. Empty in a process that stays in the foreground.
+// The pipe from the daemon to the original process, which waits for the start. Empty when running in the foreground.
 class StartNotice {
   public:
     StartNotice() = default;
     explicit StartNotice(UniqueFd pipe) : pipe_(std::move(pipe)) {}
-    // The exit code the waiting process shall end with, and what it shall print to standard error. Only the first
-    // call counts; if the daemon ends without any, the waiting process says so and ends with 1.
+    // Sends the waiting process its exit code and a message for standard error. Only the first call counts. If the
+    // daemon exits without a call, the waiting process reports that and exits with 1.
     void tell(int exit_code, std::string_view message = {});
 
   private:
     UniqueFd pipe_;
 };
 
-// Returns in the daemon, which has no terminal and no standard streams any more. The calling process stays behind,
-// waits for what the notice tells, and exits.
+// Returns in the daemon, which has no terminal and no standard streams. The calling process waits for the StartNotice,
+// and then exits.
 Result<StartNotice> become_daemon();
 
 } // namespace pgbalancer

@@ -5,8 +5,8 @@
 namespace pgbalancer {
 
 namespace {
-// Listeners, log, control channel, epoll, connections that carry a cancel request to a server, and the other workers'
-// inboxes.
+// Counts a worker's other descriptors: listeners, log, control channel, epoll, connections that carry a cancel request
+// to a server, and the other workers' inboxes.
 uint64_t others(const Config &config) { return 64 + static_cast<uint64_t>(config.num_init_children); }
 } // namespace
 

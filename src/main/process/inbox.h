@@ -1,7 +1,7 @@
-// inbox.h: where a worker receives clients from the others (child/worker/handover.h).
+// inbox.h: the socket pair through which a worker receives clients from other workers (child/worker/handover.h).
 //
-// Made by the supervisor, one for each worker, and kept open over the worker's replacements: what is in there when one
-// dies is for its successor. If there will be none, the supervisor itself reads, and closes their connections.
+// The supervisor creates one inbox per worker and keeps it open, so the replacement of a dead worker gets the queued
+// clients. If the worker is not replaced, the supervisor reads the inbox itself and closes those client connections.
 #pragma once
 
 #include "common/event_loop.h"
@@ -19,12 +19,12 @@ class Inbox {
     int receiver() const { return receiver_.fd(); }
     int sender() const { return sender_.get(); }
 
-    // Until a worker gets it again.
+    // Makes the supervisor drop every client that arrives, until give_to_worker() is called.
     void turn_away(EventLoop &loop) { mail_.arm<&Inbox::on_mail>(loop, receiver_.fd(), EV_READ, this); }
     void give_to_worker() { mail_.disarm(); }
 
   private:
-    void on_mail(short) { (void)receiver_.receive(); } // and the client's socket with it
+    void on_mail(short) { (void)receiver_.receive(); } // discarding the message closes the client's socket
 
     ControlChannel receiver_;
     UniqueFd sender_;

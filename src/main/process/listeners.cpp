@@ -22,10 +22,10 @@ namespace {
 
 // The kernel takes the smaller of this and net.core.somaxconn.
 constexpr int kBacklog = 65535;
-constexpr int kConnectAgainMs = 250; // each time the server there gets a client that only goes again
+constexpr int kConnectAgainMs = 250; // not shorter: each probe is an empty connection for the server that listens
 constexpr int kSocketType = SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC;
 
-// Whether somebody listens there: a full queue counts, a socket file without a process does not.
+// Returns true if a process listens on the socket, even with a full queue. A stale socket file gives false.
 bool is_alive(const sockaddr_un &address) {
     const UniqueFd fd(socket(AF_UNIX, kSocketType, 0));
     return fd &&
@@ -50,7 +50,7 @@ Status set_permissions(const Config &config, const std::string &path) {
     return Ok{};
 }
 
-// The REST API itself looks at who has connected.
+// Lets every account connect to the socket. The REST API checks the connecting account itself.
 Status open_to_all(const std::string &path) {
     return chmod(path.c_str(), 0777) == 0
                ? Status(Ok{})
@@ -84,7 +84,7 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
         return listeners;
     }
     for (const std::string &address : config.listen_addresses) {
-        const bool comes_later = config.use_watchdog && address == config.delegate_ip; // when this instance leads
+        const bool comes_later = config.use_watchdog && address == config.delegate_ip; // only the leader has it
         if (Status opened = listeners.open_tcp(config.port, address, deadline, comes_later); !opened) {
             return opened.error();
         }
@@ -108,7 +108,7 @@ Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::mi
         if (!opened) {
             return Error{.message = "REST API: " + opened.error().message, .sqlstate = {}};
         }
-        // Another pgbalancer may have the same port at another address.
+        // A socket conflict is not fatal: another pgbalancer may use the same port on another address.
         for (const std::string &directory : config.unix_socket_directories) {
             if (Status made = listeners.open_unix(config, Service::rest_api, directory, deadline); !made) {
                 log_at(LogLevel::warning, "REST API: %s; continuing without this socket", made.error().message.c_str());
@@ -145,8 +145,8 @@ Status Listeners::open_tcp(uint16_t port, const std::string &address, std::chron
     return Ok{};
 }
 
-// The socket is where libpq looks for it. Its lock file has PostgreSQL's name and form, so that neither takes the
-// other's place.
+// The SQL socket has the path that libpq expects. Its lock file has PostgreSQL's name and format, so that PostgreSQL
+// and pgbalancer never take each other's socket.
 Status Listeners::open_unix(const Config &config, Service service, const std::string &directory,
                             std::chrono::nanoseconds deadline) {
     const bool sql = service == Service::sql;
@@ -184,7 +184,7 @@ Status Listeners::open_unix(const Config &config, Service service, const std::st
         return listen_error(path, strerror(errno));
     }
     unix_socket.bound = true;
-    // Nobody can connect before listen().
+    // Setting the permissions after bind() is safe: no client can connect before listen().
     if (Status set = sql ? set_permissions(config, path) : open_to_all(path); !set) {
         return set;
     }
@@ -213,8 +213,8 @@ std::string Listeners::description() const {
 }
 
 void Listeners::close() {
-    // The workers have the sockets open as well, and one of them may be busy or stopped: shutdown() ends the listening
-    // for everybody, at once.
+    // The workers also have these sockets open, and a worker may be busy or stopped. shutdown() stops the listening in
+    // all processes at once.
     for (const Socket &socket : sockets_) {
         shutdown(socket.fd.get(), SHUT_RDWR);
     }

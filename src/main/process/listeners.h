@@ -1,8 +1,8 @@
 // listeners.h: the sockets that clients connect to.
 //
-// Bound and listening before the first fork, so that "port taken" is known before anything runs and every
-// worker, replacements included, accepts on the same sockets. Supervisor only; children inherit the
-// descriptors and never use this object. Descriptors are close-on-exec and non-blocking.
+// The sockets listen before the first fork. So a port conflict is known before anything runs, and every worker,
+// including a replacement, accepts on the same sockets. Supervisor only; children inherit the descriptors and never use
+// this object. Descriptors are close-on-exec and non-blocking.
 #pragma once
 
 #include "common/result.h"
@@ -17,34 +17,34 @@
 
 namespace pgbalancer {
 
-// A directory of unix_socket_directories that is not there, or not for this account, while another one is. A server's
-// own may go with the server's package.
+// Returns true if this entry of unix_socket_directories can be skipped: it is missing or not writable, but another
+// entry is writable. PostgreSQL's socket directory may disappear when its package is removed.
 bool does_without(const Config &config, const std::string &directory);
 
 class Listeners {
   public:
-    // `patience`: how long to wait for a port or a socket that is taken, for when the children of a predecessor that
-    // was killed may still be about to end. Fails when an address, or the socket in a directory, cannot be had, unless
-    // it does without that directory.
+    // Opens the listeners for SQL clients. Waits up to `patience` for a port or socket that is in use, because the
+    // children of a killed predecessor may still be exiting. Fails if an address or a socket is unavailable, unless
+    // does_without() allows skipping its directory.
     static Result<Listeners> open(const Config &config, std::chrono::milliseconds patience);
-    // Those of the REST API; none when it is off. A Unix-domain socket that cannot be had is left out, with a warning.
+    // Opens the REST API's listeners, if it is on. An unavailable Unix-domain socket is skipped with a warning.
     static Result<Listeners> open_rest_api(const Config &config, std::chrono::milliseconds patience);
-    // Those for the other pgbalancers; none without use_watchdog. At hostnameN if that is an address of this machine.
-    // What a name stands for here may be another address than for the others: then at all addresses.
+    // Opens the listeners for other pgbalancers, if use_watchdog is on. Listens on hostnameN if that is an address of
+    // this machine. Otherwise listens on all addresses, because a name may resolve differently here than on the peers.
     static Result<Listeners> open_watchdog(const Config &config, std::chrono::milliseconds patience);
 
     std::vector<int> descriptors() const;
-    // For people: "127.0.0.1:9999, [::1]:9999, /tmp/.s.PGSQL.9999".
+    // Lists the sockets for messages: "127.0.0.1:9999, [::1]:9999, /tmp/.s.PGSQL.9999".
     std::string description() const;
 
     // Removes the Unix-domain sockets and stops listening, in the children too: new connections are refused from now
     // on.
     void close();
-    // What stays behind if this process is killed.
+    // Returns the socket files and lock files that would remain if this process were killed.
     std::vector<LeftFile> left_files() const;
 
   private:
-    // A socket in the file system; its lock file outlives it.
+    // A socket in the file system. The socket file is removed before its lock file.
     struct UnixSocket {
         LockFile lock;
         std::string path;
@@ -56,7 +56,7 @@ class Listeners {
         UnixSocket &operator=(UnixSocket &&) = delete;
         ~UnixSocket();
     };
-    using Socket = TcpListener; // those in the file system have a path as their name
+    using Socket = TcpListener; // also used for Unix-domain sockets, whose name is their path
 
     Status open_tcp(uint16_t port, const std::string &address, std::chrono::nanoseconds deadline,
                     bool comes_later = false);

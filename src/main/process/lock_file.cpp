@@ -25,7 +25,7 @@ bool try_lock(const UniqueFd &fd) {
     return fcntl(fd.get(), F_SETLK, &lock) == 0;
 }
 
-// 0 = the first line is not a process id.
+// Returns 0 if the first line is not a process id.
 pid_t read_pid(const UniqueFd &fd) {
     char text[32];
     const ssize_t n = pread(fd.get(), text, sizeof text, 0);
@@ -36,8 +36,8 @@ pid_t read_pid(const UniqueFd &fd) {
     return pid;
 }
 
-// Between open and lock the former owner may have removed the file: the lock is worth something only if the
-// path still leads to it.
+// Returns true if `path` still names the open file. The former owner may have removed the file between open and lock,
+// which makes the lock worthless.
 bool still_there(const UniqueFd &fd, const std::string &path) {
     struct stat opened {};
     struct stat named {};
@@ -65,7 +65,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
             continue;
         }
         struct stat info {};
-        // What has content is of a process that did not end in good order, or that takes no lock.
+        // A file with content was left by a process that crashed, or belongs to a process that takes no lock.
         const bool found = fstat(fd.get(), &info) == 0 && info.st_size > 0;
         return LockFile(path, std::move(fd), !found);
     }
@@ -107,8 +107,8 @@ Result<std::optional<pid_t>> find_owner(const std::string &path) {
     return std::optional(lock.l_pid > 0 ? lock.l_pid : read_pid(fd));
 }
 
-// A directory cannot be opened for writing, so it takes read locks only. Each process takes one, and then asks whether
-// another process has one, too.
+// A directory cannot be opened for writing, so only read locks are possible. Each process takes a read lock, and then
+// checks whether another process holds one too.
 Result<UniqueFd> lock_directory(const std::string &path) {
     UniqueFd fd(open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
     struct flock own = whole_file();

@@ -23,12 +23,13 @@ void learn_private_keys(const Config &config) {
     }
     for (const std::string &key : keys) {
         if (!key.empty()) {
-            (void)read_private_key(key); // who uses it says what is wrong with it
+            (void)read_private_key(key); // the process that uses the key reports errors
         }
     }
 }
 
-// Keys for clients and servers are refused then, and pool_passwd is looked at where it is read.
+// Not checked here: TLS keys for clients and servers, which are refused if too open, and pool_passwd, which is checked
+// when it is read.
 std::vector<std::string> open_secrets(const Config &config) {
     std::vector<std::string> open;
     for (const auto &[name, path] : {std::pair{"rest_api_ssl_key", &config.rest_api_ssl_key},
@@ -37,7 +38,7 @@ std::vector<std::string> open_secrets(const Config &config) {
                                      {"rest_api_keys_file", &config.rest_api_keys_file}}) {
         struct stat status {};
         const bool named = !path->empty() && stat(path->c_str(), &status) == 0;
-        // A group may be made for those who are to read what belongs to root.
+        // A file that root owns may be readable by its group: that is how other accounts are given access.
         const mode_t others = S_IRWXO | (status.st_uid == 0 ? S_IWGRP | S_IXGRP : S_IRWXG);
         if (named && (status.st_mode & others) != 0) {
             open.push_back(std::string(name) + ": group or others have access to \"" + *path +

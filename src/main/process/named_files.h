@@ -1,4 +1,4 @@
-// named_files.h: the files that a configuration names, read as the processes read them that use them.
+// named_files.h: checks the files that a configuration names, by reading them as the processes that use them do.
 #pragma once
 
 #include "child/credentials.h"
@@ -8,14 +8,14 @@
 
 namespace pgbalancer {
 
-// Of pool_passwd, pool_hba_file, the certificates that clients, servers and those of the REST API are shown, and the
-// latter's users and keys.
+// Checks pool_passwd, pool_hba_file, the certificates presented to clients, servers and REST API clients, and the REST
+// API's users and keys.
 CredentialProblems check_named_files(const Config &config);
 
-// Reads those that only root may, where this process can, for all others: see private_keys.h.
+// Reads the private keys that only root may read, if this process can, for use by the others; see private_keys.h.
 void learn_private_keys(const Config &config);
 
-// What is secret and can be read by more than its owner, in words.
+// Returns a warning for each secret file that accounts other than its owner can access.
 std::vector<std::string> open_secrets(const Config &config);
 
 } // namespace pgbalancer

@@ -25,17 +25,17 @@ namespace pgbalancer {
 namespace {
 
 constexpr const char *kVariable = "PGBALANCER_COMMAND_SOCKET";
-constexpr int kPatienceMs = 10000; // for what follows at once
+constexpr int kPatienceMs = 10000; // time limit for events that should follow at once
 constexpr int kLost = 126;
 
-// What says something of one service only.
+// Environment variables that describe pgbalancer's own service, and are not passed to the command.
 constexpr std::string_view kOwnVariables[] = {kVariable,    "NOTIFY_SOCKET",    "INVOCATION_ID", "JOURNAL_STREAM",
                                               "LISTEN_FDS", "LISTEN_FDNAMES",   "LISTEN_PID",    "WATCHDOG_USEC",
                                               "MAINPID",    "SYSTEMD_EXEC_PID", "WATCHDOG_PID"};
 
 bool is_passed_on(std::string_view name) { return std::ranges::find(kOwnVariables, name) == std::end(kOwnVariables); }
 
-// The command and its environment, with a zero byte behind each.
+// Builds the request: the command, then its environment variables, each followed by a zero byte.
 std::string request_text(const std::string &text, const std::vector<std::pair<std::string, std::string>> &environment) {
     std::string request = text + '\0';
     for (char **variable = environ; *variable != nullptr; variable++) {
@@ -69,7 +69,7 @@ bool await_packet(int socket, int timeout_ms) {
     _exit(WIFEXITED(wait_status) ? WEXITSTATUS(wait_status) : kLost);
 }
 
-// Ends it, with all that it has started and that has not gone its own way, if nobody waits for it any more.
+// Waits for the command and returns its wait status. Kills its process group if the `asker` socket closes first.
 int await_end(pid_t pid, int asker) {
     const UniqueFd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
     int status = 0;
@@ -78,7 +78,7 @@ int await_end(pid_t pid, int asker) {
                                       pollfd{.fd = asker, .events = POLLIN | POLLRDHUP, .revents = 0}};
         if (poll(watched.data(), watched.size(), -1) > 0 && watched[1].revents != 0) {
             kill(-pid, SIGKILL);
-            poll(watched.data(), 1, kPatienceMs / 100); // at first it may not lead its group yet
+            poll(watched.data(), 1, kPatienceMs / 100); // then retry: the process group may not exist yet
         }
     }
     return status;

@@ -14,13 +14,13 @@ namespace pgbalancer {
 
 namespace {
 
-// In both formats the word stands before the key itself.
+// Both PEM formats of an encrypted key have the word ENCRYPTED before the key data.
 bool is_encrypted(const std::string &path) {
     const auto file = read_private_key(path);
     return file && file->text.view().find("ENCRYPTED") != std::string_view::npos;
 }
 
-// The command keeps our terminal, where it may ask a person. %p is the question.
+// The command inherits the terminal, so that it can prompt the user. %p is replaced by the prompt.
 FILE *open_passphrase_command(const std::string &text) {
     const Placeholder question{.text = "%p", .variable = "PGBALANCER_PROMPT", .value = "Enter PEM pass phrase:"};
     setenv(question.variable.c_str(), question.value.c_str(), 1);
@@ -42,7 +42,7 @@ Status learn_passphrase(Config &config) {
     if (said == nullptr) {
         return failure(system_error("could not be run").message);
     }
-    std::array<char, 1024> line{}; // as long as OpenSSL takes them
+    std::array<char, 1024> line{}; // the longest passphrase that OpenSSL accepts
     const bool any = fgets(line.data(), line.size(), said) != nullptr;
     const int end = pclose(said);
     const std::string_view text(line.data());

@@ -1,4 +1,4 @@
-// passphrase.h: what ssl_passphrase_command says, at the start.
+// passphrase.h: gets the passphrase of ssl_key from ssl_passphrase_command, at startup.
 #pragma once
 
 #include "common/result.h"
@@ -6,7 +6,7 @@
 
 namespace pgbalancer {
 
-// Puts it into the configuration if ssl_key is encrypted; runs the command and waits for its end. Error: it has failed.
+// If ssl_key is encrypted, runs the command, waits for it and stores the passphrase. Fails if the command fails.
 Status learn_passphrase(Config &config);
 
 } // namespace pgbalancer

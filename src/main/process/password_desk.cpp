@@ -27,12 +27,12 @@ using namespace std::chrono_literals;
 constexpr int kMostWaiting = 4096;
 constexpr size_t kMostRuns = 16;
 constexpr size_t kLargestQuestion = 65536;
-// After the command has failed, or a server has refused what it has just printed.
+// Minimum time before the command runs again, after it has failed or a server has refused a fresh password.
 constexpr auto kPause = 1s;
-constexpr auto kLongestRun = 60s; // where connect_timeout sets no limit
+constexpr auto kLongestRun = 60s; // time limit of the command if connect_timeout is 0
 constexpr auto kRestart = 1s;
 
-// Somebody who logs in to a server. Says one thing, and hears one.
+// A connection from a process that needs a password for a server login. It carries one request and one answer.
 class Asker {
   public:
     class Owner {
@@ -49,7 +49,8 @@ class Asker {
     bool gone() const { return !fd_; }
     void answer(const SecretText &packet) {
         const std::string_view text = packet.view();
-        (void)send(fd_.get(), text.data(), text.size(), MSG_DONTWAIT | MSG_NOSIGNAL); // else it has left
+        // Fails only if the asker has gone.
+        (void)send(fd_.get(), text.data(), text.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
         leave();
     }
 
@@ -77,15 +78,15 @@ class Asker {
     IoEvent event_;
 };
 
-// What the command prints for one login, and who waits for it.
+// The cached password of one login, and the askers that wait for it.
 struct Issue {
     PasswordCommand command;
-    std::string whom; // for the log
+    std::string whom; // user and server, for the log
     IssuedPassword password;
     std::chrono::nanoseconds printed{0};
-    std::string problem; // of the last run; empty: none
+    std::string problem; // error of the last run; empty = none
     std::chrono::nanoseconds failed{0};
-    bool renews = false; // before it is too old
+    bool renews = false; // the command should run again before the password expires
     std::unique_ptr<PasswordRun> run;
     std::vector<Asker *> askers;
 };
@@ -130,7 +131,7 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
         const bool refused = question.refused == issue.password.number && age >= kPause;
         if (issue.password.number != 0 && age < config_.password_command_lifetime && !refused) {
             asker.answer(issue.password.text());
-            // Nobody need wait when it gets too old.
+            // Renew the password early, so that no login has to wait when it expires.
             issue.renews = issue.renews || age >= config_.password_command_lifetime * 3 / 4;
         } else if (!issue.problem.empty() && now - issue.failed < kPause) {
             asker.answer(refusal_text(issue.problem));
@@ -198,7 +199,7 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
 
     const Config &config_;
     int listener_;
-    uint64_t last_number_; // hardly one that a former process has given out
+    uint64_t last_number_; // starts at random, to differ from the password numbers of an earlier process
     EventLoop loop_;
     std::map<std::vector<std::pair<std::string, std::string>>, Issue> issues_;
     std::vector<std::unique_ptr<Asker>> askers_;
@@ -225,7 +226,7 @@ void PasswordDesk::serve(const Config &config) {
     }
     config_ = config;
     if (process_.running()) {
-        process_.dismiss(); // reap() follows
+        process_.dismiss(); // reap() then starts a new process
     } else {
         start();
     }

@@ -1,8 +1,8 @@
-// password_desk.h: the process that runs password_command, and gives what it has printed to who logs in to servers.
+// password_desk.h: PasswordDesk, the process that runs password_command for all processes that log in to servers.
 //
-// A process of its own, since nobody else may wait for a command or start one, and what is secret is no matter of
-// shared memory. Whoever needs a password asks by a socket (server/asked_password.h). However many ask at once, the
-// command runs once for them; what it has printed is given out until it gets old, or a server has refused it.
+// It is a separate process, because the others must not start or wait for a command, and secrets do not belong in
+// shared memory. A process requests a password over a socket (server/asked_password.h). Concurrent requests for a login
+// share one run of the command. The password is cached until it expires or a server refuses it.
 #pragma once
 
 #include "common/event_loop.h"
@@ -15,15 +15,16 @@
 
 namespace pgbalancer {
 
-// The supervisor's part: there is the process as long as there is a command.
+// The supervisor's side: keeps the password process running while password_command is set.
 class PasswordDesk {
   public:
     PasswordDesk(EventLoop &loop, ProcessTitle &title, ChildWatch &watch) : loop_(loop), process_(title, &watch) {}
     ~PasswordDesk();
 
-    // With this configuration from now on. Who has asked the former process asks the next one again.
+    // Applies a configuration. If that restarts the password process, unanswered requests are sent again to the new
+    // one.
     void serve(const Config &config);
-    // True if that was the process.
+    // Returns true if `pid` was the password process.
     bool reap(pid_t pid);
 
   private:
@@ -33,8 +34,8 @@ class PasswordDesk {
     Attendant process_;
     Config config_;
     std::string path_;
-    pid_t owner_ = 0;   // of the file there
-    UniqueFd listener_; // kept open: who asks while there is no process is answered by the next
+    pid_t owner_ = 0;   // the process that created the socket file
+    UniqueFd listener_; // stays open, so that requests sent during a restart reach the next process
     TimerEvent again_;
 };
 

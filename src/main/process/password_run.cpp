@@ -19,11 +19,11 @@ namespace pgbalancer {
 
 namespace {
 
-// PostgreSQL takes no longer ones (PG_MAX_AUTH_TOKEN_LENGTH), less what a packet needs besides.
+// PostgreSQL's limit (PG_MAX_AUTH_TOKEN_LENGTH), minus room for the rest of a packet.
 constexpr size_t kLongestPassword = 65000;
 constexpr size_t kMostSaid = 16384;
 
-// Takes what there is. False: nothing will come any more.
+// Appends all available input to `text`, up to `most` bytes in total. Returns false at end of file or on an error.
 bool read_into(const UniqueFd &fd, SecretText &text, size_t most) {
     std::array<char, 4096> buffer;
     for (;;) {
@@ -70,7 +70,7 @@ Result<SecretText> printed_password(std::string_view output) {
 PasswordRun::~PasswordRun() {
     if (pid_ != 0) {
         kill(-pid_, SIGKILL);
-        kill(pid_, SIGKILL); // at first it may not lead its group yet
+        kill(pid_, SIGKILL); // the child may not have created its process group yet
         waitpid(pid_, nullptr, 0);
     }
 }
@@ -107,7 +107,7 @@ Status PasswordRun::start(const PasswordCommand &command, std::chrono::milliseco
     fcntl(errors_.get(), F_SETFL, O_NONBLOCK);
     on_output_.arm<&PasswordRun::on_output>(loop_, output_.get(), EV_READ, this);
     on_errors_.arm<&PasswordRun::on_errors>(loop_, errors_.get(), EV_READ, this);
-    // Its end is what is waited for, not that of its output, which others may keep open.
+    // Wait for the process to exit, not for the end of its output, which its children may keep open.
     on_end_.arm<&PasswordRun::on_end>(loop_, process_.get(), EV_READ, this);
     limit_.arm<&PasswordRun::on_limit>(loop_, limit, this);
     return Ok{};
@@ -154,7 +154,7 @@ std::vector<std::string> PasswordRun::complaints(std::string_view password) cons
     while (!rest.empty()) {
         const size_t end = std::min(rest.find('\n'), rest.size());
         const std::string_view line = trimmed(rest.substr(0, end));
-        // The last one is cut off where there was too much: what is missing may be the end of a secret.
+        // Drop a last line that was truncated: it may hold part of a secret, which the search below would miss.
         const bool cut = end == rest.size() && said_.view().size() == kMostSaid;
         if (!line.empty() && !cut) {
             const bool shows = !password.empty() && line.find(password) != std::string_view::npos;

@@ -1,4 +1,4 @@
-// password_run.h: password_command under way, for one login. In the process of the password desk.
+// password_run.h: one run of password_command, for one login. Used in the password process (password_desk.h).
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -15,21 +15,21 @@
 
 namespace pgbalancer {
 
-// The command with the login it is run for. Logins that differ only in what the command does not mention are equal.
+// password_command with the values of one login. Logins compare equal if they agree in the values that it uses.
 struct PasswordCommand : ShellCommand {
     bool operator<(const PasswordCommand &other) const { return environment < other.environment; }
 };
 struct PasswordQuestion;
 PasswordCommand password_command_for(std::string_view command, const PasswordQuestion &question);
 
-// The password among what it has printed: one line, with or without its end.
+// Extracts the password from the command's output, which must be one line, with or without a line ending.
 Result<SecretText> printed_password(std::string_view output);
 
 class PasswordRun {
   public:
     class Owner {
       public:
-        // The last call. The run must outlive it.
+        // Reports the result. This is the last callback; it must not destroy `run`.
         virtual void on_run_ended(PasswordRun &run, Result<SecretText> password) = 0;
 
       protected:
@@ -37,12 +37,12 @@ class PasswordRun {
     };
 
     PasswordRun(EventLoop &loop, Owner &owner) : loop_(loop), owner_(owner) {}
-    ~PasswordRun(); // ends the command, and what it has started
+    ~PasswordRun(); // kills the command's process group
     PasswordRun(const PasswordRun &) = delete;
     PasswordRun &operator=(const PasswordRun &) = delete;
 
     Status start(const PasswordCommand &command, std::chrono::milliseconds limit);
-    // What it has said on standard error so far, by lines; without those that have the password in them.
+    // Returns the lines that the command has written to standard error. Lines that contain `password` are hidden.
     std::vector<std::string> complaints(std::string_view password) const;
 
   private:
@@ -56,7 +56,7 @@ class PasswordRun {
     pid_t pid_ = 0;
     UniqueFd output_, errors_, process_;
     SecretText printed_;
-    SecretText said_; // may show what is secret
+    SecretText said_; // standard error, which may contain secrets
     IoEvent on_output_, on_errors_, on_end_;
     TimerEvent limit_;
 };

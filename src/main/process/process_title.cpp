@@ -13,7 +13,7 @@ ProcessTitle::ProcessTitle(int argc, char **argv) {
     }
     begin_ = argv[0];
     char *end = begin_;
-    // Only what follows without a gap belongs to the same memory.
+    // The title can use only the strings that follow argv[0] without a gap.
     auto extend = [&end](char *text) {
         if (text == end) {
             end += strlen(text) + 1;

@@ -1,7 +1,7 @@
-// process_title.h: what ps and /proc show of a process: "pgbalancer: worker 0".
+// process_title.h: sets the name that ps and /proc show for a process, such as "pgbalancer: worker 0".
 //
-// Linux shows the memory in which the kernel put argv and, right behind it, the environment. Made in
-// main(); moves the environment out of the way.
+// Linux shows the memory that holds argv and, directly after it, the environment. The object is created in main(), and
+// copies the environment elsewhere to free that memory.
 #pragma once
 
 #include <string>
@@ -12,11 +12,11 @@ namespace pgbalancer {
 class ProcessTitle {
   public:
     ProcessTitle(int argc, char **argv);
-    ~ProcessTitle(); // gives the environment back: exit() still reads it
+    ~ProcessTitle(); // restores the environment pointer, because exit() still reads it
     ProcessTitle(const ProcessTitle &) = delete;
     ProcessTitle &operator=(const ProcessTitle &) = delete;
 
-    // `name` is shown after "pgbalancer: ", and, cut to 15 bytes with "pgb " before it, as the thread's name.
+    // Sets the title to "pgbalancer: NAME", and the thread's name to "pgb NAME", cut to 15 bytes.
     void set(const std::string &name);
 
   private:

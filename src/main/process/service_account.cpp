@@ -20,7 +20,7 @@ Error account_error(const Config &config, const std::string &what) {
     return Error{.message = "pgbalancer_user = " + config.pgbalancer_user + ": " + what, .sqlstate = {}};
 }
 
-// The account itself could make them only where it may write already.
+// Creates a directory for the account while still root, because the account may not write to the parent directory.
 Status make_directory_for(const passwd &account, const std::string &path) {
     if (mkdir(path.c_str(), 0750) == 0) {
         return chown(path.c_str(), account.pw_uid, account.pw_gid) == 0
@@ -30,8 +30,8 @@ Status make_directory_for(const passwd &account, const std::string &path) {
     return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
 }
 
-// What an earlier start as root has left there would be missing later: the state of the nodes, for example. Giving it
-// away is the operator's, who knows whether anything else is in that directory.
+// Fails if this account cannot access everything in work_dir, such as a node state left by an earlier start as root.
+// Changing the owner is left to the operator, who knows whether the directory holds anything else.
 Status check_work_dir(const Config &config) {
     std::error_code error;
     std::string foreign = access(config.work_dir.c_str(), R_OK | W_OK | X_OK) != 0 ? config.work_dir : "";
@@ -48,7 +48,7 @@ Status check_work_dir(const Config &config) {
                                            config.pgbalancer_user + ": " + config.work_dir);
 }
 
-// Files that root alone may read would fail it later, in some process.
+// Fails now if this account cannot read a configured file. Otherwise some process would fail on it later.
 Status check_named_ones(const Config &config) {
     for (const std::string *path :
          {&config.source_path, &config.pool_passwd, &config.pool_hba_file, &config.pool_ident_file, &config.ssl_cert,
@@ -76,7 +76,7 @@ Status become_owner_of(const std::string &owned, const Config &config) {
     if (Status became = become_account(status.st_uid, status.st_gid, false); !became) {
         return became;
     }
-    // A service manager starts it as that account, which then has no right to read root's private keys.
+    // A service manager starts pgbalancer as that account, without the right to read root's private keys.
     give_up_file_rights();
     std::vector<std::string> paths{config.source_path}; // the other files are read by the check itself
     if (config.use_watchdog && config.wd_ssl) {
@@ -113,7 +113,7 @@ Status become_service_account(const Config &config, AccountFor purpose) {
                 return made;
             }
         }
-        (void)raise_descriptor_limit(config); // what it lacks is told later
+        (void)raise_descriptor_limit(config); // a failure is reported by a later call
     }
     describe_account(*account);
     if (const Status became = become_account(account->pw_uid, account->pw_gid, config.use_watchdog); !became) {

@@ -1,4 +1,4 @@
-// service_account.h: pgbalancer_user: who was started as root becomes that account before he does anything for others.
+// service_account.h: switches a process that root started to the account pgbalancer_user, before it serves anything.
 #pragma once
 
 #include "common/result.h"
@@ -6,8 +6,8 @@
 
 namespace pgbalancer {
 
-// Without effect where nobody is named, and where root did not start it (`command`: then that is no error). `check`:
-// where nobody is named, it is the account to whom work_dir belongs.
+// Why the process switches to pgbalancer_user. If that is not set, nothing happens, except that `check` switches to the
+// owner of work_dir. Only root can switch; for any other account that is an error only with `service`.
 enum class AccountFor { service, command, check };
 Status become_service_account(const Config &config, AccountFor purpose);
 // If run by root, becomes the account that owns the file or directory. Does nothing if that path does not exist.

@@ -11,7 +11,7 @@
 
 namespace pgbalancer {
 
-// The process id is named because a daemon is not the process that systemd started.
+// MAINPID is sent because a daemon is not the process that systemd started.
 void notify_ready(const std::string &status) {
     sd_notifyf(0, "READY=1\nMAINPID=%d\nSTATUS=%s", getpid(), status.c_str());
 }

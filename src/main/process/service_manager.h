@@ -1,5 +1,5 @@
-// service_manager.h: tells systemd how we are (sd_notify(3)). Does nothing without a service manager that asks for it
-// (NOTIFY_SOCKET), or when built without libsystemd. Supervisor only.
+// service_manager.h: reports pgbalancer's state to systemd (sd_notify(3)). Does nothing if NOTIFY_SOCKET is not set, or
+// when built without libsystemd. Supervisor only.
 #pragma once
 
 #include <string>

@@ -24,7 +24,7 @@ namespace {
 constexpr const char *kUsualFile = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
 constexpr const char *kInitScript = "/etc/init.d/pgbalancer";
 
-// Without what was said to libpq, passwords among it: a service keeps its environment.
+// Returns the environment without libpq's variables. They may hold passwords, and a service keeps its environment.
 std::vector<char *> environment_of_service() {
     std::vector<char *> kept;
     for (char **variable = environ; *variable != nullptr; variable++) {
@@ -37,7 +37,7 @@ std::vector<char *> environment_of_service() {
     return kept;
 }
 
-// Its exit code. Who asks sees its messages, on standard error.
+// Runs a program with its output sent to standard error. Returns its exit code, or -1 if it did not exit normally.
 int run(std::initializer_list<const char *> words) {
     std::vector<char *> arguments;
     for (const char *word : words) {
@@ -57,7 +57,7 @@ int run(std::initializer_list<const char *> words) {
     return failed == 0 && WIFEXITED(status) ? WEXITSTATUS(status) : -1;
 }
 
-// Where packages, `make install` and people put it.
+// Looks for the systemd unit where packages, `make install` and administrators put it.
 bool has_unit() {
     constexpr std::array kDirectories{"/etc/systemd/system/", "/usr/local/lib/systemd/system/",
                                       "/usr/lib/systemd/system/", "/lib/systemd/system/"};
@@ -91,7 +91,7 @@ bool is_running(const Config &config) {
 }
 
 bool start_or_reload(const Config &config, ServiceStarter starter) {
-    char path[PATH_MAX]{}; // shown by ps for as long as it runs
+    char path[PATH_MAX]{}; // the real path, because ps shows it while the service runs
     const char *self = readlink("/proc/self/exe", path, sizeof path - 1) > 0 ? path : "/proc/self/exe";
     if (is_running(config)) {
         return run({self, "-f", config.source_path.c_str(), "reload"}) == 0;

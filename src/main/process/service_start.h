@@ -1,4 +1,4 @@
-// service_start.h: starts pgbalancer as this machine starts its services, for who has just set it up. Blocks.
+// service_start.h: starts pgbalancer through the machine's service manager, after `pgbalancer init`. Blocks.
 #pragma once
 
 #include "config/config.h"
@@ -7,19 +7,18 @@
 
 namespace pgbalancer {
 
-// Whether services of this machine go by that configuration file.
+// Returns true if this is the default configuration file, which the systemd unit and the init script use.
 bool is_usual_file(const std::string &config_file);
 
 enum class ServiceStarter : uint8_t { systemd, init_script, nobody };
-// Who would start the one with this configuration file.
+// Returns the service manager that would start a pgbalancer with this configuration file.
 ServiceStarter service_starter(const std::string &config_file);
 
-// Where pgbalancer-server is installed: beside this program.
+// Returns the path of pgbalancer-server, which is installed beside this program.
 std::string server_program_path();
 
 bool is_running(const Config &config);
-// Starts it, or has the running one read its configuration again. What it says goes to standard error. False: it
-// failed.
+// Starts pgbalancer, or reloads it if it already runs. Its output goes to standard error. Returns false on failure.
 bool start_or_reload(const Config &config, ServiceStarter starter);
 
 } // namespace pgbalancer

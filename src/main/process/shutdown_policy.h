@@ -1,10 +1,10 @@
-// shutdown_policy.h: what the supervisor does next on its way out. Pure.
+// shutdown_policy.h: decides the supervisor's next step during a shutdown. Pure.
 //
-// Workers go first, the other children when the last worker has gone. Smart waits for as long as the sessions
-// take; fast and the other children get a bounded grace; immediate none. In between this instance leaves the other
-// pgbalancers, so that their majority counts without it: not before, since its last sessions may write only with them.
-// An operation on the cluster goes on to a defined state by itself; being there when it has keeps a service manager
-// from killing it.
+// Workers stop first, then the other children. A smart shutdown waits as long as the sessions take. A fast shutdown and
+// the other children get a limited grace period; an immediate shutdown gets none. After the last worker has exited,
+// this instance leaves the other pgbalancers, so that their majority is counted without it. It cannot leave earlier,
+// because its sessions may write only while it is a member. A running cluster operation reaches a defined state by
+// itself; the supervisor waits for that, so that a service manager does not kill the operation.
 #pragma once
 
 #include "main/control_message.h"
@@ -13,15 +13,15 @@
 
 namespace pgbalancer {
 
-enum class Leave : uint8_t { none, due, begun }; // none: there is no watchdog, or it has gone
+enum class Leave : uint8_t { none, due, begun }; // leaving the other pgbalancers; none = no watchdog process runs
 
 struct ShutdownView {
     ShutDownMode mode = ShutDownMode::smart;
-    int workers = 0; // running
+    int workers = 0; // workers still running
     int others = 0;
     bool others_told = false;
-    bool operation = false;               // one runs
-    std::chrono::nanoseconds in_phase{0}; // since the mode was set, the leave has begun, or the others were told
+    bool operation = false;               // a cluster operation is running
+    std::chrono::nanoseconds in_phase{0}; // time since the mode was set, the leave began, or the others were told
     Leave leave = Leave::none;
 };
 

@@ -13,13 +13,13 @@ std::chrono::nanoseconds add_silence(std::chrono::nanoseconds before, const Chil
     if (tick.blocks) {
         return before + kLeast;
     }
-    // A child that got a little of the processor may be in the middle of a long turn on a busy machine. It is judged by
-    // the time that it got, which an endless loop uses up as well.
+    // A child that got little processor time may be in a long turn on a busy machine. So it is charged the processor
+    // time that it received, which still catches an endless loop.
     return before + (tick.processor_time.count() == 0 ? kWhole : std::clamp(tick.processor_time, kLeast, kWhole));
 }
 
 SilenceVerdict judge_silence(std::chrono::nanoseconds silence, std::chrono::milliseconds timeout) {
-    // One tick may fall between two beats.
+    // Wait three ticks, because a single tick may fall between two heartbeats.
     constexpr std::chrono::milliseconds kSilent = 3 * kSupervisorTick;
     if (silence < kSilent) {
         return SilenceVerdict::responds;

@@ -12,7 +12,7 @@ namespace {
 constexpr auto kQuick = 2s;
 constexpr auto kFirstDelay = 100ms;
 constexpr auto kLongestDelay = 5000ms;
-// A service that never came up has nobody to wait for it.
+// Give up after this many quick deaths during startup. The service has no clients yet that would gain from retries.
 constexpr int kQuickDeathsAtStart = 5;
 
 } // namespace
@@ -29,7 +29,7 @@ SpawnDecision decide_spawn(const ChildEnd &end) {
     if (!end.service_ready && end.clients_need_it && end.quick_deaths >= kQuickDeathsAtStart) {
         return {.action = SpawnAction::stop_service, .exit_code = 1};
     }
-    // The first is an accident and replaced at once; from the second on, each waits twice as long.
+    // After the first quick death the child is replaced at once. From the second on, the delay doubles each time.
     if (end.quick_deaths <= 1) {
         return {.action = SpawnAction::replace, .delay = 0ms};
     }

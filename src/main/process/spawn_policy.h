@@ -1,4 +1,4 @@
-// spawn_policy.h: whether, and when, a child that has ended is replaced. Pure.
+// spawn_policy.h: decides whether and when a child that has exited is replaced. Pure.
 #pragma once
 
 #include <chrono>
@@ -6,17 +6,17 @@
 namespace pgbalancer {
 
 struct ChildEnd {
-    int wait_status = 0; // as waitpid gives it
+    int wait_status = 0; // from waitpid
     std::chrono::nanoseconds lifetime{0};
     int quick_deaths = 0;        // in a row, this one included (see is_quick_death)
-    bool service_ready = false;  // every child had been ready once
-    bool clients_need_it = true; // it, or one of its kind: the service never starts without
-    bool needed_to_serve = true; // nobody else does what this child does: health, or the last worker
+    bool service_ready = false;  // the startup is complete: every child has been ready once
+    bool clients_need_it = true; // the service cannot start without a child of this kind
+    bool needed_to_serve = true; // no other process does this child's work: health, or the last worker
 };
 
 enum class SpawnAction {
     replace,      // after `delay`
-    abandon,      // log it and go on without
+    abandon,      // log it and continue without the child
     stop_service, // with exit code `exit_code`
 };
 
@@ -29,7 +29,7 @@ struct SpawnDecision {
 // Exit code of a process whose replacement would fail the same way.
 inline constexpr int kExitDoNotRestart = 2;
 
-// One that ended soon after its fork: the sign of a fault that a replacement will meet again.
+// Returns true if the child exited soon after its fork, which suggests a fault that a replacement will meet too.
 bool is_quick_death(std::chrono::nanoseconds lifetime);
 
 SpawnDecision decide_spawn(const ChildEnd &end);
