@@ -19,7 +19,7 @@ namespace {
 
 using Row = std::vector<std::string>;
 
-// Columns as wide as their longest text; the last one ends where it ends. Some of it comes from servers and commands.
+// Pads each column but the last to its longest cell. Cells pass through visible(): some come from servers or commands.
 std::string table(std::vector<Row> rows) {
     for (Row &row : rows) {
         std::ranges::transform(row, row.begin(), visible);
@@ -55,7 +55,7 @@ std::string number_of(const SharedState &shared, int index) {
     return index >= 0 && index < shared.node_count() && shared.read_node(index, node) ? std::to_string(node.id) : "-";
 }
 
-// Why a node is not used, or what is the matter with it all the same.
+// Returns a node's remark: why the node is not used, or a warning about a node that is in use.
 std::string remark_of(const SharedState &shared, int index, const NodeSnapshot &node) {
     std::string text(!node.is_used() || node.refuses_logins ? node.last_error.view()
                      : index == shared.primary_node()       ? warning_of(shared.synchronous_doubt())

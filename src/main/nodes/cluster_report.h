@@ -1,5 +1,4 @@
-// cluster_report.h: nodes, history and operations as tables for people, from shared memory. What `pgbalancer ctl`
-// prints.
+// cluster_report.h: formats nodes, history and operations from shared memory as the tables of `pgbalancer ctl`.
 #pragma once
 
 #include <string>
@@ -15,7 +14,7 @@ std::string report_schedules(const SharedState &shared);
 std::string report_operations(const SharedState &shared);
 std::string report_forecast(const SharedState &shared, const Config &config);
 
-// "maintenance: on since …: what that means", or "maintenance: off".
+// Returns "maintenance: on since TIME: EXPLANATION", or "maintenance: off".
 std::string maintenance_text(const SharedState &shared);
 std::string weight_text(double weight);
 

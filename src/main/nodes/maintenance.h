@@ -1,8 +1,8 @@
-// maintenance.h: maintenance mode. While it is on, pgbalancer begins nothing on the servers by itself: no failover, and
-// no standby is told whom to follow. Clients are served as ever, and what an operator asks for is done.
+// maintenance.h: maintenance mode. While it is on, pgbalancer changes nothing on the servers by itself: it starts no
+// failover and repoints no standby. Clients are served as usual, and operators' requests are carried out.
 //
-// Kept in shared memory for everybody to read, and in the state file, so that it outlasts a restart. One that was left
-// on by mistake costs a failover, so the log reminds of it. Supervisor only.
+// The mode is published in shared memory, and saved in the state file to survive a restart. If it is left on by
+// mistake, a failover is missed, so a reminder is logged regularly. Supervisor only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -16,12 +16,12 @@ class Maintenance {
   public:
     static constexpr std::chrono::minutes kReminderInterval{15};
 
-    // Both must outlive it. It may have been on when the service was ended.
+    // `loop` and `shared` must outlive this object. The mode may already be on, restored from the state file.
     Maintenance(EventLoop &loop, SharedState &shared, std::chrono::microseconds reminder_interval = kReminderInterval);
 
-    // True if it was not so before.
+    // Turns maintenance mode on or off. Returns true if the mode changed.
     bool turn(bool on);
-    // Another pgbalancer was asked: on since then, 0 = off.
+    // Applies the mode that was requested at another pgbalancer. `since_us` is when it began; 0 means off.
     void take_over(int64_t since_us);
 
   private:

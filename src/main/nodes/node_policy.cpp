@@ -17,7 +17,7 @@ bool says_primary(const Member &node) {
     return node.exists && node.wanted && node.server.status == NodeStatus::up && node.server.role == NodeRole::primary;
 }
 
-// Whether a primary that is not the present one may become it.
+// Returns true if this node, which is not the current primary, may become the primary.
 bool may_lead(const Member &node, const Lineage &lineage, bool was_primary) {
     if (!says_primary(node) || is_foreign(node, lineage) || node.diverged) {
         return false;
@@ -38,11 +38,11 @@ NodeView decide_node(const NodeView &before, const NodeObservation &seen, const 
         break;
     case ProbeOutcome::alive:
         after.status = NodeStatus::up;
-        // It may have come back as something else; only what was up all the time is still what it was.
+        // A server that was not up may have returned with another role, so its old role is forgotten.
         if (before.status != NodeStatus::up) {
             after.role = NodeRole::unknown;
         }
-        // With nothing to choose from there is no wrong choice: a standby refuses writes by itself.
+        // Treating the only node as the primary is safe: if it is a standby, it refuses writes by itself.
         if (traits.only_node && after.role == NodeRole::unknown) {
             after.role = NodeRole::primary;
         }
@@ -69,7 +69,7 @@ int decide_primary(std::span<const Member> nodes, const Lineage &lineage, int cu
     const bool only_one = std::ranges::count_if(nodes, &Member::exists) == 1;
     int best = -1;
     for (int i = 0; i < static_cast<int>(nodes.size()); i++) {
-        // With a single node there is nothing to tell the right data from the wrong ones by.
+        // A single node is always accepted, because there is no other server to compare its data with.
         const bool eligible = only_one ? says_primary(at(i)) : may_lead(at(i), lineage, i == lineage.last_primary);
         if (eligible && (best < 0 || at(i).timeline > at(best).timeline)) {
             best = i;
@@ -97,7 +97,7 @@ bool is_confirmed(const Member &standby, const Lineage &lineage, PrimaryKnown pr
     if (standby.diverged || standby.verdict != HistoryVerdict::unknown) {
         return !standby.diverged && standby.verdict != HistoryVerdict::diverged;
     }
-    // There is only one first timeline, so its number is proof enough.
+    // Without a verdict, compare timeline numbers. On timeline 1 that is proof, because a cluster has only one.
     const bool same = standby.timeline == lineage.timeline || standby.timeline == 0 || lineage.timeline == 0;
     return same && (primary == PrimaryKnown::absent || (primary == PrimaryKnown::compared && lineage.timeline <= 1));
 }
@@ -116,7 +116,7 @@ NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary
         if (node.verdict == HistoryVerdict::diverged || node.diverged) {
             return node.verdict == HistoryVerdict::diverged ? NodeFault::diverged : NodeFault::once_diverged;
         }
-        // A receiver proves nothing: it may wait at the end of the old timeline, or receive from the old primary.
+        // A WAL receiver proves nothing: it may wait at the end of the old timeline, or receive from the old primary.
         return older && (node.unconfirmed || !node.receiving) && following_late ? NodeFault::not_following
                                                                                 : NodeFault::none;
     case NodeRole::unknown: break;
@@ -147,7 +147,7 @@ NodeStatus decide_status(const NodeView &server, NodeWish wish, NodeFault fault)
     return server.status == NodeStatus::up && fault != NodeFault::none ? NodeStatus::quarantined : server.status;
 }
 
-// A primary that was lost is none any more once it was replaced, and what it comes back as is not known.
+// A lost primary that has been replaced gets the role unknown, because it may return in either role.
 NodeRole decide_role(const NodeView &server, bool elsewhere) {
     const bool replaced = elsewhere && server.status != NodeStatus::up && server.role == NodeRole::primary;
     return replaced ? NodeRole::unknown : server.role;

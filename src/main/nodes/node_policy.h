@@ -1,8 +1,8 @@
-// node_policy.h: what a server is, whether it belongs to the cluster, and which one takes writes. Pure.
+// node_policy.h: decides a server's status and role, whether it belongs to the cluster, and which is the primary. Pure.
 //
-// In three steps, since each has other causes: what health saw of a server (NodeView); how that compares with the rest
-// of the cluster (NodeFault); what an operator wants (NodeWish). decide_status() puts them together to what everybody
-// goes by. See "Node status" in doc/FAILOVER.md.
+// There are three inputs: what the health process saw of a server (NodeView), how that compares with the rest of the
+// cluster (NodeFault), and what an operator wants (NodeWish). decide_status() combines them into the status that all
+// processes use. See "Node status" in doc/FAILOVER.md.
 #pragma once
 
 #include "shm/layout.h"
@@ -23,74 +23,73 @@ struct NodeView {
 struct NodeTraits {
     bool always_primary = false;    // backend_flag ALWAYS_PRIMARY
     bool only_node = false;         // no other backend is configured
-    bool starting_too_long = false; // it has said that it starts up for longer than startup_grace
+    bool starting_too_long = false; // the server has reported "starting up" for longer than startup_grace
 };
 
-// A role that was seen stays with a node that is down or whose role cannot be asked for the moment: it says what the
-// node was, and counts for nothing while the node is not up.
+// Updates a server's status and role from a health check. A node keeps its last role while it is down or the role
+// cannot be queried. That role has no effect while the node is not up.
 NodeView decide_node(const NodeView &before, const NodeObservation &seen, const NodeTraits &traits);
 
-// ---- Its place in the cluster ----
+// ---- A server's place in the cluster ----
 
 struct Member {
     NodeView server;
-    bool exists = true;             // false: removed by a reload
-    bool wanted = true;             // no operator has taken it out
+    bool exists = true;             // false if a reload has removed the node
+    bool wanted = true;             // no operator has taken the node out of service
     uint64_t system_identifier = 0; // 0 = not known
     uint32_t timeline = 0;          // 0 = not known
-    bool receiving = false;         // a standby: WAL comes in from some server
-    bool diverged = false;          // has had WAL that the primary lacks, as a second primary or as a standby
-    bool refuses_logins = false;    // see NodeSnapshot, as the next one
+    bool receiving = false;         // the standby receives WAL from some server
+    bool diverged = false;       // the server has had WAL that the primary lacks, as a second primary or as a standby
+    bool refuses_logins = false; // for this field and the next, see NodeSnapshot
     bool unconfirmed = false;
-    HistoryVerdict verdict = HistoryVerdict::unknown; // a standby: compared with the cluster's primary
+    HistoryVerdict verdict = HistoryVerdict::unknown; // a standby's history compared with the primary's
 };
 
-// What makes the cluster this one: its identity, and how far its history has got. Survives restarts.
+// The cluster's identity, and how far its history has advanced. Survives restarts.
 struct Lineage {
     uint64_t system_identifier = 0; // 0 = not known
-    uint32_t timeline = 0;          // the latest of a node that was the primary here
-    int last_primary = -1;          // index
+    uint32_t timeline = 0;          // the latest timeline of a node that this pgbalancer used as the primary
+    int last_primary = -1;          // index in the node table; -1 = none
     bool operator==(const Lineage &) const = default;
 };
 
-// The node that takes writes, -1 = none. `current` is kept for as long as it qualifies, so a second primary that
-// appears beside it is not used. Where there is none, a node that says it is a primary must have a newer history than
-// the one lost, or be that very one: data of any other are not the cluster's. Nor are those of one that has diverged.
-// `always_primary` is the node with that flag, or -1.
+// Returns the index of the primary, or -1 if there is none. `current` is kept while it qualifies, so a second primary
+// beside it is not used. Otherwise a candidate must be the lost primary itself, or have a newer timeline; any other
+// server lacks the cluster's data, as does one that has diverged. `always_primary` is the node with that flag, or -1.
 int decide_primary(std::span<const Member> nodes, const Lineage &lineage, int current, int always_primary);
 
-// All servers that were seen belong to one other cluster: it has taken the place of the one remembered. Returns its
-// identifier, or 0.
+// If all servers are up and belong to the same other cluster, that cluster has replaced the remembered one. Returns its
+// system identifier in that case, otherwise 0.
 uint64_t find_successor(std::span<const Member> nodes, const Lineage &lineage);
 
 // What is known of the primary that a standby's history is compared with.
 enum class PrimaryKnown : uint8_t {
-    compared,      // it answers as a primary
-    absent,        // there is none, or it cannot be asked
-    just_promoted, // its new timeline is not known yet
+    compared,      // the node answers as a primary
+    absent,        // there is no primary, or it cannot be queried
+    just_promoted, // the primary's new timeline is not known yet
 };
 // Whether a standby counts as being on the cluster's history.
 bool is_confirmed(const Member &standby, const Lineage &lineage, PrimaryKnown primary);
 
-// `following_late`: a standby in use that has not followed to a newer timeline, and had time enough.
+// `following_late` means that a standby has had enough time to follow the primary to a newer timeline.
 NodeFault find_fault(const Member &node, const Lineage &lineage, bool is_primary, bool following_late);
 
-// Reads that would need a new connection there go elsewhere, as long as the primary (null: there is none) takes those.
-// The primary itself is never replaced for that: it still commits over the connections that exist.
+// Returns true if reads should avoid a standby because it refuses logins while the primary accepts them. `primary` is
+// null if there is none. A primary is never replaced for refusing logins: it still commits on existing connections.
 bool is_avoided(const Member &standby, const Member *primary);
 
-// ---- Coming back ----
+// ---- Returning to service ----
 
-// For how long a standby that was lost must answer again before it is used, given how often it was lost lately. Not at
-// all for the first time.
+// Returns how long a standby must stay up before it is used again, given how often it was lost recently. There is no
+// wait after the first loss.
 std::chrono::milliseconds probation(int losses, std::chrono::milliseconds longest);
 
-// ---- All together ----
+// ---- The combined result ----
 
 enum class NodeWish : uint8_t { in_service, draining, detached, restarting };
 
 NodeStatus decide_status(const NodeView &server, NodeWish wish, NodeFault fault);
-// `elsewhere`: another node takes writes.
+// `elsewhere` means that another node is the primary.
 NodeRole decide_role(const NodeView &server, bool elsewhere);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// What operations and operators ask of the node table.
+// node_requests.cpp: the changes that operations and operators request from the node table.
 #include "common/clock.h"
 #include "common/log.h"
 #include "main/nodes/cluster_report.h"
@@ -13,13 +13,13 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr double kMostWeight = 1000000; // as backend_weightN
+constexpr double kMostWeight = 1000000; // the same limit as for backend_weightN
 
 } // namespace
 
 // ---- Operations ----
 
-// Whatever health has seen before.
+// Sets a node's status and role, and discards the health checks that began before now.
 void NodeTable::give(int index, NodeView view) {
     Node &node = at(index);
     node.server = view;
@@ -33,8 +33,8 @@ void NodeTable::promote(int index, int former) {
     at(index).wish = NodeWish::in_service;
     at(index).diverged = false;
     if (former >= 0 && former != index) {
-        at(former).was_used = false; // it comes back as something new
-        // What still counts as the primary is stopped by now, or not to be used until health has seen what it is.
+        at(former).was_used = false; // its return as a standby does not count as a failback
+        // The old primary is stopped by now, or must not be used until a health check has shown its role.
         if (at(former).server == NodeView{.status = NodeStatus::up, .role = NodeRole::primary}) {
             give(former, {.status = NodeStatus::down, .role = NodeRole::standby});
         }
@@ -50,7 +50,7 @@ void NodeTable::recovered(int index) {
     decide_again();
 }
 
-// Nothing that an operator wants of it meanwhile is undone by its end.
+// Takes the node out of use only if it is in service, so that the end of the restart never undoes an operator's detach.
 void NodeTable::begin_restart(int index) {
     Node &node = at(index);
     if (node.wish == NodeWish::in_service) {
@@ -96,15 +96,15 @@ NodeAnswer NodeTable::attach(int index, bool force) {
         const std::string_view why = node.seen.last_error.view();
         return refuse("the server does not answer" + (why.empty() ? "" : ": " + std::string(why)));
     }
-    // The operator says that the standby was made anew. If it still has other WAL, health will find that again.
+    // With force, the operator asserts that the standby was rebuilt. If it still diverges, health finds that again.
     if (force && node.server.role == NodeRole::standby && history_of(node).verdict == HistoryVerdict::same_number) {
         node.diverged = false;
     }
     const std::vector<Member> now = members();
-    // It may be the primary that comes back.
+    // Choose the primary again first, because the attached node may be the returning primary.
     const NodeFault fault = fault_of(index, now, decide_primary(now, lineage_, primary_, named_primary()));
     if (fault != NodeFault::none && fault != NodeFault::unsteady && fault != NodeFault::refuses_logins) {
-        // Only where nobody else takes writes may an operator say whose data are the cluster's.
+        // With force, an operator may declare this primary's data to be the cluster's, but only if there is no primary.
         if (!force || primary_ >= 0 || node.server.role != NodeRole::primary) {
             return refuse(explain(index, fault));
         }
@@ -121,7 +121,7 @@ NodeAnswer NodeTable::attach(int index, bool force) {
                                                                     : " is in service")};
 }
 
-// As if it had never been taken out: what is the matter with it, if anything, shows in its status.
+// Puts the node back in service without any check. If the node has a fault, its status shows that.
 NodeAnswer NodeTable::enable(int index) {
     at(index).wish = NodeWish::in_service;
     decide_again();

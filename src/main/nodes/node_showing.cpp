@@ -1,4 +1,4 @@
-// What the node table tells of itself: to whoever reads shared memory, to the log, to the history and to people.
+// node_showing.cpp: publishes the node table in shared memory, the log, the history and the status file.
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/words.h"
@@ -67,7 +67,8 @@ std::string NodeTable::explain(int index, NodeFault fault) const {
     return {};
 }
 
-// True if anything of it differs from what everybody has read. `reason`: why a server that may be well is not used.
+// Updates the node's snapshot, and logs and records the change. Returns true if the snapshot must be published again.
+// `reason` says why a server that may be healthy is not used.
 bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bool refuses_logins) {
     Node &node = at(index);
     NodeSnapshot &shown = node.shown;

@@ -11,11 +11,11 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// How long a standby in use may take to follow a new primary before its data count as another history's.
+// How long a standby in use may take to follow a new primary before it is quarantined.
 constexpr auto kFollowGrace = 10s;
-// A worker may begin something at a node for as long as its present turn lasts.
+// A drain lasts at least this long, because a worker may still start work on the node in its current turn.
 constexpr auto kShortestDrain = 25ms;
-constexpr auto kNextCheck = 200ms; // how often one that is awaited is looked for
+constexpr auto kNextCheck = 200ms; // interval of polling for an awaited health check
 
 } // namespace
 
@@ -57,7 +57,7 @@ void NodeTable::place_nodes(const Config &config) {
                 shared_.vacate_node(static_cast<int>(i));
                 former_primary_ = former_primary_ == static_cast<int>(i) ? -1 : former_primary_;
             }
-            // Back or gone: either way, what was known of it counts no more.
+            // The node was added again or removed. In both cases, forget what was known about it.
             const uint64_t epoch = nodes_[i].shown.epoch;
             const NodeStatus status = nodes_[i].shown.status;
             nodes_[i] = made_of(backend);
@@ -67,13 +67,13 @@ void NodeTable::place_nodes(const Config &config) {
         }
         nodes_[i].removed = backend.removed;
     }
-    // The same number at another address: the configuration says that it is the same server.
+    // If the last primary's number now has another address, it still counts as the same server.
     if (former_primary >= 0 && at(lineage_.last_primary).removed) {
         lineage_.last_primary = find_id(former_primary);
     }
 }
 
-// ---- What is remembered ----
+// ---- Saved state ----
 
 void NodeTable::recall(const RememberedNodes &remembered) {
     epoch_ = remembered.epoch;
@@ -84,7 +84,7 @@ void NodeTable::recall(const RememberedNodes &remembered) {
     shared_.note_num_sync(remembered.num_sync);
     for (const RememberedNode &then : remembered.nodes) {
         const int index = find_id(then.id);
-        // Another server under the same number is another node.
+        // Ignore the saved state if the node number now belongs to another address.
         if (index < 0 || at(index).shown.port != then.port || at(index).shown.hostname.view() != then.hostname) {
             continue;
         }
@@ -142,7 +142,7 @@ void NodeTable::configure(const Config &config) {
         if (node.removed) {
             continue;
         }
-        // An operator's weight holds until the configuration says something new.
+        // An operator's weight holds until the configured weight changes.
         if (node.configured_weight != backend.weight) {
             node.weight.reset();
         }
@@ -158,13 +158,14 @@ void NodeTable::configure(const Config &config) {
 
 // ---- Health ----
 
-// The last check, if it began after all that was said of the node by others.
+// Reads the node's last health check. Returns false if there is none, or if it began before the role was last set.
 bool NodeTable::read_check(int index, NodeObservation &seen) const {
     return !at(index).removed && shared_.read_observation(index, seen) && seen.outcome != ProbeOutcome::none &&
            seen.last_check_us - seen.last_duration_us >= at(index).role_given_us;
 }
 
-// Health tells of what is new to it. That may have been new in a check that did not count here.
+// Returns true if the node has no accepted check since its role was set. Such a node is polled: health reports only
+// changes, and may have reported this change with a check that was ignored.
 bool NodeTable::awaits_check(int index) const {
     const Node &node = at(index);
     return !node.removed && node.role_given_us != 0 && node.seen.outcome == ProbeOutcome::none;
@@ -218,7 +219,7 @@ void NodeTable::take_observation(int index, const NodeObservation &seen) {
     }
 }
 
-// A server answers again.
+// Handles a standby that answers again: detaches it if auto_failback is off, otherwise starts its probation.
 void NodeTable::take_back(Node &node) {
     if (!node.was_used || node.server.role != NodeRole::standby || node.wish != NodeWish::in_service) {
         return;
@@ -234,7 +235,7 @@ void NodeTable::take_back(Node &node) {
 
 // ---- Deciding ----
 
-// Empty if the standby was compared with another primary, or with an earlier timeline of this one.
+// Returns the standby's comparison with the primary. Empty if that was made with another primary or an older timeline.
 StandbyHistory NodeTable::history_of(const Node &node) const {
     const StandbyHistory &history = node.seen.history;
     const bool holds = history.primary >= 0 && history.primary == lineage_.last_primary &&
@@ -334,11 +335,12 @@ bool NodeTable::decide_again() {
 }
 
 void NodeTable::look_whether_it_follows(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const {
-    // While there is no primary, nobody can follow, and what a standby says of its timeline may be older than its data.
+    // Without a primary, a standby cannot start to fall behind, and its reported timeline may be older than its data.
     const bool standby = node.server.role == NodeRole::standby && node.server.status == NodeStatus::up;
     const bool older = node.seen.timeline != 0 && node.seen.timeline < lineage_.timeline;
     node.was_fed = node.was_fed || (standby && node.seen.receiving);
-    const bool missed = node.behind_since != 0ns && now - node.behind_since >= kFollowGrace; // and goes on doing so
+    // A standby past its grace period stays behind until it receives WAL, even without a primary.
+    const bool missed = node.behind_since != 0ns && now - node.behind_since >= kFollowGrace;
     const bool fed = node.seen.receiving && !(older && unconfirmed);
     const bool behind = standby && !fed && (missed || (primary_ >= 0 && (older || node.was_fed)));
     node.behind_since = !behind ? 0ns : node.behind_since == 0ns ? now : node.behind_since;
@@ -354,7 +356,7 @@ void NodeTable::choose_primary(std::span<const Member> all) {
         primary_ = agreed_primary_ >= 0 ? decide_primary(all, lineage_, primary_, agreed_primary_) : -1;
     }
     if (primary_ >= 0) {
-        // Whatever the primary is, is what the cluster is.
+        // The primary defines the cluster's system identifier and timeline.
         const NodeObservation &seen = at(primary_).seen;
         const bool same = seen.system_identifier == 0 || seen.system_identifier == lineage_.system_identifier;
         lineage_.timeline = same ? std::max(lineage_.timeline, seen.timeline) : seen.timeline;
@@ -369,8 +371,8 @@ bool NodeTable::doubts_primary() const {
            std::ranges::any_of(nodes_, [](const Node &node) { return node.rival_since_us != 0 && !node.diverged; });
 }
 
-// Two primaries at a time have each committed what the other has not. But the present one may have ended just before
-// the other was promoted: only a check that began later tells.
+// Marks second primaries as diverged: each of two primaries commits what the other lacks. But the current primary may
+// have stopped just before the other was promoted, so only a check of it that began later proves the overlap.
 void NodeTable::find_diverged() {
     NodeObservation present;
     const bool checked = primary_ >= 0 && shared_.read_observation(primary_, present) &&
@@ -389,7 +391,7 @@ void NodeTable::find_diverged() {
         } else if (primary_ >= 0 && node.server.role == NodeRole::primary && !node.diverged && decides()) {
             node.rival_since_us = node.rival_since_us == 0 ? node.seen.last_check_us : node.rival_since_us;
             node.diverged = checked && present.last_check_us - present.last_duration_us > node.rival_since_us;
-            epoch_ += node.diverged ? 1 : 0; // to be remembered
+            epoch_ += node.diverged ? 1 : 0; // a new epoch makes the supervisor save the state
         }
         if (node.server.role == NodeRole::primary) {
             node.diverged_timeline = node.diverged ? node.seen.timeline : 0;
@@ -397,7 +399,8 @@ void NodeTable::find_diverged() {
     }
 }
 
-// A second primary that is restarted as a standby still has its own WAL. It can leave its timeline only by recovery.
+// Updates a standby's diverged flag. A second primary that restarts as a standby still has its own WAL, and only a
+// recovery can move it to another timeline.
 void NodeTable::judge_standby(Node &node) {
     const HistoryVerdict verdict = history_of(node).verdict;
     const bool recovered = node.diverged_timeline != 0 && node.seen.timeline != node.diverged_timeline &&
@@ -409,10 +412,10 @@ void NodeTable::judge_standby(Node &node) {
         node.diverged = false;
         node.diverged_timeline = 0;
     }
-    epoch_ += node.diverged != before && decides() ? 1 : 0; // to be remembered
+    epoch_ += node.diverged != before && decides() ? 1 : 0; // a new epoch makes the supervisor save the state
 }
 
-// Without a primary, a standby that may take its place is needed more than a steady one.
+// Called when there is no primary. Ends all probations if no standby is in use, so that a failover has a candidate.
 void NodeTable::end_probations() {
     const auto now = clock_();
     const auto waits = [now](const Node &node) { return node.steady_at > now; };
@@ -430,7 +433,7 @@ void NodeTable::end_probations() {
 NodeFault NodeTable::fault_of(int index, std::span<const Member> all, int primary) const {
     const Node &node = at(index);
     const auto now = clock_();
-    // One that was just promoted may be the leader before anybody has said so, or be agreed on in a moment.
+    // A newly promoted node has no fault yet: the cluster manager may soon name it, or the peers may agree on it.
     const bool others_say = leader_ >= 0 || say_ != Say::alone;
     const bool promoted = others_say && primary < 0 && node.seen.timeline > lineage_.timeline;
     const bool proposed = say_ != Say::alone && (agreed_primary_ < 0 || index == nominee_);

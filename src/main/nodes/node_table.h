@@ -1,9 +1,8 @@
-// node_table.h: the supervisor's own record of the nodes: the only place where their state changes.
+// node_table.h: the supervisor's own record of the nodes, and the only place where their state changes.
 //
-// Takes what health reports, what operators ask for and what operations have achieved, decides by node_policy, and
-// publishes the result in shared memory with an epoch number, a line in the log and an event in the history. Some
-// decisions fall because time has passed: whoever changes anything here asks next_look() then, and calls look() at that
-// time. Supervisor only.
+// The inputs are health reports, operators' requests and the results of operations. node_policy decides, and the result
+// is published in shared memory with an epoch number, a log line and a history event. Some decisions depend on time:
+// after any change, the caller must ask next_look() and call look() at that time. Supervisor only.
 #pragma once
 
 #include "common/clock.h"
@@ -19,31 +18,31 @@
 
 namespace pgbalancer {
 
-// What became of a request about a node.
+// The result of a request about a node.
 struct NodeAnswer {
     AnswerCode code = AnswerCode::done;
-    std::string message; // for a person
+    std::string message; // shown to the operator
 };
 
-// What is remembered of a node when the service is not running.
+// The state of a node that survives a restart of pgbalancer.
 struct RememberedNode {
     int id = 0;
     std::string hostname;
     uint16_t port = 0;
     bool detached = false;
-    bool at_once = false; // of a detach, as `patience`: see NodeTable::detach()
+    bool at_once = false; // with `patience`, the arguments of the detach; see NodeTable::detach()
     std::chrono::seconds patience{0};
     bool diverged = false;
     bool synchronous = false;          // see NodeShm
-    std::optional<double> weight = {}; // an operator's
-    double configured_weight = 0;      // which that one took the place of
+    std::optional<double> weight = {}; // set by an operator
+    double configured_weight = 0;      // the configured weight that `weight` overrides
 };
 
 struct RememberedNodes {
     uint64_t epoch = 0;
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
-    int primary = -1;      // number
+    int primary = -1;      // node number, not index; -1 = none
     uint32_t num_sync = 0; // see SegmentShm
     std::vector<RememberedNode> nodes;
 };
@@ -52,83 +51,83 @@ class NodeTable {
   public:
     using Clock = std::chrono::nanoseconds (*)();
 
-    // `shared` must outlive the table and have places for all nodes of `config`. Publishes at once.
+    // `shared` must outlive the table and have room for all nodes of `config`. Publishes the nodes at once.
     NodeTable(SharedState &shared, const Config &config, const RememberedNodes &remembered = {},
               Clock clock = monotonic_now);
 
     int size() const { return static_cast<int>(nodes_.size()); }
     int primary() const { return primary_; }
     const Lineage &lineage() const { return lineage_; }
-    uint64_t epoch() const { return epoch_; } // of the latest change of any node
-    // Index of the node with this number, -1 = none; and the other way round.
+    uint64_t epoch() const { return epoch_; } // number of the latest change of any node
+    // Convert a node number to its index in the table, and back. -1 means no node.
     int find_id(int id) const;
     int id(int index) const { return index < 0 ? -1 : at(index).shown.id; }
 
-    // -- From health. Each is true when status, role or primary of any node changed.
-    // It has published a new observation of this node.
+    // -- From the health process. observe() and end_first_look() return true if a status, role or the primary changed.
+    // Applies the new observation that health has published for this node.
     bool observe(int index);
-    // Some node says that it is a primary as well: the sooner the present one is checked, the less is open to doubt.
+    // Returns true if another node also claims to be a primary. Checking the current primary soon settles the doubt.
     bool doubts_primary() const;
-    // Every node was looked at, or had time enough to answer. Before, no node is the primary: another one that has not
-    // answered yet may have the newer data.
+    // Called when every node has been checked, or has had enough time to answer. Until then no primary is chosen,
+    // because a node that has not answered yet may have newer data.
     bool end_first_look();
 
     bool first_look_over() const { return first_look_over_; }
 
-    // -- From an operation: it has made this node the primary, which takes writes from now on, whatever health has seen
-    // before. `former` (-1: none) is none any more.
+    // -- From operations.
+    // Makes a promoted node the primary, overriding earlier health checks. `former` is the old primary, or -1.
     void promote(int index, int former);
-    // It has made this node a standby anew, and restarted it for that: earlier losses say nothing of it any more.
+    // Called when the node has been rebuilt as a standby and restarted. Forgets its earlier losses and its probation.
     void recovered(int index);
 
-    // It is about to restart this standby: what is new goes elsewhere. And it has done so: the node is used again. Or
-    // not: then it is when it answers.
+    // begin_restart() sends new work away from a standby that is about to restart. After end_restart() the standby is
+    // used at once if it was `restarted`, otherwise as soon as it answers.
     void begin_restart(int index);
     void end_restart(int index, bool restarted);
 
     // -- From operators.
     NodeAnswer attach(int index, bool force);
     NodeAnswer enable(int index);
-    // Nothing new begins there. Detached as soon as nothing is under way there any more, after `patience` (0: any time)
-    // at the latest, or at once with `force`.
+    // Stops new work on the node. The node is detached when it is idle, at the latest after `patience` (0 = no limit),
+    // or at once with `force`.
     NodeAnswer detach(int index, std::chrono::seconds patience, bool force);
     NodeAnswer set_weight(int index, double weight, double &former);
 
-    // The weight that an operator has given the node with this number holds until the next configure().
+    // Drops the weight that an operator set for the node with this number. Takes effect at the next configure().
     void forget_weight(int id);
 
-    // After a reload: weights and flags; nodes that came or went.
+    // Applies a reloaded configuration: weights, flags, and added or removed nodes.
     void configure(const Config &config);
 
-    // -- From those who decide on the cluster in pgbalancer's place: no other node than this one may take writes, and
-    // this one does as soon as it is a primary. -1: they name nobody.
+    // -- From an external cluster manager (backend_discovery). Only the node `leader` may be the primary, and it is
+    // used as soon as it runs as one. -1 means that the manager names no leader.
     bool follow(int leader);
     int leader() const { return leader_; }
 
-    // -- From the other pgbalancers (agreement.h). Alone, this instance decides everything itself. With others the node
-    // that takes writes is the one that all have agreed on, and who follows takes over what the leader makes of nodes.
+    // -- From the other pgbalancers (agreement.h). Say is this instance's role. Alone, it decides everything itself.
+    // Otherwise the primary is the node that all have agreed on, and a follower adopts the leader's decisions on nodes.
     enum class Say : uint8_t { alone, leads, follows };
     void take_part(Say say);
-    // What was agreed. A primary that is another one than before takes writes from now on, whatever health has seen.
+    // The result of adopt(), which applies the agreed nodes. A new agreed primary overrides earlier health checks.
     struct Adoption {
-        std::vector<std::string> changes;   // what was otherwise here, for a person
-        std::vector<std::string> strangers; // what this configuration does not know
-        std::string misnumbered;            // a server that has another number here; empty: none
+        std::vector<std::string> changes;   // how the local state differed, for the log
+        std::vector<std::string> strangers; // agreed nodes that this configuration lacks
+        std::string misnumbered;            // describes a server that has another node number here; empty = none
     };
     Adoption adopt(const RememberedNodes &agreed);
-    // Only who takes writes. -1 = nobody yet.
+    // Applies only the agreed primary. -1 means that none is agreed yet.
     void agree(int primary);
-    // The leader: an operation has made this node the primary, which is to be agreed.
+    // On the leader: proposes the node that an operation has promoted as the agreed primary.
     void nominate(int index);
-    // What the leader proposes: remember(), with the primary that it would have. That one may be up while the present
-    // one is only lost to this instance: who is asked to agree knows more.
+    // The primary that the leader would propose. The agreed primary may be lost to this instance alone, so the caller
+    // also consults the other pgbalancers before proposing the nominee.
     int nominee() const { return nominee_; }
     int agreed_primary() const { return agreed_primary_; }
-    // What is under way at some node is to end, and has not.
+    // Returns true if any node is still draining.
     bool is_draining() const;
-    int find(const RememberedNode &node) const; // index, -1 = there is none at that address
+    int find(const RememberedNode &node) const; // returns the index of the node with that address, or -1
 
-    // -- What time brings about.
+    // -- Decisions that depend on time.
     std::optional<std::chrono::nanoseconds> next_look() const;
     bool look();
 
@@ -140,30 +139,30 @@ class NodeTable {
     struct Node {
         NodeSnapshot shown;
         NodeView server;
-        NodeObservation seen; // the last one that counted
+        NodeObservation seen; // the last health check that was accepted
         NodeWish wish = NodeWish::in_service;
         std::string wish_reason;
-        std::chrono::seconds patience{0}; // of a detach, as it was asked for
+        std::chrono::seconds patience{0}; // time limit of the detach, as requested
         bool at_once = false;
-        std::optional<double> weight; // an operator's, in place of the configured one
+        std::optional<double> weight; // set by an operator; overrides the configured weight
         double configured_weight = 0;
-        int64_t role_given_us = 0; // when an operation said what it is: checks that began earlier do not know
-        // Monotonic; 0 = not so now.
+        int64_t role_given_us = 0; // when an operation set the role; health checks that began earlier are ignored
+        // The following times are monotonic. 0 means that the condition does not hold now.
         std::chrono::nanoseconds starting_since{0};
         std::chrono::nanoseconds up_since{0};
-        std::chrono::nanoseconds behind_since{0}; // receives nothing, though it should
-        std::chrono::nanoseconds steady_at{0};    // lost too often, and used again from then on
-        std::chrono::nanoseconds drained_at{0};   // at the latest; 0 = no limit
+        std::chrono::nanoseconds behind_since{0}; // the standby should receive WAL, but does not
+        std::chrono::nanoseconds steady_at{0};    // end of the probation of a node that was lost too often
+        std::chrono::nanoseconds drained_at{0};   // deadline of the drain; 0 = no limit
         std::chrono::nanoseconds draining_since{0};
         bool removed = false;
         bool looked_at = false;
-        bool was_used = false; // since the start of the service
-        bool was_fed = false;  // has received since then: one that lives on an archive never does
-        int losses = 0;        // each soon after the return before it
-        // See Member::diverged. A check that was too early to tell is followed by another one.
+        bool was_used = false; // the node has been up since pgbalancer started
+        bool was_fed = false; // the standby has received WAL since the start; one that only reads an archive never does
+        int losses = 0;       // losses in a row, each soon after the previous return
+        // See Member::diverged. If a health check came too early to decide this, a later check is awaited.
         bool diverged = false;
-        uint32_t diverged_timeline = 0; // on which it was a second primary; 0 = not known
-        int64_t rival_since_us = 0;     // when it was first seen as a primary that is not the cluster's; 0 = it is none
+        uint32_t diverged_timeline = 0; // the timeline on which the node was a second primary; 0 = not known
+        int64_t rival_since_us = 0;     // when the node was first seen as a second primary; 0 = it is not one
     };
 
     Node &at(int index) { return nodes_[static_cast<size_t>(index)]; }
@@ -184,7 +183,7 @@ class NodeTable {
     NodeFault fault_of(int index, std::span<const Member> members, int primary) const;
     std::string explain(int index, NodeFault fault) const;
     bool decide_again();
-    // Nobody else may be the primary; -1 = whoever qualifies.
+    // Returns the only node that may be the primary, or -1 if any qualified node may.
     int named_primary() const { return always_primary_ >= 0 ? always_primary_ : leader_; }
     StandbyHistory history_of(const Node &node) const;
     void look_whether_it_follows(Node &node, bool unconfirmed, std::chrono::nanoseconds now) const;
@@ -209,11 +208,11 @@ class NodeTable {
     int leader_ = -1; // see follow()
     Say say_ = Say::alone;
     int agreed_primary_ = -1;
-    int nominee_ = -1;  // of the leader
-    int promoted_ = -1; // by an operation, and not agreed yet
+    int nominee_ = -1;  // the primary that the leader would propose
+    int promoted_ = -1; // the node that an operation has promoted, until that is agreed
     int primary_ = -1;
-    int told_primary_ = -1;   // of which the last event and the log speak
-    int former_primary_ = -1; // the last one before it, perhaps the same
+    int told_primary_ = -1;   // the primary named in the last event and log line
+    int former_primary_ = -1; // the primary before told_primary_; may be the same node
     uint64_t epoch_ = 0;
 };
 

@@ -15,14 +15,14 @@ namespace {
 
 constexpr int kVersion = 1;
 
-// ---- Numbers and places ----
+// ---- Node numbers and indexes ----
 
 int place_of(const Config &config, int number) {
-    const auto found = std::ranges::find(config.backends, number, &BackendConfig::id); // at a start none is removed
+    const auto found = std::ranges::find(config.backends, number, &BackendConfig::id); // no removed nodes at startup
     return found == config.backends.end() ? -1 : static_cast<int>(found - config.backends.begin());
 }
 
-// Whatever it was about must still be there, and be meant.
+// Restores a saved schedule if it is valid and its nodes are still configured. Otherwise logs that it is skipped.
 void restore_schedule(SharedState &shared, const Config &config, Schedule schedule) {
     const int number = schedule.node;
     const int candidate = std::exchange(schedule.candidate, place_of(config, schedule.candidate));
@@ -143,7 +143,7 @@ void StateFile::note(const Status &stored, const SharedState &shared) {
     FixedText<64> error;
     if (!stored) {
         const std::string &message = stored.error().message;
-        error.set(std::string_view(message).substr(message.rfind(": ") + 2)); // health is public: without the path
+        error.set(std::string_view(message).substr(message.rfind(": ") + 2)); // no path: health reports are public
     }
     shared.supervision().storage_error.write(error);
     const bool was_failing = std::exchange(failing_, !stored);

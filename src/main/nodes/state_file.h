@@ -1,8 +1,8 @@
-// state_file.h: what has to survive a restart: operators' decisions about nodes, what identifies the cluster, history,
-// and what is to be done later.
+// state_file.h: saves what must survive a restart: operators' decisions about nodes, the cluster's identity, the
+// history, and schedules.
 //
-// JSON in work_dir, replaced whole. Nodes are named by their numbers there, since their places in the node table may be
-// others next time. A file that makes no sense is worth a warning, never a failure: the service starts without it.
+// The file is JSON in work_dir, and is replaced whole. It names nodes by number, because their indexes in the node
+// table may differ at the next start. An invalid file causes only a warning, and the service starts without it.
 // Supervisor only.
 #pragma once
 
@@ -17,10 +17,10 @@ namespace pgbalancer {
 
 struct SavedState {
     RememberedNodes nodes;
-    std::vector<Event> events;         // oldest first; `node` and `old_primary` are numbers
-    std::vector<Operation> operations; // likewise
+    std::vector<Event> events;         // oldest first; `node` and `old_primary` are node numbers, not indexes
+    std::vector<Operation> operations; // also with node numbers
     int64_t maintenance_since_us = 0;  // 0 = off
-    std::vector<Schedule> schedules;   // `node` and `candidate` are numbers
+    std::vector<Schedule> schedules;   // `node` and `candidate` are node numbers
 };
 
 std::string write_state(const SavedState &state);
@@ -32,13 +32,12 @@ class StateFile {
 
     explicit StateFile(std::string path) : path_(std::move(path)) {}
 
-    // What is known of nodes; history, operations and schedules go to shared memory, before anybody else writes there.
-    // `config` tells which place each number has now.
+    // Returns the saved nodes, and copies history, operations and schedules to shared memory. Call it before anything
+    // else writes there. `config` maps node numbers to their current indexes.
     RememberedNodes restore(SharedState &shared, const Config &config) const;
-    // Writes it if anything is new. Publishes whether that has failed (SharedState::storage_error).
+    // Writes the file if the state has changed. Publishes a failure in SharedState::storage_error.
     void save(const NodeTable &nodes, const SharedState &shared);
-    // Writes it anew if the last attempt has failed, or if the directory looks as if the next one would. A disk that is
-    // well is not written to.
+    // Writes the file again if the last write failed, or if the directory looks unwritable. Otherwise writes nothing.
     void check(const NodeTable &nodes, const SharedState &shared);
 
   private:

@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 void put(json_t *object, const char *name, int64_t value) { json_object_set_new(object, name, json_integer(value)); }
 void put_text(json_t *object, const char *name, std::string_view value) {
-    // Texts come from servers and may be cut within a character.
+    // Texts come from servers and may be cut inside a character. In invalid UTF-8, non-ASCII bytes become '?'.
     json_t *text = json_stringn(value.data(), value.size());
     std::string plain;
     if (text == nullptr) {
@@ -21,7 +21,7 @@ void put_text(json_t *object, const char *name, std::string_view value) {
     json_object_set_new(object, name, text);
 }
 
-// JSON's numbers are signed; what is an identity rather than a count is written as text.
+// The system identifier is written as text, because JSON integers are signed.
 void put_cluster(json_t *object, const RememberedNodes &cluster) {
     put(object, "epoch", static_cast<int64_t>(cluster.epoch));
     put_text(object, "system_identifier", std::to_string(cluster.system_identifier));

@@ -1,7 +1,7 @@
-// state_json.h: what the supervisor knows, as JSON: for the state file and for the other pgbalancers. Pure.
+// state_json.h: converts the supervisor's state to and from JSON, for the state file and the other pgbalancers. Pure.
 //
-// Nodes are named by their numbers there. Whoever has written it may have edited it, or be of another version: what is
-// missing, of another type or out of range is read as if it were not there.
+// The JSON names nodes by number. It may have been edited by hand or written by another version, so a value of the
+// wrong type or out of range is treated as missing.
 #pragma once
 
 #include "main/nodes/node_table.h"
@@ -22,12 +22,12 @@ struct DropJson {
 };
 using Json = std::unique_ptr<json_t, DropJson>;
 
-// ---- Writing: new references ----
+// ---- Writing: json_of() returns a new reference ----
 
 void put(json_t *object, const char *name, int64_t value);
 void put_text(json_t *object, const char *name, std::string_view value);
 
-// All but the nodes themselves.
+// Writes every field of `cluster` except the list of nodes.
 void put_cluster(json_t *object, const RememberedNodes &cluster);
 json_t *json_of(const RememberedNode &node);
 json_t *json_of(const Event &event);
@@ -42,7 +42,7 @@ template <class T> json_t *json_of(const std::vector<T> &values) {
     return array;
 }
 
-// JANSSON's flags, such as JSON_INDENT(1). Empty: there was no memory.
+// Serializes `value` with Jansson's `flags`, such as JSON_INDENT(1). Returns an empty string if memory runs out.
 std::string text_of(const Json &value, size_t flags);
 
 // ---- Reading ----
