@@ -16,7 +16,7 @@ Status announce_by_arp(const PeerAddress &address, int device, const HardwareAdd
     if (!fd) {
         return system_error("could not open a packet socket");
     }
-    // Some heed only the one, some only the other.
+    // Send both forms: some neighbours accept only the request, others only the reply.
     for (const uint16_t operation : {ARPOP_REQUEST, ARPOP_REPLY}) {
         if (!send_arp(fd, device, {.operation = operation, .from = own, .own = address, .asked = address})) {
             return system_error("could not send a gratuitous ARP");
@@ -51,7 +51,7 @@ Status announce_by_advertisement(const PeerAddress &address, int device, const H
     everybody.sin6_family = AF_INET6;
     everybody.sin6_scope_id = static_cast<uint32_t>(device);
     everybody.sin6_addr = {{{0xFF, 0x02, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x01}}}; // all nodes of the link
-    const int hops = 255;                                                                // else it is not believed
+    const int hops = 255; // receivers discard an advertisement with any other hop limit
     if (bind(fd.get(), reinterpret_cast<const sockaddr *>(&from), sizeof from) != 0 ||
         setsockopt(fd.get(), IPPROTO_IPV6, IPV6_MULTICAST_HOPS, &hops, sizeof hops) != 0 ||
         setsockopt(fd.get(), IPPROTO_IPV6, IPV6_MULTICAST_IF, &device, sizeof device) != 0 ||

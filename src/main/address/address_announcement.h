@@ -1,7 +1,7 @@
-// address_announcement.h: tells the neighbours that an address is at this machine now: gratuitous ARP (RFC 5227,
-// section 2.3), or an unsolicited neighbour advertisement (RFC 4861, section 7.2.6).
+// address_announcement.h: announces to the network that an address is now on this machine: by gratuitous ARP (RFC 5227,
+// section 2.3), or by an unsolicited neighbour advertisement (RFC 4861, section 7.2.6).
 //
-// They would go on sending to the former machine else, until their own tables grow old. Needs CAP_NET_RAW; never waits.
+// Otherwise neighbours would send to the former machine until their caches expire. Needs CAP_NET_RAW; never waits.
 #pragma once
 
 #include "common/auth_address.h"
@@ -9,7 +9,7 @@
 
 namespace pgbalancer {
 
-// The address is at that device. One whose network has no such neighbours is no failure.
+// Announces the address on `device`. Succeeds without sending anything if the device is not Ethernet.
 Status announce_address(const PeerAddress &address, int device);
 
 } // namespace pgbalancer

@@ -15,16 +15,16 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint32_t bit(int state) { return 1U << state; }
-// Those that somebody may wait for.
+// The TCP states in which the other end may still be waiting for data.
 constexpr uint32_t kStates = bit(TCP_SYN_RECV) | bit(TCP_ESTABLISHED) | bit(TCP_FIN_WAIT1) | bit(TCP_FIN_WAIT2) |
                              bit(TCP_CLOSE_WAIT) | bit(TCP_LAST_ACK);
 
 struct Search {
     const PeerAddress &address;
-    std::vector<inet_diag_req_v2> found; // as the kernel wants them named
+    std::vector<inet_diag_req_v2> found; // the matching sockets, in the form that SOCK_DESTROY needs
 };
 
-// Addresses of IPv4 may be written as those of IPv6.
+// Returns the socket's local address. An IPv6 socket may have an IPv4-mapped address.
 std::optional<PeerAddress> local_address(const inet_diag_msg &socket) {
     if (socket.idiag_family == AF_INET) {
         sockaddr_in in{};
@@ -58,7 +58,7 @@ int take_socket(const nlmsghdr *message, void *taker) noexcept {
     return MNL_CB_OK;
 }
 
-// Returns the place behind it.
+// Writes a netlink request at `at`, and returns the position after it.
 char *put_message(char *at, uint16_t type, uint16_t flags, const inet_diag_req_v2 &asked) {
     nlmsghdr *const message = mnl_nlmsg_put_header(at);
     message->nlmsg_type = type;

@@ -1,8 +1,8 @@
-// address_connections.h: ends the connections that lead to an address of this machine, right before it goes.
+// address_connections.h: resets the TCP connections to an address of this machine, just before the address is removed.
 //
-// Who waits for an answer there would wait for ever else: what is sent to the address reaches another machine from then
-// on, and nothing that this one says gets out. Needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY, as
-// Debian's are; without, nothing happens. Never waits.
+// Otherwise a client that waits for an answer would wait forever, because this machine can no longer use the address.
+// Needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY such as Debian's; does nothing without them. Never
+// waits.
 #pragma once
 
 #include "common/auth_address.h"

@@ -11,7 +11,7 @@ namespace {
 
 constexpr int64_t microseconds_of(std::chrono::microseconds time) { return time.count(); }
 
-// A neighbour that has just learnt an address believes no other for a second.
+// Times of the first announcements. A neighbour ignores updates for one second after it has learnt an address.
 constexpr std::array kAnnouncements{0ms, 200ms, 1100ms, 1900ms};
 constexpr auto kReminder = 10s;
 constexpr std::chrono::microseconds kLateRenewal = 1s;

@@ -1,5 +1,5 @@
-// address_policy.h: when this machine takes the virtual address, keeps it, gives it up and tells the others of it, and
-// to which device it belongs. Pure.
+// address_policy.h: decides when this machine takes, renews, drops and announces the virtual address, and on which
+// device. Pure.
 //
 // Times are microseconds of CLOCK_MONOTONIC, as in shm/watchdog_layout.h.
 #pragma once
@@ -15,53 +15,53 @@
 
 namespace pgbalancer {
 
-// The kernel takes the address away so long after it was last asked for, whatever has become of this process. Another
-// machine takes it only after that; see WatchdogShm::address_free_us.
+// The kernel removes the address this long after its last renewal, even if this process hangs or dies. Another machine
+// takes the address only after that; see WatchdogShm::address_free_us.
 inline constexpr std::chrono::seconds kAddressLifetime{2};
-// The lifetime as the kernel keeps it at worst: it rounds up, and its timers are late.
+// The address's real lifetime in the worst case: the kernel rounds it up, and its timers fire late.
 inline constexpr std::chrono::milliseconds kAddressLongestLife{2600};
 inline constexpr std::chrono::milliseconds kAddressRefresh{500};
-// After one that has failed.
+// The pause after a failed attempt to take the address.
 inline constexpr std::chrono::seconds kAddressRetry{1};
 
-// Whether this instance has to undo what it does because it leads. A lease that is renewed late is no reason: for more
-// than kAddressLifetime after its end nobody else takes the address.
+// Returns true if this instance must undo what it did as the leader. A slightly late renewal of the lease is tolerated,
+// because no other machine takes the address until more than kAddressLifetime after the lease ends.
 bool is_lead_over(int64_t now_us, int64_t leads_until_us);
 
 struct AddressView {
     int64_t now_us = 0;
-    bool serving = true;        // false: it is to be given up whoever leads
-    int64_t leads_until_us = 0; // 0 = it does not lead
+    bool serving = true;        // false = drop the address even if this instance is the leader
+    int64_t leads_until_us = 0; // end of the lease; 0 = this instance is not the leader
     int64_t free_from_us = 0;
     bool here = false;
-    int64_t tried_us = 0; // when it was last taken or refreshed, or that has failed
-    bool failed = false;  // it has
+    int64_t tried_us = 0; // time of the last attempt to take or renew the address
+    bool failed = false;  // that attempt failed
 };
 
 enum class AddressStep : uint8_t { none, take, refresh, drop };
 
-// What is to be done now. Asked several times within kAddressRefresh.
+// Returns the next step for the address. Must be called several times within kAddressRefresh.
 AddressStep decide_address(const AddressView &view);
 
-// Whether the others are to be told once more who has the address: a few times soon after it was taken, since such news
-// may get lost and some ignore the first, then now and then, for those who were cut off.
+// Returns true if the next announcement is due, after `told` earlier ones. Several follow soon after the address is
+// taken, because packets get lost and some neighbours ignore the first. Later reminders reach those that were cut off.
 bool is_announcement_due(int64_t since_taken_us, int told);
 
 // An address of this machine.
 struct InterfaceAddress {
     PeerAddress address;
     int prefix = 0;
-    int device = 0;                                     // its index
-    std::optional<std::chrono::seconds> valid_for = {}; // none: for ever
+    int device = 0;                                     // interface index
+    std::optional<std::chrono::seconds> valid_for = {}; // remaining lifetime; nullopt = permanent
 
-    // Not set by a pgbalancer, which never asks for more than a moment.
+    // Returns true if the lifetime is too long for an address that a pgbalancer has set.
     bool is_lasting() const { return !valid_for || *valid_for > 2 * kAddressLifetime; }
 };
 
 const InterfaceAddress *find_address(const std::vector<InterfaceAddress> &all, const PeerAddress &address);
-// The device with the smallest network that the address belongs to; 0 = there is none.
+// Returns the device with the smallest network that contains the address, or 0 if there is none.
 int device_for(const std::vector<InterfaceAddress> &all, const PeerAddress &address);
-// Whether the machine is in any network of that protocol: it may still be starting.
+// Returns true if the machine is in any network of this address family. If not, the machine may still be booting.
 bool has_network(const std::vector<InterfaceAddress> &all, PeerAddress::Family family);
 
 } // namespace pgbalancer

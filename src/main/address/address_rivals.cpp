@@ -19,7 +19,7 @@ constexpr std::chrono::microseconds kAnswersCome{1000000};
 bool is_own(const HardwareAddress &address) {
     ifaddrs *first = nullptr;
     if (getifaddrs(&first) != 0) {
-        return true; // nobody is accused without knowing
+        return true; // when in doubt, report no rival
     }
     const std::unique_ptr<ifaddrs, decltype([](ifaddrs *list) { freeifaddrs(list); })> list(first);
     for (const ifaddrs *device = first; device != nullptr; device = device->ifa_next) {

@@ -1,7 +1,7 @@
-// address_rivals.h: finds out whether another machine has an address that belongs here: one that was configured there
-// by hand, say, or by what was used before pgbalancer. Half of the clients would end up there.
+// address_rivals.h: detects another machine that also has the virtual address, for example because it was configured by
+// hand or by earlier software. That machine would receive some of the clients.
 //
-// Asked by ARP (RFC 5227, section 2.1.1), so only where the address is one of IPv4. Needs CAP_NET_RAW; never waits.
+// Uses an ARP probe (RFC 5227, section 2.1.1), so it works only for IPv4. Needs CAP_NET_RAW; never waits.
 #pragma once
 
 #include "common/auth_address.h"
@@ -14,15 +14,15 @@ namespace pgbalancer {
 
 class AddressRivals {
   public:
-    // The address has just come to that device.
+    // Sends the probe. Call it when the address has just been added to `device`.
     void ask(const PeerAddress &address, int device, int64_t now_us);
-    // It has gone: now it may be another machine's.
+    // Stops listening for answers. Call it when the address is removed, because another machine may then have it.
     void forget() { fd_.reset(); }
-    // The hardware address of a machine that has answered since; empty: none has. To be called now and then.
+    // Returns the hardware address of another machine that has answered the probe, or "". Call it periodically.
     std::string find(int64_t now_us);
 
   private:
-    UniqueFd fd_; // while an answer may come
+    UniqueFd fd_; // open while an answer to the probe may arrive
     PeerAddress address_;
     int64_t asked_us_ = 0;
 };

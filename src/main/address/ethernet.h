@@ -1,5 +1,4 @@
-// ethernet.h: what machines of one network say to each other about who has which address (ARP, RFC 826). CAP_NET_RAW;
-// never waits.
+// ethernet.h: hardware addresses and ARP messages (RFC 826). Needs CAP_NET_RAW; never waits.
 #pragma once
 
 #include "common/auth_address.h"
@@ -18,19 +17,19 @@ namespace pgbalancer {
 
 using HardwareAddress = std::array<unsigned char, ETH_ALEN>;
 
-// Nothing: the device is in no network where anybody needs to know it.
+// Returns the device's hardware address, or nullopt if the device is not Ethernet.
 Result<std::optional<HardwareAddress>> hardware_address(int device);
 std::string text_of(const HardwareAddress &address); // "00:16:3e:00:00:01"
 
 struct ArpMessage {
     uint16_t operation; // ARPOP_REQUEST, ARPOP_REPLY
     HardwareAddress from;
-    PeerAddress own;   // of IPv4, as the next one; of no family: does not say
-    PeerAddress asked; // whom it is about
+    PeerAddress own;   // the sender's IPv4 address; left empty in a probe
+    PeerAddress asked; // the target IPv4 address
 };
 
-// What it receives is what all say at that device. None: errno says why, as in the next one.
+// Opens a socket that receives all ARP messages on the device. If this or send_arp() fails, errno is set.
 UniqueFd open_arp(int device);
-bool send_arp(const UniqueFd &fd, int device, const ArpMessage &message); // to everybody
+bool send_arp(const UniqueFd &fd, int device, const ArpMessage &message); // broadcasts the message
 
 } // namespace pgbalancer

@@ -15,7 +15,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr std::chrono::microseconds kLookAgain = 5s;
-// So long a machine that could not take the address leaves it to the others.
+// After failing to take the address, this machine declines leadership for this long.
 constexpr std::chrono::microseconds kOutOfReach = 60s;
 
 int64_t latest_expiry_us() { return monotonic_now_us() + std::chrono::microseconds(kAddressLongestLife).count(); }
@@ -24,7 +24,7 @@ constexpr const char *kRightsHint =
     "pgbalancer needs CAP_NET_ADMIN and CAP_NET_RAW. Start it with its systemd unit, its init script, or setpriv "
     "--inh-caps +net_admin,+net_raw --ambient-caps +net_admin,+net_raw. Or set if_up_cmd and if_down_cmd";
 
-// Where the address is to be; 0 = nowhere.
+// Returns the index of the device that should have the address, or 0 if there is none.
 int choose_device(const Config &config, const std::vector<InterfaceAddress> &all, const PeerAddress &address) {
     return config.delegate_device.empty() ? device_for(all, address) : device_index(config.delegate_device);
 }
@@ -64,8 +64,8 @@ HeldAddress::HeldAddress(const PeerAddress &address, const Config &config, const
     if (!may_set_ && config_.if_up_cmd.empty()) {
         fail(kRightsHint);
     }
-    // What a process before this one has left for a moment is dropped by the first look, before the others are told
-    // that there is none here. What a command has brought another one removes.
+    // Adopt a short-lived address left by an earlier supervisor, so that the first look() drops it before the peers
+    // learn that this machine has no address. An address from if_up_cmd is removed by if_down_cmd instead.
     if (const auto all = list_addresses(); all && config_.if_up_cmd.empty()) {
         if (const InterfaceAddress *own = find_address(*all, address_); own != nullptr && !own->is_lasting()) {
             here_ = true;
@@ -99,7 +99,7 @@ void HeldAddress::look(bool wanted) {
         drop(wanted ? "this pgbalancer is no longer the leader" : "the address is no longer needed on this machine");
         break;
     }
-    // This process may have stood still in the meantime, and has set it when it must not.
+    // Check the lease again: this process may have been paused, and then set the address after the lease ended.
     if (here_ && monotonic_now_us() >= watchdog_.leads_until_us.load(std::memory_order_acquire)) {
         drop("this pgbalancer is no longer the leader");
     }
@@ -123,7 +123,7 @@ void HeldAddress::take() {
     }
 }
 
-// Also to let it live on: what has vanished, or was removed, is there again.
+// Adds the address or renews its lifetime. An address that has expired or was removed is added again.
 bool HeldAddress::set() {
     tried_us_ = monotonic_now_us();
     if (const auto done = set_address(address_, device_, kAddressLifetime); !done) {
@@ -153,7 +153,7 @@ void HeldAddress::drop(const char *why) {
     log_at(LogLevel::notice, "virtual address %s was removed: %s", config_.delegate_ip.c_str(), why);
 }
 
-// Finds out whether somebody has configured it here.
+// Returns this machine's addresses, and notes whether the virtual address is configured permanently.
 std::vector<InterfaceAddress> HeldAddress::look_at_devices() {
     looked_us_ = monotonic_now_us();
     auto all = list_addresses();

@@ -1,7 +1,7 @@
-// held_address.h: an address that this machine has for as long as somebody goes on asking for it. Supervisor only.
+// held_address.h: keeps the virtual address on this machine by renewing it regularly. Supervisor only.
 //
-// The kernel is asked for two seconds at a time: if every process here is stopped, the address is gone before another
-// machine takes it. When to take it and to give it up is decided by address_policy.
+// The address gets a kernel lifetime of two seconds. So even if every process here is stopped, the address is gone
+// before another machine takes it. address_policy decides when to take and drop it.
 #pragma once
 
 #include "config/config.h"
@@ -17,18 +17,18 @@ namespace pgbalancer {
 
 class HeldAddress {
   public:
-    // `address` is that of config.delegate_ip. All must outlive this.
+    // `address` is the parsed config.delegate_ip. `config` and `watchdog` must outlive this object.
     HeldAddress(const PeerAddress &address, const Config &config, const WatchdogShm &watchdog);
 
-    // Does what is due. `wanted`: to be had if this instance leads.
+    // Takes, renews or drops the address as needed. If `wanted` is false, even the leader drops the address.
     void look(bool wanted);
 
     bool is_here() const { return here_; }
-    // The kernel may still have it, also after a renewal or a removal that has failed.
+    // Returns true if the kernel may still have the address, also after a failed renewal or removal.
     bool may_linger(int64_t now_us) const { return now_us < expires_us_; }
-    // By somebody else, for good, on this machine. It is left alone.
+    // Returns true if an administrator has configured the address permanently on this machine. It is then left alone.
     bool is_configured() const { return configured_; }
-    // It could not be taken lately, or could not now.
+    // Returns true if this process lacks the right to set addresses, or recently failed to set this one.
     bool is_out_of_reach(int64_t now_us) const;
 
   private:
@@ -42,19 +42,19 @@ class HeldAddress {
     const Config &config_;
     const WatchdogShm &watchdog_;
     const bool may_set_;
-    int device_ = 0; // that has it, or had it last
+    int device_ = 0; // the device that has the address, or had it last
     bool here_ = false;
     bool configured_ = false;
-    int64_t expires_us_ = 0; // when the kernel drops it at the latest; 0 = it was removed
-    int64_t looked_us_ = 0;  // at the devices
-    int64_t tried_us_ = 0;   // to set it
-    bool failed_ = false;    // the last time
-    std::string complaint_;  // why, as it was logged
+    int64_t expires_us_ = 0; // when the kernel drops the address at the latest; 0 = it was removed
+    int64_t looked_us_ = 0;  // when the devices' addresses were last listed
+    int64_t tried_us_ = 0;   // time of the last attempt to set the address
+    bool failed_ = false;    // the last attempt failed
+    std::string complaint_;  // the failure that was last logged
 };
 
-// What stands in the way of delegate_ip on this machine, for a person.
+// Returns an error for the operator if no device of this machine can take delegate_ip.
 Status check_virtual_address(const Config &config);
-// The address that this instance is to have when it leads. Nothing: none is configured, or it serves no clients.
+// Returns the address that this instance takes as the leader; nullopt if none is configured or this is a witness.
 std::optional<PeerAddress> virtual_address_in(const Config &config);
 
 } // namespace pgbalancer

@@ -13,18 +13,18 @@ namespace pgbalancer {
 
 namespace {
 
-// Enough for a question.
+// Large enough for any netlink request built here.
 using Buffer = std::array<char, 1024>;
 
 int family_of(const PeerAddress &address) { return address.family == PeerAddress::Family::ipv4 ? AF_INET : AF_INET6; }
 size_t size_of(const PeerAddress &address) { return static_cast<size_t>(address.width()) / 8; }
 
-// One attribute of an address.
+// Netlink callback: copies one attribute of an address into the InterfaceAddress at `taker`.
 int take_attribute(const nlattr *attribute, void *taker) noexcept {
     InterfaceAddress &found = *static_cast<InterfaceAddress *>(taker);
     const uint16_t type = mnl_attr_get_type(attribute);
     const size_t size = mnl_attr_get_payload_len(attribute);
-    // Where both are there, the local one comes last; the other is the far end's.
+    // If both attributes are present, IFA_LOCAL comes last and wins; IFA_ADDRESS is then the far end's address.
     if ((type == IFA_ADDRESS || type == IFA_LOCAL) && size == size_of(found.address)) {
         memcpy(found.address.bytes.data(), mnl_attr_get_payload(attribute), size);
     } else if (type == IFA_CACHEINFO && size >= sizeof(ifa_cacheinfo)) {
@@ -61,7 +61,7 @@ nlmsghdr *begin_change(Buffer &buffer, uint16_t type, unsigned flags, const Inte
     header->ifa_family = static_cast<uint8_t>(family_of(address));
     header->ifa_prefixlen = static_cast<uint8_t>(wanted.prefix);
     header->ifa_index = static_cast<unsigned>(wanted.device);
-    // Nobody else has it, and a second is too long to make sure of that.
+    // Skip IPv6 duplicate address detection: it takes a second, and no other machine has the address.
     header->ifa_flags = address.family == PeerAddress::Family::ipv6 ? IFA_F_NODAD : 0;
     mnl_attr_put(question, IFA_LOCAL, size_of(address), address.bytes.data());
     mnl_attr_put(question, IFA_ADDRESS, size_of(address), address.bytes.data());
@@ -74,7 +74,7 @@ Status changed(int error) { return error == 0 ? Status(Ok{}) : Error{.message = 
 
 Result<std::vector<InterfaceAddress>> list_addresses() {
     std::vector<InterfaceAddress> all;
-    int error = EINTR; // addresses that change meanwhile are asked for again
+    int error = EINTR; // EINTR means that the addresses changed during the listing, which is then repeated
     for (int tries = 0; error == EINTR && tries < 3; tries++) {
         all.clear();
         alignas(nlmsghdr) Buffer buffer;
@@ -82,7 +82,7 @@ Result<std::vector<InterfaceAddress>> list_addresses() {
         question->nlmsg_type = RTM_GETADDR;
         question->nlmsg_flags = NLM_F_REQUEST | NLM_F_DUMP;
         question->nlmsg_seq = 1;
-        mnl_nlmsg_put_extra_header(question, sizeof(ifaddrmsg)); // of any family
+        mnl_nlmsg_put_extra_header(question, sizeof(ifaddrmsg)); // zeroed: list every address family
         error = Netlink(NETLINK_ROUTE).ask(question, &take_address, &all);
     }
     if (error != 0) {
@@ -100,8 +100,8 @@ Status set_address(const InterfaceAddress &wanted, std::chrono::seconds lifetime
     alignas(nlmsghdr) Buffer buffer;
     nlmsghdr *const question = begin_change(buffer, RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, wanted);
     const auto seconds = static_cast<uint32_t>(lifetime.count());
-    // With IPv6 a preferred address would be the source of connections that this machine makes. IPv4 takes none without
-    // a network for that.
+    // An IPv6 address must not be preferred, or outgoing connections would use it as their source. IPv4 never picks an
+    // address without a network as the source.
     const ifa_cacheinfo times{.ifa_prefered = wanted.address.family == PeerAddress::Family::ipv4 ? seconds : 0,
                               .ifa_valid = seconds,
                               .cstamp = 0,

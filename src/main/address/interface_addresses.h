@@ -1,7 +1,7 @@
-// interface_addresses.h: the addresses of this machine's devices, asked of the kernel and set there (rtnetlink(7)).
+// interface_addresses.h: lists, adds and removes the addresses of this machine's network devices (rtnetlink(7)).
 //
-// The kernel answers before it returns from the question, so nothing here waits. No socket is left open that a child
-// could inherit. Changes need CAP_NET_ADMIN.
+// The kernel answers before the sending call returns, so nothing here waits. No socket is left open that a child could
+// inherit. Changes need CAP_NET_ADMIN.
 #pragma once
 
 #include "main/address/address_policy.h"
@@ -13,16 +13,15 @@ namespace pgbalancer {
 
 Result<std::vector<InterfaceAddress>> list_addresses();
 
-// Adds the address, for itself and not with a network, or lets it live so long from now on. Connections of this
-// machine's own do not begin there.
+// Adds the address without a network prefix, or renews its lifetime. Outgoing connections never use it as their source.
 Status set_address(const PeerAddress &address, int device, std::chrono::seconds lifetime);
-// Lets one live so long that is there, or was, with that prefix.
+// Sets the lifetime of an address with the given prefix and device, and adds the address again if it is gone.
 Status set_address(const InterfaceAddress &wanted, std::chrono::seconds lifetime);
-// One that is not there is no failure.
+// Succeeds also if the device does not have the address.
 Status remove_address(const PeerAddress &address, int device);
 
-// "eth0"; empty: there is no such device.
+// Returns a name such as "eth0", or an empty string if there is no such device.
 std::string device_name(int device);
-int device_index(const std::string &name); // 0: likewise
+int device_index(const std::string &name); // returns 0 if there is no such device
 
 } // namespace pgbalancer

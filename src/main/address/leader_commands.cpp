@@ -20,7 +20,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// Of those that the address waits for, and of the others.
+// Time limits for the commands that handle the address, and for the escalation commands.
 constexpr auto kAddressLimit = 10s;
 constexpr auto kOtherLimit = 60s;
 constexpr int kTurnMs = 100;
@@ -49,7 +49,7 @@ class LeaderDuty {
     }
 
   private:
-    // A command's output: its last line says why it failed.
+    // Logs a command's output and keeps the last line, which explains a failure.
     class Output final : public CommandRunner::Listener {
       public:
         Output(const LeaderDuty &duty, const char *parameter, bool to_its_end)
@@ -73,7 +73,7 @@ class LeaderDuty {
                is_lead_over(monotonic_now_us(), watchdog_.leads_until_us.load(std::memory_order_acquire));
     }
 
-    // True as well if there is none.
+    // Runs one command. Returns true if it succeeded, or if `text` is empty.
     bool run(const char *parameter, const std::string &text, std::chrono::milliseconds limit, bool to_its_end) {
         if (text.empty()) {
             return true;
@@ -90,7 +90,7 @@ class LeaderDuty {
         return static_cast<bool>(ended);
     }
 
-    // The device that has the address; 0 = none.
+    // Returns the device that has the virtual address, or 0 if none has it.
     int device() const {
         const auto all = list_addresses();
         const auto address = PeerAddress::from_text(commands_.address);

@@ -1,9 +1,9 @@
-// leader_commands.h: the operator's commands for the pgbalancer that leads: if_up_cmd, arping_cmd and
-// wd_escalation_command when it does, if_down_cmd and wd_de_escalation_command when it does no longer.
+// leader_commands.h: runs the operator's commands for a change of leadership: if_up_cmd, arping_cmd and
+// wd_escalation_command when this pgbalancer gains it; if_down_cmd and wd_de_escalation_command when it loses it.
 //
-// A process runs them one after the other (Attendant) and lives for as long as this instance leads. What they did it
-// undoes when it is dismissed, when the lease is over, and when the supervisor has died. If it is killed itself, a file
-// tells the next one what is left to undo.
+// A helper process (Attendant) runs the commands in turn, and lives as long as this instance is the leader. It undoes
+// their effect when it is dismissed, when the lease ends, or when the supervisor dies. If the helper itself is killed,
+// a marker file shows the next helper that the address must still be removed.
 #pragma once
 
 #include "config/config.h"
@@ -14,21 +14,21 @@
 namespace pgbalancer {
 
 struct LeaderCommands {
-    std::string bring_address; // for /bin/sh, as the others; $_IP_$ is the address; empty = none
+    std::string bring_address; // each command is for /bin/sh; $_IP_$ is the address; empty = no command
     std::string remove_address;
     std::string announce_address;
     std::string gained;
     std::string lost;
-    std::string address;   // empty: there is none
-    std::string left_file; // exists while bring_address may have had an effect that remove_address has not ended
+    std::string address;   // delegate_ip; empty = no virtual address
+    std::string left_file; // marker file; exists from before bring_address runs until the address is removed
 
     static LeaderCommands from(const Config &config);
-    // The address that a process has brought which cannot remove it any more.
+    // Returns true if the marker file exists: bring_address may have added an address that was not removed yet.
     bool left_something() const;
     bool any() const { return !(bring_address + announce_address + gained + lost).empty(); }
 };
 
-// The process. `order` closes when it is dismissed. Returns 0 if the address was there for as long as it was to be.
+// The body of the helper process. `order` closes on dismissal. Returns 0 unless adding or removing the address failed.
 int run_leader_commands(const LeaderCommands &commands, WatchdogShm &watchdog, int order);
 
 } // namespace pgbalancer

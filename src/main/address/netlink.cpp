@@ -19,7 +19,7 @@ int Netlink::ask(const nlmsghdr *question, mnl_cb_t take, void *taker) {
     if (mnl_socket_sendto(socket_.get(), question, question->nlmsg_len) < 0) {
         return errno;
     }
-    std::array<char, 32768> buffer; // the kernel's packets are no larger
+    std::array<char, 32768> buffer; // the kernel sends no larger packets
     for (;;) {
         const ssize_t size = mnl_socket_recvfrom(socket_.get(), buffer.data(), buffer.size());
         if (size < 0 && errno == EINTR) {

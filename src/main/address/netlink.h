@@ -1,4 +1,4 @@
-// netlink.h: questions for the kernel (netlink(7)), which answers before it returns from them, so that nobody waits.
+// netlink.h: sends requests to the kernel (netlink(7)). The kernel answers within the call, so nothing here waits.
 #pragma once
 
 #include <cstddef>
@@ -9,18 +9,18 @@ namespace pgbalancer {
 
 class Netlink {
   public:
-    explicit Netlink(int protocol); // NETLINK_ROUTE …
+    explicit Netlink(int protocol); // for example NETLINK_ROUTE
 
-    // Hands every message of the answer to `take`. Returns errno; 0 = done.
+    // Sends a request and passes every message of the answer to `take`. Returns 0 on success, otherwise an errno value.
     int ask(const nlmsghdr *question, mnl_cb_t take, void *taker);
-    // Messages that follow each other, and nobody wants to know what becomes of them.
+    // Sends a batch of consecutive messages and ignores their results.
     void tell(const void *messages, size_t size);
 
   private:
     struct Close {
         void operator()(mnl_socket *socket) const { mnl_socket_close(socket); }
     };
-    std::unique_ptr<mnl_socket, Close> socket_; // null: errno said why
+    std::unique_ptr<mnl_socket, Close> socket_; // null if it could not be opened; error_ has the errno
     int error_ = 0;
 };
 

@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Of IPv4 alone, and only in a raw socket; elsewhere the kernel does it (RFC 1071).
+// Computes the ICMP checksum (RFC 1071). Only a raw IPv4 socket needs it; otherwise the kernel computes it.
 uint16_t checksum(const icmphdr &message) {
     std::array<uint16_t, sizeof message / 2> words;
     memcpy(words.data(), &message, sizeof message);
@@ -40,7 +40,7 @@ Result<Ping> Ping::open(const sockaddr *address, socklen_t size) {
     if (raw) {
         fd = open_socket(family, SOCK_RAW);
     }
-    // From then on only what comes from there arrives.
+    // After connect(), the socket receives only packets from that address.
     if (!fd || connect(fd.get(), address, size) != 0) {
         return system_error("could not ping");
     }
@@ -48,7 +48,7 @@ Result<Ping> Ping::open(const sockaddr *address, socklen_t size) {
 }
 
 void Ping::ask() {
-    // Both protocols have the same eight bytes.
+    // An echo request has the same eight-byte layout in ICMP and ICMPv6.
     icmphdr message{};
     message.type = family_ == AF_INET ? ICMP_ECHO : ICMP6_ECHO_REQUEST;
     message.un.echo.id = htons(static_cast<uint16_t>(getpid()));
@@ -66,10 +66,10 @@ bool Ping::has_answered() {
             break;
         }
         if (size <= 0) {
-            errors++; // that nobody is there is said in this way, too
+            errors++; // an unreachable host is also reported as a receive error
             continue;
         }
-        // A raw socket of IPv4 tells the header as well, whose length is in its first byte.
+        // A raw IPv4 socket also delivers the IP header, whose length is in its first byte.
         const size_t start = raw_ && family_ == AF_INET ? size_t{4} * (packet[0] & 0x0F) : 0;
         const int answer = family_ == AF_INET ? ICMP_ECHOREPLY : ICMP6_ECHO_REPLY;
         answered = answered || (start < static_cast<size_t>(size) && packet[start] == answer);

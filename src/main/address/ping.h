@@ -1,6 +1,6 @@
-// ping.h: asks a machine whether it is there (ICMP echo, RFC 792 and RFC 4443).
+// ping.h: checks whether a machine is reachable, by ICMP echo (RFC 792 and RFC 4443).
 //
-// The kernel lets ordinary accounts do so in the groups of net.ipv4.ping_group_range, and anybody with CAP_NET_RAW.
+// The kernel allows this for the groups in net.ipv4.ping_group_range, and for any process with CAP_NET_RAW.
 #pragma once
 
 #include "common/result.h"
@@ -13,14 +13,14 @@ namespace pgbalancer {
 
 class Ping {
   public:
-    // Whether this process may ask at all.
+    // Returns true if this process may send pings.
     static bool is_allowed();
-    // An error also if there is no way to that address now.
+    // Opens a socket for pinging the address. Also fails if there is currently no route to it.
     static Result<Ping> open(const sockaddr *address, socklen_t size);
 
-    // Never waits. What goes wrong is the same as no answer.
+    // Sends one echo request without waiting. A send error is treated like a missing reply.
     void ask();
-    // Whether it has answered anything since the last call.
+    // Returns true if any echo reply has arrived since the last call.
     bool has_answered();
 
   private:

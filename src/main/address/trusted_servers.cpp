@@ -19,7 +19,7 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::chrono::microseconds kPause = 500ms;
-// Rounds in which nobody has answered until that counts: three seconds, whatever becomes of single packets.
+// This machine is cut off after this many rounds without any reply: three seconds, so single lost packets do not count.
 constexpr int kSilentRounds = 6;
 constexpr int kRoundsPerLookup = 60;
 constexpr std::chrono::microseconds kRestart = 1s;
@@ -28,7 +28,7 @@ struct FreeAddresses {
     void operator()(addrinfo *list) const { freeaddrinfo(list); }
 };
 
-// A server as this process knows it. Its name may stand for another machine later.
+// One server to ping. Its name is looked up again regularly, because its address may change.
 class TrustedServer {
   public:
     explicit TrustedServer(std::string name) : name_(std::move(name)) {}
@@ -68,7 +68,7 @@ class TrustedServer {
     int rounds_ = 0;
 };
 
-// For an account that may not ping by itself: Debian's program may.
+// Runs the ping program, for an account that may not open ping sockets. Debian's ping has that right.
 class PingProgram final : private CommandRunner::Listener {
   public:
     explicit PingProgram(int order) : order_(order) {}
@@ -86,7 +86,7 @@ class PingProgram final : private CommandRunner::Listener {
     int order_;
 };
 
-// Counts rounds, and not time, in which this process may have stood still.
+// Decides whether this machine is cut off. Counts unanswered rounds, not time, because this process may be paused.
 class Judge {
   public:
     explicit Judge(WatchdogShm &watchdog) : watchdog_(watchdog) {}
@@ -110,7 +110,7 @@ class Judge {
 } // namespace
 
 int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &watchdog, int order) {
-    setenv("RES_OPTIONS", "timeout:1 attempts:1", 0); // there is another round soon
+    setenv("RES_OPTIONS", "timeout:1 attempts:1", 0); // keep name lookups short: the next round retries soon
     Judge judge(watchdog);
     constexpr int kPauseMs = std::chrono::duration_cast<std::chrono::milliseconds>(kPause).count();
     if (Ping::is_allowed()) {

@@ -1,8 +1,8 @@
-// trusted_servers.h: machines that answer a ping as long as this one is not cut off (trusted_servers), such as the
-// router. Who reaches none of them leaves leadership to others.
+// trusted_servers.h: pings trusted_servers, such as the router, to detect that this machine is cut off from the
+// network. A pgbalancer that reaches none of them gives up leadership.
 //
-// A process of its own asks them all twice a second, since looking up names blocks, and says in shared memory what it
-// has found (WatchdogShm::cut_off).
+// A separate process pings them twice a second, because name lookups block. It publishes the result in shared memory
+// (WatchdogShm::cut_off).
 #pragma once
 
 #include "main/process/attendant.h"
@@ -16,23 +16,23 @@ namespace pgbalancer {
 
 class TrustedServers {
   public:
-    // All must outlive this.
+    // All arguments must outlive this object.
     TrustedServers(ProcessTitle &title, ChildWatch *watch, WatchdogShm &watchdog)
         : process_(title, watch), watchdog_(watchdog) {}
 
-    // Has these asked from now on. To be called again and again: a process that was lost is replaced.
+    // Sets the servers to ping. Call it regularly, because it also replaces a ping process that has died.
     void ask(const std::vector<std::string> &servers, int64_t now_us);
-    // True if that was the process.
+    // Returns true if `pid` was the ping process.
     bool reap(pid_t pid) { return process_.reap(pid); }
 
   private:
     Attendant process_;
     WatchdogShm &watchdog_;
-    std::vector<std::string> asked_; // by the process
+    std::vector<std::string> asked_; // the servers that the running process pings
     int64_t started_us_ = 0;
 };
 
-// The process. `order` closes when it is dismissed.
+// The body of the ping process. `order` closes when the process is dismissed.
 int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &watchdog, int order);
 
 } // namespace pgbalancer

@@ -21,7 +21,7 @@ namespace {
 constexpr std::chrono::microseconds kLook = 50ms;
 constexpr std::chrono::microseconds kFarewell = 5s;
 constexpr std::chrono::microseconds kCommandsRetry = 1s;
-// So long a machine where the commands have failed leaves their purpose to the others.
+// After the address commands have failed, this machine declines leadership for this long.
 constexpr std::chrono::microseconds kUnfit = 60s;
 
 } // namespace
@@ -55,7 +55,8 @@ void VirtualAddress::give_up() {
 void VirtualAddress::look() {
     const int64_t now_us = monotonic_now_us();
     watchdog_.supervisor_seen_us.store(now_us, std::memory_order_relaxed);
-    // Announced first, and the lease is read again afterwards: no pulse denies an address that is just being set.
+    // Set address_possible first; the lease is read again afterwards. So the watchdog never reports "no address here"
+    // to its peers while the address is being set.
     const bool may_take = address_ && now_us < watchdog_.leads_until_us && now_us >= watchdog_.address_free_us;
     if (may_take) {
         watchdog_.address_possible = true;
@@ -66,7 +67,7 @@ void VirtualAddress::look() {
     run_commands(is_due(now_us) && (may_take || !address_ || commands_.running()), now_us);
     trusted_.ask(now_us < ends_us_ ? parts_.config.trusted_servers : std::vector<std::string>(), now_us);
 
-    // What commands have brought is reported by their process.
+    // With if_up_cmd, the helper process reports whether the address is present.
     const bool present = by_command() || left_ ? watchdog_.address_here.load(std::memory_order_acquire)
                                                : held_ && (held_->is_here() || held_->is_configured());
     watchdog_.address_here.store(present, std::memory_order_release);
@@ -85,7 +86,7 @@ void VirtualAddress::look() {
 
 // ---- Commands ----
 
-// Whether what the commands are for is the case: this instance leads, and has the address or may have it.
+// Returns true if the leader's commands should be in effect: this instance leads, and has or may take the address.
 bool VirtualAddress::is_due(int64_t now_us) const {
     const bool may_have =
         !address_ ||
@@ -111,7 +112,7 @@ void VirtualAddress::run_commands(bool wanted, int64_t now_us) {
     if ((!left_ && !commands.any()) || now_us < commands_from_us_) {
         return;
     }
-    // What was there before is none of theirs.
+    // Do not limit the lifetime of an address that existed before if_up_cmd ran.
     limits_ = by_command() && address_ && may_set_addresses() && (left_ || !has_address());
     const Status started = commands_.start("leader's commands",
                                            [&](int order) { return run_leader_commands(commands, watchdog_, order); });
@@ -123,12 +124,12 @@ void VirtualAddress::run_commands(bool wanted, int64_t now_us) {
     }
     commands_bring_ = by_command();
     if (!wanted) {
-        commands_.dismiss(); // it only removes what is left
+        commands_.dismiss(); // the process then only removes the leftover address
     }
 }
 
-// What commands have brought lives for a moment at a time, too, and is gone if every process here is killed. Where this
-// account may not see to that, the next start removes it.
+// Gives the address from if_up_cmd a short lifetime too, so that it expires if every process here is killed. If this
+// account lacks the right to do that, the next start removes the address.
 void VirtualAddress::limit_life(int64_t now_us) {
     const bool stays = commands_.running() && !commands_.dismissed() &&
                        watchdog_.address_here.load(std::memory_order_acquire) &&
@@ -146,7 +147,7 @@ void VirtualAddress::limit_life(int64_t now_us) {
         brought_ = *own;
     }
     if (brought_) {
-        (void)set_address(*brought_, kAddressLifetime); // at worst it stays for as long as the command has said
+        (void)set_address(*brought_, kAddressLifetime); // on failure, the address keeps its previous lifetime
     }
 }
 
@@ -171,7 +172,7 @@ bool VirtualAddress::reap(pid_t pid, int wait_status) {
     return true;
 }
 
-// ---- News ----
+// ---- Announcements ----
 
 void VirtualAddress::tell_neighbours(bool present, int64_t now_us) {
     if (present != (appeared_us_ != 0)) {

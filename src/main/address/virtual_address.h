@@ -1,9 +1,9 @@
-// virtual_address.h: what the supervisor does because this pgbalancer leads the others, or does no longer: the virtual
-// address (delegate_ip), the news of it for the network, and the operator's commands. Supervisor only.
+// virtual_address.h: what the supervisor does when this pgbalancer gains or loses leadership: it manages the virtual
+// address (delegate_ip), announces it to the network, and runs the operator's commands. Supervisor only.
 //
-// Looks every 50 ms at what the watchdog process says in shared memory, and says there what has become of it. The
-// address is the supervisor's own doing (held_address.h), or that of if_up_cmd and if_down_cmd, which a process of its
-// own runs (leader_commands.h).
+// Every 50 ms it reads the watchdog's state in shared memory, and publishes the state of the address there. Either the
+// supervisor sets the address itself (held_address.h), or a helper process runs if_up_cmd and if_down_cmd
+// (leader_commands.h).
 #pragma once
 
 #include "common/event_loop.h"
@@ -21,7 +21,7 @@ namespace pgbalancer {
 
 class VirtualAddress {
   public:
-    // All must outlive this. `config` is the one in force, also after a reload.
+    // All parts must outlive the VirtualAddress. `config` is the current configuration, also after a reload.
     struct Parts {
         EventLoop &loop;
         SharedState &shared;
@@ -31,15 +31,15 @@ class VirtualAddress {
     };
     explicit VirtualAddress(Parts parts);
 
-    // The service runs.
+    // Starts managing the address. Called when the service starts.
     void begin();
-    // The service is going down: clients are still to hear so over this address, but not for long.
+    // Called when a shutdown begins. The address stays a few seconds, so that clients still get the shutdown error.
     void stop();
-    // Nobody needs it any more.
+    // Drops the address now, because no client needs it any more.
     void give_up();
-    // True if that was a process of its own.
+    // Returns true if `pid` was one of this object's helper processes.
     bool reap(pid_t pid, int wait_status);
-    // Commands run, or what they did may still have to be undone.
+    // Returns true while the leader's commands are running, or their effect may still have to be undone.
     bool busy() const { return commands_.running(); }
 
   private:
@@ -55,25 +55,25 @@ class VirtualAddress {
     Parts parts_;
     WatchdogShm &watchdog_;
     const std::optional<PeerAddress> address_;
-    std::optional<HeldAddress> held_; // none: there is no address
+    std::optional<HeldAddress> held_; // empty if this instance has no virtual address
     TimerEvent timer_;
-    int64_t ends_us_ = kForEver; // whoever leads
+    int64_t ends_us_ = kForEver; // from this time on, the address is dropped even by the leader
 
     TrustedServers trusted_;
 
     Attendant commands_;
-    bool commands_bring_ = false;             // those that run bring the address
-    bool left_ = false;                       // an address that they have brought, and not removed
-    bool limits_ = false;                     // this process sees to it that what they bring does not outlive it
-    std::optional<InterfaceAddress> brought_; // where it is
-    int64_t limited_us_ = 0;                  // when it was last given a moment
-    int64_t commands_from_us_ = 0;            // not before then, since they have failed
-    int64_t unfit_until_us_ = 0;              // likewise
+    bool commands_bring_ = false;             // the running helper process manages the address (if_up_cmd)
+    bool left_ = false;                       // if_up_cmd has added an address that was not removed
+    bool limits_ = false;                     // the supervisor limits the lifetime of the address that if_up_cmd adds
+    std::optional<InterfaceAddress> brought_; // that address, with its device and prefix
+    int64_t limited_us_ = 0;                  // when its lifetime was last renewed
+    int64_t commands_from_us_ = 0;            // after a failure, the commands do not run again before this time
+    int64_t unfit_until_us_ = 0; // after a failed command, this instance declines leadership until this time
 
-    int64_t appeared_us_ = 0; // since when the neighbours are to know; 0 = the address is not here
+    int64_t appeared_us_ = 0; // when the address appeared on this machine; 0 = it is not here
     int told_ = 0;
     AddressRivals rivals_;
-    bool unheard_ = false; // they could not be told, which was logged
+    bool unheard_ = false; // the last announcement failed, and that has been logged
 };
 
 } // namespace pgbalancer
