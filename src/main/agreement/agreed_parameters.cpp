@@ -22,7 +22,7 @@ void AgreedParameters::adopt(const std::string &agreed) {
     take(changes);
 }
 
-// All together, since one may need the other; else each that is possible, and then what is left.
+// Tries all changes together, since one may need another. If that fails, tries each alone, and then the rest together.
 void AgreedParameters::take(const std::string &changes) {
     refused_.clear();
     again_ = false;

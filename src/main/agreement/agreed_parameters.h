@@ -1,7 +1,7 @@
-// agreed_parameters.h: the parameters that were changed by request, where several pgbalancers agree on them.
+// agreed_parameters.h: applies the parameter changes, made by request, that several pgbalancers have agreed on.
 //
-// What this instance cannot take over, since a file is missing here, say, stays agreed all the same. It is tried again
-// when the configuration was read again. Supervisor only.
+// A change stays agreed even if this instance cannot apply it, for example because a file is missing here. The change
+// is tried again after the next reload. Supervisor only.
 #pragma once
 
 #include "common/result.h"
@@ -14,30 +14,29 @@ namespace pgbalancer {
 
 class AgreedParameters {
   public:
-    // Takes lines of `name = value` over, as config/overrides.h says, after which there is a new configuration here; or
-    // says why that is impossible, and nothing has changed.
+    // Applies `name = value` lines (config/overrides.h) and reloads the configuration. An error changes nothing.
     using Change = std::function<Status(const std::string &lines)>;
     explicit AgreedParameters(Change change) : change_(std::move(change)) {}
 
-    // There is a new configuration here. `text`: of the file with what was changed by request.
+    // Called after each reload. `text` is the content of the overrides file, which holds the changes made by request.
     void note(std::string_view text);
     void adopt(const std::string &agreed);
-    // These are in force here now, by request: whatever was refused of them before is no matter any more.
+    // Called when a request has applied `changes` here. Forgets earlier refused changes of the same parameters.
     void settle(const std::string &changes);
-    // To be called after every turn of the loop.
+    // Retries refused changes after a reload. Call it after every turn of the event loop.
     void look();
 
-    // What is to be agreed.
+    // Returns the overrides to propose: those in effect here, plus the agreed ones that were refused here.
     std::string agreed() const;
-    // Why not all of them are in force here; empty: they are.
+    // Returns why some agreed changes are not in effect here, or an empty string if all are.
     std::string refusal() const { return refused_.empty() ? std::string() : why_; }
 
   private:
     void take(const std::string &changes);
 
     Change change_;
-    std::string present_; // as in the file
-    std::string refused_; // lines that are agreed and not in force here
+    std::string present_; // the overrides as in the file
+    std::string refused_; // lines that are agreed, but not in effect here
     std::string why_;
     bool again_ = false;
 };

@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The same value always gives the same text.
+// Keys are sorted, so that the same value always gives the same text.
 constexpr size_t kPlain = JSON_COMPACT | JSON_SORT_KEYS;
 
 std::string cluster_text(const RememberedNodes &cluster) {

@@ -1,12 +1,11 @@
-// agreed_text.h: what the pgbalancers of a cluster agree on, as the supervisor means it, and the JSON that the watchdog
-// keeps of it (watchdog/agreed/agreed_state.h). Pure.
+// agreed_text.h: the state that the pgbalancers agree on, as the supervisor's structs and as the JSON that the watchdog
+// stores (watchdog/agreed/agreed_state.h). Pure.
 //
-// Nodes go by their numbers everywhere here. Each part has a name and a revision of its own, so that a proposal can say
-// what it was decided on.
+// Nodes are named by number here, not by index. Each part of the state has its own name and revision, so that a
+// proposal can say which revisions it is based on.
 //
-// Versions that know more and less of it lead by turns during an upgrade. Whoever leads writes a part whole when it has
-// changed, so what an earlier version does not know there is lost then. What must not be is a part of its own: parts
-// that a version does not know it leaves alone.
+// During an upgrade, older and newer versions may lead in turn. The leader rewrites a changed part whole, which drops
+// fields that its version does not know. Put data that must survive this in a new part: unknown parts are left alone.
 #pragma once
 
 #include "common/result.h"
@@ -22,27 +21,27 @@
 
 namespace pgbalancer {
 
-// The latest operation on the servers, with what another pgbalancer must know that may have to go on with it.
+// The latest operation on the servers, with what another pgbalancer needs to continue it.
 struct AgreedOperation {
     Operation shown;
-    int peer = -1;     // who runs it
-    uint64_t hold = 0; // the HoldReason that every pgbalancer is to comply with
-    // This node is promoted, or is about to be, and until it takes writes nobody else may be, unless it is lost.
-    // Outlasts an operation that has failed then.
+    int peer = -1;     // number of the pgbalancer that runs the operation
+    uint64_t hold = 0; // the HoldReason that every pgbalancer must apply
+    // The node chosen for promotion, or -1. Until this node takes writes, no other may be promoted, unless this one is
+    // lost. The promise remains even if the operation fails.
     int promised = -1;
     bool promoted = false; // `shown.node` takes writes
-    bool asked = false;    // a recovery by request: it is not given up when another one leads
-    int attempt = 1;       // of such a recovery: one more for each who has begun it anew
+    bool asked = false;    // a requested recovery, which a new leader starts again
+    int attempt = 1;       // counts how often such a recovery has been started
 };
 
 struct ClusterState {
-    RememberedNodes nodes; // names `cluster` and `nodes`
+    RememberedNodes nodes; // stored in the parts `cluster` and `nodes`
     AgreedOperation operation;
     std::vector<Schedule> schedules;
-    uint64_t last_schedule = 0;       // the highest number that one ever had
-    int64_t maintenance_since_us = 0; // 0 = off, as the next one
+    uint64_t last_schedule = 0;       // the highest schedule number ever assigned
+    int64_t maintenance_since_us = 0; // 0 = off, here and in the next field
     int64_t paused_since_us = 0;
-    std::string parameters; // what was changed by request, see config/overrides.h
+    std::string parameters; // the parameters changed by request, see config/overrides.h
 };
 
 using NamedTexts = std::map<std::string, std::string, std::less<>>;
@@ -50,26 +49,26 @@ using Revisions = std::map<std::string, uint64_t, std::less<>>;
 
 struct AgreedEvent {
     uint64_t revision = 0;
-    Event event; // `peer` is who tells of it
+    Event event; // `peer` is the pgbalancer that reported the event
 };
 
 struct AgreedText {
     uint64_t revision = 0; // 0 = nothing is agreed yet
-    Revisions revisions;   // by name
-    ClusterState state;    // of what has no revision this means nothing
+    Revisions revisions;   // the revision of each part, by its name
+    ClusterState state;    // a part without an entry in `revisions` is meaningless
     std::vector<AgreedEvent> events;
 
     bool has(std::string_view name) const { return revisions.find(name) != revisions.end(); }
 };
 
-// What a later version has put there besides is passed over.
+// Parses the agreed state. Ignores parts and fields that a later version has added.
 Result<AgreedText> read_agreed(std::string_view text);
 
-// The parts of `present` that are not as agreed. A later epoch alone is worth no agreement.
+// Returns the parts of `present` that differ from the agreed state. A higher epoch alone is not a difference.
 NamedTexts differences(const ClusterState &present, const AgreedText &agreed);
 
-// A command for the agreed state: sets these parts, and tells of these events, if nothing that it names in `expected`
-// has changed since. `self`: who tells.
+// Builds a command that sets `parts` and appends `events`, provided that the parts in `expected` still have those
+// revisions. `self` is the number of the pgbalancer that reports the events.
 std::string write_command(const NamedTexts &parts, const Revisions &expected, std::span<const Event> events, int self);
 
 } // namespace pgbalancer

@@ -10,7 +10,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// Everybody waits, but not for what takes long.
+// Polling for compliance starts fast, because all pgbalancers wait for it, and slows down if it takes long.
 constexpr std::chrono::microseconds kFirstLook = 1ms;
 constexpr std::chrono::microseconds kLongestLook = 50ms;
 constexpr auto kProposalRetry = 50ms;
@@ -35,7 +35,7 @@ void Agreement::on_agreed(const AgreedBody &body, std::string_view text) {
     look_delay_ = kFirstLook;
     if (agreed_.revision > before) {
         retry_timer_.disarm();
-        uncommitted_.reset(); // or somebody else's came first: then its outcome is no surprise
+        uncommitted_.reset(); // committed, or another leader's revision came first: either way, stop waiting
     }
     if (!body.leads) {
         cease_to_lead();
@@ -73,11 +73,11 @@ void Agreement::cease_to_lead() {
 
 void Agreement::on_watchdog_gone() {
     cease_to_lead();
-    told_ = {}; // its successor knows nothing
+    told_ = {}; // the next watchdog process must be sent the progress again
     site_.adopt(agreed_, Share::all, false);
 }
 
-// ---- What is to be agreed ----
+// ---- Proposing changes ----
 
 void Agreement::look() {
     if (leads_) {
@@ -100,7 +100,7 @@ void Agreement::propose() {
         settle();
         return;
     }
-    // What a part was decided on may be any other part, but who leads is the only one to change them.
+    // Expect only the revisions of the changed parts. A decision may rest on others, but only the leader changes those.
     Revisions expected;
     for (const auto &[name, text] : parts) {
         expected[name] = agreed_.has(name) ? agreed_.revisions.at(name) : 0;
@@ -113,7 +113,7 @@ void Agreement::propose() {
     }
 }
 
-// All is agreed. What was proposed last is perhaps not in force everywhere.
+// Called when all local changes are agreed. They count as settled once the last proposal is in effect everywhere.
 void Agreement::settle() {
     if (!proposals_.empty()) {
         proposals_.back().covers = asked_;
@@ -126,7 +126,7 @@ void Agreement::settle() {
 void Agreement::on_proposed(const ProposedBody &body) {
     const auto found = std::ranges::find(proposals_, body.tag, &Proposal::tag);
     if (found == proposals_.end()) {
-        return; // from when this instance led before
+        return; // the proposal is from an earlier term of this instance
     }
     const Proposal proposal = *found;
     proposals_.erase(found);
@@ -134,7 +134,7 @@ void Agreement::on_proposed(const ProposedBody &body) {
         settled_ = std::max(settled_, proposal.covers);
         site_.on_settled();
     } else if (uncommitted_ && uncommitted_->tag == proposal.tag) {
-        // The agreed state will tell who leads, or what has changed. If it does not, the same is tried again.
+        // The proposal failed. A new agreed state normally follows and shows why; if none comes, propose again.
         retry_timer_.arm<&Agreement::propose_again>(loop_, kProposalRetry, this);
     }
 }
@@ -148,7 +148,7 @@ Agreement::Fate Agreement::fate(uint64_t change) const {
     return change <= settled_ ? Fate::in_force : change <= lost_ ? Fate::lost : Fate::open;
 }
 
-// ---- What is in force ----
+// ---- Reporting what is applied ----
 
 void Agreement::tell_progress() {
     InForceBody now = told_;

@@ -1,10 +1,9 @@
-// agreement.h: this instance's part in what the pgbalancers of a cluster agree on, between the supervisor and its
-// watchdog process.
+// agreement.h: keeps the supervisor's state in step with the state that the pgbalancers agree on, by exchanging
+// messages with the watchdog process.
 //
-// Nothing here depends on having seen every change: each time the whole agreed state comes. Who follows takes it over.
-// Who leads proposes what is otherwise here, one proposal at a time, each on the condition that nobody else has changed
-// the same parts; a new leader first takes over what was agreed. What the parts mean is the site's business. Supervisor
-// only.
+// The watchdog always sends the whole agreed state, so a missed change does no harm. A follower adopts that state. The
+// leader proposes its local differences, one proposal at a time, each on the condition that the same parts have not
+// changed meanwhile. A new leader first adopts the agreed state. Only the Site interprets the parts. Supervisor only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -21,62 +20,62 @@ namespace pgbalancer {
 class Agreement {
   public:
     enum class Share : uint8_t {
-        all,    // this instance follows, or begins to lead: everything is as agreed
-        verdict // it leads: only what even the leader may not do before it is agreed
+        all,    // adopt the whole agreed state: this instance follows, or has just become the leader
+        verdict // on the leader: adopt only the decisions that must be agreed before they take effect
     };
 
-    // This instance.
+    // The interface to this instance's local state.
     class Site {
       public:
-        // What is to be agreed, if this instance leads.
+        // Returns the local state, which is proposed if this instance is the leader.
         virtual ClusterState present() const = 0;
-        virtual std::vector<Event> events_after(uint64_t number) const = 0; // that concern the others
+        virtual std::vector<Event> events_after(uint64_t number) const = 0; // only events that concern the peers
         virtual uint64_t last_event() const = 0;
         virtual void adopt(const AgreedText &agreed, Share share, bool leads) = 0;
-        // What was adopted is: in force in every process here; and nothing is under way here that it holds.
+        // in_force(): every local process has applied the adopted state. complies(): no local work that the adopted
+        // state holds back is still running.
         virtual bool in_force() const = 0;
         virtual bool complies() const = 0;
-        // Everything that present() tells is agreed. Asked anew after each change, and more often.
+        // Called when everything in present() is agreed: after each change, and also at other times.
         virtual void on_agreement() = 0;
-        // Something that fate() tells has changed.
+        // Called when a result of fate() has changed.
         virtual void on_settled() = 0;
-        // To the watchdog process. False: there is none now. An empty text: none comes along.
+        // Sends a message to the watchdog process, with `text` unless that is empty. Returns false on failure.
         virtual bool tell_watchdog(ControlType type, std::span<const std::byte> body, const std::string &text) = 0;
 
       protected:
         ~Site() = default;
     };
 
-    // Both must outlive it. `self`: number of this pgbalancer.
+    // `loop` and `site` must outlive this object. `self` is the number of this pgbalancer.
     Agreement(EventLoop &loop, Site &site, int self) : loop_(loop), site_(site), self_(self) {}
 
-    // -- From the watchdog process, and about it.
+    // -- Messages from the watchdog process, and its exit.
     void on_agreed(const AgreedBody &body, std::string_view text);
     void on_proposed(const ProposedBody &body);
     void on_watchdog_gone();
 
-    // Proposes what is new, and tells of what has come into force. To be called after every turn of the loop.
+    // Proposes local changes, and reports the applied revision to the watchdog. Call it after every turn of the loop.
     void look();
 
-    // Everything that was agreed before is known, and nobody else decides. Whoever acts on it looks at the lease
-    // besides.
+    // Returns true if this instance is the leader and knows all earlier agreements. Check the lease too before acting.
     bool leads() const { return leads_; }
     const AgreedText &agreed() const { return agreed_; }
 
-    // What has changed here up to now is to be agreed; the number is for fate().
+    // Returns a number that stands for all local changes so far. Pass it to fate() to learn whether they are agreed.
     uint64_t note_change() { return ++asked_; }
     enum class Fate : uint8_t {
         open,
-        in_force, // on every pgbalancer that serves
-        lost,     // this instance leads no longer: it may be agreed or not
+        in_force, // applied on every pgbalancer that serves clients
+        lost,     // this instance lost the leadership, so the change may or may not be agreed
     };
     Fate fate(uint64_t change) const;
 
   private:
-    // On its way to being in force everywhere.
+    // A proposal that is not yet in effect on every pgbalancer.
     struct Proposal {
         uint64_t tag;
-        uint64_t covers; // changes up to this one
+        uint64_t covers; // the last note_change() number that the proposal includes
     };
 
     void begin_to_lead(uint64_t term);
@@ -92,11 +91,11 @@ class Agreement {
 
     AgreedText agreed_;
     bool leads_ = false;
-    uint64_t term_ = 0;           // in which it leads, or did last
-    uint64_t first_revision_ = 0; // that the leader has proposed itself
-    uint64_t told_event_ = 0;     // the latest of ours that was agreed, or is nobody's business
+    uint64_t term_ = 0;           // the latest term in which this instance was the leader
+    uint64_t first_revision_ = 0; // the first revision that this instance can have proposed in its term
+    uint64_t told_event_ = 0;     // the latest local event that was agreed, or does not concern the peers
 
-    std::optional<Proposal> uncommitted_; // the next one waits for it
+    std::optional<Proposal> uncommitted_; // the proposal in progress; the next one waits for it
     std::vector<Proposal> proposals_;
     uint64_t last_tag_ = 0;
     uint64_t asked_ = 0;
@@ -105,7 +104,7 @@ class Agreement {
 
     InForceBody told_{};
     std::chrono::microseconds look_delay_{0};
-    TimerEvent look_timer_; // nobody tells when workers comply
+    TimerEvent look_timer_; // polls, because no message announces that the workers comply
     TimerEvent retry_timer_;
 };
 

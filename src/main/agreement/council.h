@@ -1,5 +1,5 @@
-// council.h: the other pgbalancers, as far as requests and operations have to ask them. There is one with use_watchdog
-// only; without, this instance decides everything itself. Supervisor only.
+// council.h: Council, the interface through which requests and operations consult the other pgbalancers. It exists only
+// with use_watchdog; otherwise this instance decides everything itself. Supervisor only.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -16,24 +16,24 @@ class Requester;
 class Council {
   public:
     virtual int self() const = 0; // number of this pgbalancer
-    // This instance decides for all: it leads, and at this moment nobody else can.
+    // Returns true if this instance is the leader and its lease is valid, so that no other can be the leader now.
     virtual bool leads() const = 0;
-    // Whoever has a say in it agrees that this server is lost (index in the node table).
+    // Returns true if the voting pgbalancers confirm that this node (an index in the node table) is lost.
     virtual bool finds_lost(int node) const = 0;
 
-    // Where the agreed configuration is not in force, and why; empty: it is everywhere.
+    // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.
     virtual std::string gaps() const = 0;
 
-    // Before something is held here: from then on all_held() speaks of every pgbalancer.
+    // Call this before holding transactions here. From then on, all_held() covers every pgbalancer.
     virtual void begin_hold() = 0;
 
-    // What has changed up to now is to be agreed, and what becomes of that, see Agreement.
+    // note_change() numbers the local changes so far, and fate() says whether they are agreed; see Agreement.
     virtual uint64_t note_change() = 0;
     virtual Agreement::Fate fate(uint64_t change) const = 0;
 
-    // For who leads. The answer may come at once.
+    // Forwards a request to the leader. `from` may get the answer before this call returns.
     virtual void ask_leader(const RequestBody &request, const UniqueFd &text, Requester &from) = 0;
-    // No answer will reach it any more.
+    // Drops the pending requests of a requester that has gone, so that no answer is sent to it.
     virtual void forget(const Requester &gone) = 0;
 
   protected:

@@ -1,4 +1,4 @@
-// leadership_news.h: which pgbalancer leads the others is an event each time that it changes. Supervisor only.
+// leadership_news.h: adds an event to the history whenever the leader of the pgbalancers changes. Supervisor only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -10,7 +10,7 @@
 
 namespace pgbalancer {
 
-// What has changed since it was asked last, in a sentence. Elections are no news, unless they last. Pure.
+// Describes the change of leader since the last call, if any. Having no leader is reported only after kPatience. Pure.
 class LeadershipChange {
   public:
     static constexpr std::chrono::microseconds kPatience{3000000};
@@ -18,7 +18,7 @@ class LeadershipChange {
     std::optional<std::string> next(const WatchdogReport &report, int64_t now_us);
 
   private:
-    int told_ = -1; // number of the leader; -1 = nobody
+    int told_ = -1; // number of the leader that was last reported; -1 = none
     std::optional<int64_t> vacant_since_us_;
 };
 

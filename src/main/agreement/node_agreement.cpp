@@ -1,4 +1,4 @@
-// What the node table takes over from the other pgbalancers, and what it would have them agree on.
+// node_agreement.cpp: how the node table adopts the state that the pgbalancers agreed on, and proposes a primary.
 #include "common/log.h"
 #include "main/nodes/cluster_report.h"
 #include "main/nodes/node_table.h"
@@ -19,7 +19,7 @@ void NodeTable::take_part(Say say) {
     if (say_ == say) {
         return;
     }
-    // Whoever was the primary stays it until all have agreed on another one.
+    // The last primary stays the primary until the pgbalancers agree on another.
     if (say_ == Say::alone) {
         agreed_primary_ = lineage_.last_primary;
     }
@@ -28,7 +28,7 @@ void NodeTable::take_part(Say say) {
     decide_again();
 }
 
-// Numbers are the configuration's, or those that were given to discovered nodes, which may be others elsewhere.
+// Matches by address, because a node's number, configured or assigned by discovery, may differ between pgbalancers.
 int NodeTable::find(const RememberedNode &node) const {
     const auto is_there = [&](int index) {
         return index >= 0 && !at(index).removed && at(index).shown.port == node.port &&
@@ -67,7 +67,7 @@ NodeTable::Adoption NodeTable::adopt(const RememberedNodes &agreed) {
     const bool same = agreed.system_identifier == 0 || agreed.system_identifier == lineage_.system_identifier;
     lineage_.timeline = same ? std::max(lineage_.timeline, agreed.timeline) : agreed.timeline;
     lineage_.system_identifier = same ? lineage_.system_identifier : agreed.system_identifier;
-    // Health knows better for as long as it sees the primary.
+    // Use the agreed num_sync only without a primary. Otherwise the local health process has a fresher value.
     if (primary_ < 0) {
         shared_.note_num_sync(agreed.num_sync);
     }
