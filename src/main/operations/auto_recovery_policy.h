@@ -1,4 +1,4 @@
-// auto_recovery_policy.h: which server is recovered without a request (auto_recovery), and when. Pure.
+// auto_recovery_policy.h: decides which server is recovered without a request (auto_recovery), and when. Pure.
 #pragma once
 
 #include "shm/layout.h"
@@ -14,21 +14,21 @@ namespace pgbalancer {
 
 struct ReturnedNode {
     NodeStatus status = NodeStatus::down;
-    NodeRole role = NodeRole::unknown; // as the server has just said; unknown if it has not answered
+    NodeRole role = NodeRole::unknown; // as the server last reported; unknown if it has not answered
     bool of_this_cluster = false;      // proven by its system identifier
     bool may_be_changed = false;       // neither this node nor the primary has DISALLOW_TO_FAILOVER
-    bool newer_timeline = false;       // than the primary's
+    bool newer_timeline = false;       // the node's timeline is newer than the primary's
     bool has_diverged = false;         // a standby with WAL that is not in the cluster's history
 };
 
-// Why the node is to be recovered, for the log; empty if it is not. A primary on a newer timeline is no old primary:
-// somebody has promoted it, and its data may be the ones to keep.
+// Returns why the node should be recovered, for the log, or "" if it should not. A primary on a newer timeline is never
+// recovered: it was promoted outside pgbalancer, and its data may be the data to keep.
 std::string_view reason_to_recover(const ReturnedNode &node);
 
 struct AutoRecoveryDecision {
-    int node = -1;                                   // to be recovered now; -1 = none
-    int attempt = 0;                                 // 1 for the first since the node was last in use
-    std::optional<std::chrono::nanoseconds> look_at; // when one could be, if nothing changes
+    int node = -1;                                   // the node to recover now; -1 = none
+    int attempt = 0;                                 // 1 for the first attempt since the node was last in use
+    std::optional<std::chrono::nanoseconds> look_at; // when the next recovery is due, if nothing changes
 };
 
 class AutoRecoveryWatch {

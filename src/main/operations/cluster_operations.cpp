@@ -40,7 +40,7 @@ HoldReason hold_reason(OperationKind kind) {
                                              : kHoldFailover;
 }
 
-// In the operation's process, for as long as it lives.
+// Runs the operation in its own process, and holds the lock on work_dir meanwhile.
 int run_locked(OperationContext context) {
     const auto lock = lock_directory(context.config.work_dir);
     // An operation of an earlier release, which may outlast an upgrade, locks this file instead.
@@ -75,7 +75,7 @@ ClusterOperations::ClusterOperations(Parts parts) : parts_(parts), shared_(parts
 std::vector<NodeSnapshot> ClusterOperations::snapshots() const {
     std::vector<NodeSnapshot> nodes(static_cast<size_t>(shared_.node_count()));
     for (size_t i = 0; i < nodes.size(); i++) {
-        (void)shared_.read_node(static_cast<int>(i), nodes[i]); // written by this process alone, and whole
+        (void)shared_.read_node(static_cast<int>(i), nodes[i]); // cannot fail: this process is the only writer
     }
     return nodes;
 }
@@ -86,7 +86,7 @@ bool ClusterOperations::is_taken_out(int node) const {
 
 std::string ClusterOperations::forecast() const { return report_forecast(shared_, parts_.config); }
 
-// ---- Beginning ----
+// ---- Starting an operation ----
 
 std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
     if (stopped_) {
@@ -107,15 +107,15 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
     }
     const bool maintenance = shared_.in_maintenance();
     if (std::exchange(in_maintenance_, maintenance) && !maintenance) {
-        watch_ = {}; // whoever ends it may just have started the primary, which is given as long as any that was lost
+        watch_ = {}; // maintenance has ended, and the primary may just have been started: restart the failover timer
     }
     auto due = failover_due();
     if (due && council_ != nullptr) {
-        // Who has just begun to lead may have been cut off before: the primary is given time to answer.
+        // A new leader may have been cut off until now, so give the primary time to answer before a failover.
         due = std::max(*due, leads_since_ + parts_.config.failover_confirm_time);
     }
     if (running() && restarts_primary()) {
-        return std::nullopt; // its end brings us here again
+        return std::nullopt; // look() runs again when the restart ends
     }
     const bool now = due && monotonic_now() >= *due;
     if (maintenance) {
@@ -128,9 +128,9 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look() {
     withheld_ = false;
     recovery_withheld_ = false;
     if (running()) {
-        // Its end brings us here again. A recovery may take hours, and has lost the primary it was from. A standby that
-        // is being restarted may be the one that is needed now. A restart that was asked for after the loss may be what
-        // makes the failover possible.
+        // look() runs again when the operation ends. A due failover cancels a recovery, which may take hours and has
+        // lost its source, and the restart of a standby, which may be needed now. It waits for a restart that was
+        // requested after the loss, because that may make the failover possible.
         if (moves_primary() || (operation_.kind == OperationKind::restart && began_without_primary_)) {
             return std::nullopt;
         }
@@ -160,7 +160,7 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_stragglers()
         if (ours && shared_.read_observation(static_cast<int>(i), seen)) {
             standbys[i] = {.standby = seen.outcome == ProbeOutcome::answered && seen.in_recovery &&
                                       !has_no_source(last_answers(shared_, static_cast<int>(i))),
-                           // Not from a primary that was replaced, and lives on: it may only have been cut off.
+                           // WAL from an old timeline does not count: it comes from a replaced primary.
                            .receiving = seen.receiving && (seen.timeline == 0 || seen.timeline >= timeline)};
         }
     }
@@ -171,7 +171,7 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_stragglers()
     return decision.look_at;
 }
 
-// Empty unless auto_recovery is on and there is a primary.
+// Returns the nodes as auto_recovery_policy needs them. Empty unless auto_recovery is on and there is a primary.
 std::vector<ReturnedNode> ClusterOperations::returned_nodes() const {
     const int primary = shared_.primary_node();
     if (!parts_.config.auto_recovery || primary < 0) {
@@ -207,10 +207,10 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_returned() {
            std::string(reason_to_recover(nodes[static_cast<size_t>(decision.node)])).c_str());
     const Begun begun = recover(decision.node, false);
     if (begun.code == AnswerCode::begun) {
-        return std::nullopt; // its end brings us here again
+        return std::nullopt; // look() runs again when the recovery ends
     }
     log_at(LogLevel::error, "auto_recovery: %s", begun.message.c_str());
-    return monotonic_now(); // the next look begins the pause
+    return monotonic_now(); // look again at once, which starts the pause before the next attempt
 }
 
 void ClusterOperations::tell_of_withheld_recovery() {
@@ -234,7 +234,7 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::failover_due() {
         former_primary_ = shared_.primary_node();
     }
     if (std::exchange(watched_, former_primary_) != former_primary_) {
-        watch_ = {}; // one that was promoted a moment ago may be lost before anybody has looked
+        watch_ = {}; // a newly promoted primary may be lost before it was ever seen up, so start afresh
         withheld_ = false;
     }
     std::vector<NodePermission> permissions;
@@ -408,7 +408,7 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
     return pid;
 }
 
-// ---- While it runs ----
+// ---- While an operation runs ----
 
 void ClusterOperations::on_message(ControlMessage message) {
     const auto report = message.body_as<OperationReportBody>();
@@ -420,7 +420,7 @@ void ClusterOperations::on_message(ControlMessage message) {
     on_report(*report);
 }
 
-// It goes on to a defined state, or has ended, which reap() learns.
+// Nothing to do: the process either continues to a defined state, or has exited and is handled by reap().
 void ClusterOperations::on_link_lost(const Error &) {}
 
 void ClusterOperations::on_report(const OperationReportBody &report) {
@@ -439,7 +439,7 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         look_at_promotion();
         break;
     case OperationStep::promoted:
-        // One that was restarted may have been taken out meanwhile.
+        // Do not return a restarted primary to service if an operator has detached it meanwhile.
         if (report.node >= 0 && !(operation_.kind == OperationKind::restart && is_taken_out(report.node))) {
             operation_.node = report.node;
             former_primary_ = report.node;
@@ -454,12 +454,12 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
         hold(false);
         break;
     case OperationStep::release:
-        record_.promised = -1; // to whoever is lost now, or is the old primary
+        record_.promised = -1; // the chosen node is lost, or was the old primary
         hold(false);
         break;
     case OperationStep::succeeded:
     case OperationStep::failed:
-        // Told when its process has gone: who hears of the end may want to begin the next one.
+        // Publish the outcome only when the process has exited, so that a waiting caller can start the next operation.
         hold(false);
         outcome_ = report;
         break;
@@ -469,7 +469,7 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
 void ClusterOperations::apply_hold(bool on) {
     if (operation_.kind == OperationKind::restart && !restarts_primary()) {
         if (on) {
-            parts_.nodes.begin_restart(operation_.node); // who would read there need not wait
+            parts_.nodes.begin_restart(operation_.node); // reads go to other nodes instead of waiting
         }
         return;
     }
@@ -486,7 +486,7 @@ void ClusterOperations::apply_hold(bool on) {
     shared_.publish_operation(operation_);
 }
 
-// ---- Its end ----
+// ---- The end of an operation ----
 
 void ClusterOperations::finish(OperationState state, std::string_view message) {
     hold(false);

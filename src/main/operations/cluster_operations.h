@@ -1,11 +1,11 @@
-// cluster_operations.h: failover, switchover, recovery and restart, as the supervisor sees them.
+// cluster_operations.h: the supervisor's side of failover, switchover, recovery and restart.
 //
-// What changes servers takes long and may block, so a process of its own does it (src/cluster), one at a time. Here
-// such a process is begun, listened to and reaped; what it reports is published (Operation in shm/layout.h) and turned
-// into node state, holds and history. Whether a failover is due is decided by failover_policy. Supervisor only.
+// Changing servers takes long and may block, so each operation runs in its own process (src/cluster), one at a time.
+// This class starts and reaps that process. It publishes the reports (Operation in shm/layout.h) and turns them into
+// node state, holds and history. failover_policy decides whether a failover is due. Supervisor only.
 //
-// While an operation runs, its process holds a lock on work_dir. One that outlives its supervisor brings the cluster to
-// a defined state by itself; the next supervisor's operations wait for that.
+// While an operation runs, its process holds a lock on work_dir. If the process outlives its supervisor, it brings the
+// cluster to a defined state by itself, and the next supervisor can run no operation until then.
 #pragma once
 
 #include "cluster/failover_policy.h"
@@ -34,49 +34,49 @@ namespace pgbalancer {
 class ChildWatch;
 class ProcessTitle;
 
-// With other pgbalancers only the one that leads begins an operation, once all have agreed on it, and a standby is
-// promoted only after that was agreed, too: whoever leads next goes on with it (cluster_operations_agreed.cpp).
+// With other pgbalancers, only the leader starts an operation, and only after they have agreed on it. A promotion is
+// also agreed first, so that the next leader can complete it (cluster_operations_agreed.cpp).
 class ClusterOperations final : public Operations, private ChildLink::Owner {
   public:
-    // All must outlive this.
+    // All parts must outlive the ClusterOperations.
     struct Parts {
         EventLoop &loop;
         SharedState &shared;
         NodeTable &nodes;
         ProcessTitle &title;
-        const Config &config;        // the one in force, also after a reload
+        const Config &config;        // the current configuration, also after a reload
         ChildWatch *watch = nullptr; // see ChildSpec
     };
 
-    // Numbers go on from the last operation in shared memory, which may be an earlier supervisor's.
+    // Operation numbers continue from the last one in shared memory, which may be from an earlier supervisor.
     explicit ClusterOperations(Parts parts);
 
     Begun promote(int node, bool force) override;
     Begun recover(int node, bool force) override;
     Begun restart(const Restart &asked) override;
 
-    // Node state has changed, or may have: begins what is due without being asked for, which is a failover,
-    // auto_recovery, or telling a standby that does not know the present primary; nothing in maintenance. Returns when
-    // to look again if nothing changes.
+    // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
+    // auto_recovery, or pointing a standby at the current primary. Starts nothing in maintenance mode. Returns when to
+    // call again if nothing changes.
     std::optional<std::chrono::nanoseconds> look();
-    // True if that was the process of an operation; look() then.
+    // Returns true if `pid` was an operation's process. The caller must then call look().
     bool reap(pid_t pid, int wait_status);
-    // The service is going down: nothing new begins.
+    // Called when a shutdown begins. No new operation starts afterwards.
     void stop();
-    // What still runs is to come to a defined state, without anybody to report to.
+    // Closes the channel to the running operation, which then brings the cluster to a defined state by itself.
     void let_go();
 
-    // -- With other pgbalancers, which must outlive this. Nodes go by their places here.
+    // -- With other pgbalancers. `council` must outlive this object. Nodes are named by index here, not by number.
     void join(Council &council) { council_ = &council; }
-    // What they are to agree on.
+    // Returns the operation as it should be proposed to the other pgbalancers.
     const AgreedOperation &record() const { return record_; }
-    // They have agreed. `all`: on what another one has begun, or would have if this instance did not lead now.
+    // Apply the agreed operation: take_over() on a follower or a new leader, on_verdict() on the established leader.
     void take_over(const AgreedOperation &agreed, bool leads);
     void on_verdict(const AgreedOperation &agreed);
 
     std::string forecast() const override;
     bool running() const override { return pid_ != 0 || awaited_; }
-    // Index of the node that takes writes, or was the last to do so; -1 = none.
+    // Returns the index of the current primary, or of the last one if there is none now; -1 = none.
     int former_primary() const { return former_primary_; }
     std::string missing_means(OperationKind kind, bool force) const override;
     bool moves_primary() const override {
@@ -93,13 +93,13 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     std::optional<std::chrono::nanoseconds> look_for_returned();
     void tell_of_withheld_recovery();
     void begin_unasked(OperationKind kind, int node, int old_primary);
-    // When, if nothing changes; a time that has passed = now.
+    // Returns when a failover is due if nothing changes (a past time means now), or nullopt if none is expected.
     std::optional<std::chrono::nanoseconds> failover_due();
-    // The node that takes writes, or did so last, is expected to be away for a moment.
+    // Returns true if the operation restarts the current or last primary, which is then expected to be briefly down.
     bool restarts_primary() const {
         return operation_.kind == OperationKind::restart && operation_.node == operation_.old_primary;
     }
-    // How an operation is to be done.
+    // The options of an operation.
     struct Terms {
         bool force = false;
         RestartTerms restart = {};
@@ -123,39 +123,39 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     void comply(const AgreedOperation &before);
     void look_at_promotion();
     std::vector<NodeSnapshot> snapshots() const;
-    bool is_taken_out(int node) const; // by an operator
+    bool is_taken_out(int node) const; // the node is draining or detached
 
     Parts parts_;
     SharedState &shared_;
-    Operation operation_; // the one that runs, or the last
+    Operation operation_; // the running operation, or the last one
     pid_t pid_ = 0;
     std::unique_ptr<ChildLink> link_;
-    std::optional<OperationReportBody> outcome_; // as its process has told
+    std::optional<OperationReportBody> outcome_; // the final report of its process, kept until that is reaped
     bool stopped_ = false;
 
     Council *council_ = nullptr;
     AgreedOperation record_;
-    std::optional<Terms> awaited_;            // the operation is to be agreed before it begins
-    int promotion_ = -1;                      // its process asks whether it may promote this node
+    std::optional<Terms> awaited_;            // set while the operation waits to be agreed before it starts
+    int promotion_ = -1;                      // the node that the process has asked permission to promote; -1 = none
     int agreed_promise_ = -1;                 // see AgreedOperation::promised
-    std::chrono::nanoseconds promise_due_{0}; // when it is next tried to keep one
-    bool given_up_ = false;                   // the process that still runs is nobody's business any more
-    bool unfinished_ = false;                 // it is to be settled what becomes of what another one has begun
-    std::chrono::nanoseconds informed_at_{0}; // about its progress
+    std::chrono::nanoseconds promise_due_{0}; // earliest time of the next attempt to complete an agreed promotion
+    bool given_up_ = false;                   // the running process was abandoned, and its outcome is ignored
+    bool unfinished_ = false; // an operation inherited from an earlier leader must still be failed or restarted
+    std::chrono::nanoseconds informed_at_{0}; // when the progress was last copied to record_
     TimerEvent promotion_timer_;
 
     PrimaryWatch watch_;
-    int watched_ = -1; // the former primary whose loss it is about
+    int watched_ = -1; // the primary that watch_ is tracking
     RejoinWatch rejoin_;
     AutoRecoveryWatch auto_recovery_;
-    bool recovery_withheld_ = false;          // auto_recovery would act, but for maintenance
-    int former_primary_ = -1;                 // the node that takes writes, or was the last to do so
-    bool alone_ = false;                      // the primary is lost, and nobody could take its place
-    bool in_maintenance_ = false;             // as last seen
-    bool began_without_primary_ = false;      // the last operation
-    bool withheld_ = false;                   // a failover is due, but for maintenance
-    std::chrono::nanoseconds leads_since_{0}; // of several pgbalancers; 0 = another one does, or nobody
-    std::chrono::nanoseconds held_since_{0};  // 0: nobody is held for an operation
+    bool recovery_withheld_ = false;          // auto_recovery would start, but maintenance mode is on
+    int former_primary_ = -1;                 // the current primary, or the last one if there is none now
+    bool alone_ = false;                      // the primary is lost, and no standby can be promoted
+    bool in_maintenance_ = false;             // maintenance mode at the last look()
+    bool began_without_primary_ = false;      // there was no primary when the last operation began
+    bool withheld_ = false;                   // a failover is due, but maintenance mode is on
+    std::chrono::nanoseconds leads_since_{0}; // when this instance became the leader; 0 = it is not the leader
+    std::chrono::nanoseconds held_since_{0};  // when the operation began to hold sessions; 0 = no hold
 };
 
 } // namespace pgbalancer

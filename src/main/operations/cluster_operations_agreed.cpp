@@ -1,5 +1,5 @@
-// Operations where several pgbalancers agree: who leads begins them, everybody complies with their holds, and a
-// promotion that was agreed is finished by whoever leads then.
+// cluster_operations_agreed.cpp: operations with several pgbalancers. The leader starts them, every pgbalancer applies
+// their holds, and an agreed promotion is completed by the current leader.
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/words.h"
@@ -15,7 +15,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kPromotionWait = 2ms; // everybody waits
+constexpr auto kPromotionWait = 2ms; // short, because held sessions are waiting
 constexpr std::chrono::nanoseconds kProgressInterval = 2s;
 constexpr std::chrono::nanoseconds kPromiseRetry = 1s;
 constexpr HoldReason kOperationHolds[] = {kHoldSwitchover, kHoldFailover, kHoldRestart};
@@ -30,9 +30,9 @@ bool is_over(const AgreedOperation &operation, OperationKind kind) {
 
 } // namespace
 
-// ---- What is to be agreed ----
+// ---- Proposing the operation's state ----
 
-// Each progress costs every pgbalancer a write to its disk.
+// Copies the progress to the proposed record. Rate-limited, because each update costs every pgbalancer a disk write.
 void ClusterOperations::inform(bool at_once) {
     const auto now = monotonic_now();
     if (council_ != nullptr && (at_once || now - informed_at_ >= kProgressInterval)) {
@@ -46,21 +46,21 @@ void ClusterOperations::hold(bool on) {
         apply_hold(on);
         return;
     }
-    // Nobody goes on before all know where.
+    // A hold begins here at once, but ends only after agreement (on_verdict), when all pgbalancers know the primary.
     if (on) {
         council_->begin_hold();
         apply_hold(true);
     }
-    // With a promise that is not kept yet there may be two primaries.
+    // Keep the hold while an agreed promotion is unfinished, because there may be two primaries.
     if (on || record_.promised < 0) {
         record_.hold = on ? uint64_t{hold_reason(operation_.kind)} : 0;
     }
     inform(true);
 }
 
-// ---- Who follows ----
+// ---- On a follower ----
 
-// Whoever leads next knows since when the primary is lost.
+// A follower also tracks the primary, so that it knows how long the primary has been lost if it becomes the leader.
 std::optional<std::chrono::nanoseconds> ClusterOperations::look_as_follower() {
     leads_since_ = 0ns;
     (void)failover_due();
@@ -93,7 +93,7 @@ void ClusterOperations::settle_legacy() {
         decide_legacy(record_, {.leads = true, .self = council_->self(), .primary = shared_.primary_node()});
     const bool anew = legacy.step == LegacyStep::anew;
     if (anew && (pid_ != 0 || stopped_)) {
-        return; // a process of before is in its way, whose end brings us here again; or another one will lead
+        return; // retried when the old operation's process ends; during a shutdown, left to the next leader
     }
     unfinished_ = false;
     operation_ = record_.shown;
@@ -113,7 +113,7 @@ void ClusterOperations::settle_legacy() {
     awaited_ = Terms{.force = true};
 }
 
-// This instance does not lead any more: what it has begun goes to the nearest defined state.
+// Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
 void ClusterOperations::cease() {
     if (std::exchange(awaited_, std::nullopt)) {
         log_at(LogLevel::warning, "%s not started: this pgbalancer is no longer the leader",
@@ -138,7 +138,7 @@ void ClusterOperations::comply(const AgreedOperation &before) {
     }
     const bool same = before.shown.id == shown.id;
     if (record_.promoted && !(same && before.promoted) && shown.kind == OperationKind::restart && same) {
-        parts_.nodes.promote(shown.node, shown.old_primary); // it takes connections again
+        parts_.nodes.promote(shown.node, shown.old_primary); // the restarted primary accepts connections again
     }
     if (is_over(record_, OperationKind::recovery) && same && !is_over(before, OperationKind::recovery) &&
         shown.state == OperationState::succeeded) {
@@ -159,7 +159,7 @@ void ClusterOperations::comply(const AgreedOperation &before) {
     }
 }
 
-// ---- Who leads ----
+// ---- On the leader ----
 
 void ClusterOperations::on_verdict(const AgreedOperation &agreed) {
     const bool ours = agreed.peer == council_->self() && agreed.attempt == record_.attempt;
@@ -175,15 +175,15 @@ void ClusterOperations::on_verdict(const AgreedOperation &agreed) {
         return;
     }
     apply_hold(false);
-    for (const HoldReason reason : kOperationHolds) { // what another one began
+    for (const HoldReason reason : kOperationHolds) { // also release holds that an earlier leader began
         if ((shared_.hold() & reason) != 0) {
             shared_.set_hold(reason, false);
         }
     }
 }
 
-// Its process waits for leave to promote a node: until nobody writes to the old primary any more, and all know which
-// one it is.
+// Permits the operation's process to promote a node, once all pgbalancers have stopped writing to the old primary and
+// have agreed on that node. Polls until then.
 void ClusterOperations::look_at_promotion() {
     if (promotion_ < 0 || !link_) {
         return;
@@ -202,7 +202,7 @@ void ClusterOperations::look_at_promotion() {
     promotion_timer_.arm<&ClusterOperations::look_at_promotion>(parts_.loop, kPromotionWait, this);
 }
 
-// True: nothing else may begin.
+// Resumes an agreed promotion that is unfinished. Returns true while that keeps other operations from starting.
 bool ClusterOperations::keep_promise() {
     const int node = record_.promised;
     if (council_ == nullptr || node < 0 || running()) {

@@ -4,7 +4,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What costs one pgbalancer after the other its lead may be the recovery itself.
+// Limits the restarts, because the recovery itself may be what makes each pgbalancer lose the leadership.
 constexpr int kMostAttempts = 5;
 
 std::string story_of(const AgreedOperation &left, int self) {

@@ -1,5 +1,4 @@
-// legacy_policy.h: what a pgbalancer makes of the operation that was agreed to be under way, when who leads has
-// changed. Pure.
+// legacy_policy.h: decides what happens to a running operation when the leader of the pgbalancers changes. Pure.
 #pragma once
 
 #include "main/agreement/agreed_text.h"
@@ -10,26 +9,26 @@
 namespace pgbalancer {
 
 struct LegacySituation {
-    bool leads = false;   // this pgbalancer, from now on
-    int self = -1;        // its number
-    int primary = -1;     // place of the node that takes writes; -1 = none
-    bool at_work = false; // the process that this one has begun for it runs, or has told how it ended
+    bool leads = false;   // this pgbalancer is the leader now
+    int self = -1;        // this pgbalancer's number
+    int primary = -1;     // index of the primary; -1 = none
+    bool at_work = false; // this pgbalancer's process for the operation still runs, or has reported its outcome
 };
 
 enum class LegacyStep : uint8_t {
-    none,     // it is another one's, or nobody's
-    keep,     // it is this one's own, and nobody else has taken it on
-    anew,     // it is to be done from its beginning by this one
-    conclude, // it has failed
+    none,     // no operation is running, or another pgbalancer is responsible
+    keep,     // this pgbalancer's own recovery continues, as no other has taken it over
+    anew,     // this pgbalancer starts the operation again
+    conclude, // the operation is marked as failed
 };
 
 struct LegacyDecision {
     LegacyStep step = LegacyStep::none;
-    std::string why = {}; // for a person
+    std::string why = {}; // for the log and the operation's outcome
 };
 
-// A failover, a switchover or a restart rests on what the others were told to wait for, and nobody waits twice. A
-// recovery that was asked for has stopped a server, which nobody else would start.
+// A failover, switchover or restart fails, because it depends on a hold, and sessions should not be held twice. A
+// requested recovery starts again, because it has stopped a server that nothing else would start.
 LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation &now);
 
 } // namespace pgbalancer

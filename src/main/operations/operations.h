@@ -1,4 +1,4 @@
-// operations.h: how a request begins what takes long: a failover, a switchover, a recovery, a restart. Supervisor
+// operations.h: the interface through which requests start a failover, switchover, recovery or restart. Supervisor
 // only.
 #pragma once
 
@@ -13,20 +13,20 @@ namespace pgbalancer {
 
 class Operations {
   public:
-    // Begun, with the number of the operation that can be followed in shared memory; or why not.
+    // The result of a start: the operation's number, to follow it in shared memory, or why it was refused.
     struct Begun {
         AnswerCode code = AnswerCode::begun;
         uint64_t id = 0;
-        std::string message; // for a person
+        std::string message; // shown to the operator
     };
 
     // Makes a standby the primary: a switchover, or a failover where there is no primary. `node` is an index in the
     // node table, -1 = the most advanced standby. `force`: writes may be lost.
     virtual Begun promote(int node, bool force) = 0;
-    // Makes a node a standby of the present primary again. `force`: also one that is in use and receives.
+    // Makes a node a standby of the current primary again. `force` allows a node that is in use and receives WAL.
     virtual Begun recover(int node, bool force) = 0;
-    // Restarts a server, if the conditions hold. It must take connections again within `patience`, 0 = startup_grace.
-    // `force`: also if transactions there do not end by themselves.
+    // Restarts a server if the conditions hold. The server must accept connections again within `patience` (0 =
+    // startup_grace). `force` restarts it even if its transactions do not end.
     struct Restart {
         int node;
         bool force;
@@ -34,15 +34,15 @@ class Operations {
         std::chrono::seconds patience;
     };
     virtual Begun restart(const Restart &asked) = 0;
-    // A failover or switchover is under way: which node takes writes is about to change.
+    // Returns true while a failover or switchover is running, so the primary is about to change.
     virtual bool moves_primary() const = 0;
 
-    // Anything is under way: nothing else can begin.
+    // Returns true while any operation is running. No other can start then.
     virtual bool running() const = 0;
-    // What the configuration lacks for an operation of that kind, for a person; empty: nothing.
+    // Returns a message naming the settings that are missing for this kind of operation, or "" if none are.
     virtual std::string missing_means(OperationKind kind, bool force) const = 0;
 
-    // What would happen if the primary were lost now, for a person.
+    // Returns a report of what would happen if the primary were lost now.
     virtual std::string forecast() const = 0;
 
   protected:

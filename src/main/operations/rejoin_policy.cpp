@@ -8,7 +8,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// A standby tries again every wal_retrieve_retry_interval, 5 s by default: one that can find its way does so by then.
+// A standby retries every wal_retrieve_retry_interval (5 s by default), so one that needs no help connects by then.
 constexpr std::chrono::nanoseconds kPatience = 7s;
 constexpr std::chrono::nanoseconds kAgain = 5min;
 

@@ -1,5 +1,5 @@
-// rejoin_policy.h: which standby is to be told again whom to follow: one that was away while the primary changed, and
-// still looks for the old one. Pure.
+// rejoin_policy.h: decides which standby to point at the current primary: one that was down when the primary changed,
+// and still tries to follow the old primary. Pure.
 #pragma once
 
 #include <chrono>
@@ -11,19 +11,20 @@
 namespace pgbalancer {
 
 struct StandbyView {
-    bool standby = false; // it answers and says it is one
+    bool standby = false; // the server answers and reports that it is a standby
     bool receiving = false;
 };
 
 struct RejoinDecision {
-    int node = -1;                                   // to be told now; -1 = none
-    std::optional<std::chrono::nanoseconds> look_at; // when one could be, if nothing changes
+    int node = -1;                                   // the standby to repoint now; -1 = none
+    std::optional<std::chrono::nanoseconds> look_at; // when the next standby is due, if nothing changes
 };
 
 class RejoinWatch {
   public:
-    // `primary` says which change of the primary is in force: a standby is told at once after each, and after it has
-    // received in between; otherwise only now and then, since whatever was in the way may have passed.
+    // `primary` is a number that changes with the primary. A standby that receives no WAL is repointed soon after each
+    // such change, or if it received WAL since the last attempt. Otherwise attempts are rare, in case the obstacle is
+    // gone.
     RejoinDecision look(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now);
 
   private:

@@ -4,7 +4,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Time enough for what else was asked for the same moment, such as a restart of every node.
+// How late a schedule may start. Leaves time for others with the same start time, such as restarts of all nodes.
 constexpr int64_t kLatestUs = 300 * int64_t{1000000};
 
 ScheduleDecision drop(std::string_view why) { return {.step = ScheduleStep::drop, .why = why}; }

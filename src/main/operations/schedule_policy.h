@@ -1,7 +1,7 @@
-// schedule_policy.h: what becomes of a switchover or a restart that was asked for a certain time. Pure.
+// schedule_policy.h: decides whether a scheduled switchover or restart waits, starts or is dropped. Pure.
 //
-// The wall clock decides, whatever has happened to it since. What could not begin soon after its time is not done: who
-// has asked for three in the morning does not want it at nine.
+// The wall clock decides, even if it has been changed. An operation that cannot start soon after its time is dropped,
+// because an operator who asked for three in the morning does not want it at nine.
 #pragma once
 
 #include "shm/layout.h"
@@ -13,22 +13,22 @@ namespace pgbalancer {
 
 struct ScheduleSituation {
     int64_t now_us = 0;     // wall clock
-    bool settled = true;    // every node was looked at since the start: whether there is a primary is known
-    bool busy = false;      // another operation is under way
+    bool settled = true;    // every node has been checked since the start, so it is known whether there is a primary
+    bool busy = false;      // another operation is running
     bool node_there = true; // the node and the candidate are still configured
-    int primary = -1;       // index
+    int primary = -1;       // index in the node table
 };
 
 enum class ScheduleStep : uint8_t { wait, begin, drop };
 
 struct ScheduleDecision {
     ScheduleStep step = ScheduleStep::wait;
-    std::string_view why = {}; // it is dropped
+    std::string_view why = {}; // the reason, if the schedule is dropped
 };
 
 ScheduleDecision decide_schedule(const Schedule &schedule, const ScheduleSituation &now);
 
-// Of one that an earlier service has kept, at the start.
+// Called at startup for a saved schedule. Returns true if its time passed while pgbalancer was not running.
 bool was_missed(const Schedule &schedule, int64_t now_us);
 
 } // namespace pgbalancer

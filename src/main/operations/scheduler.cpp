@@ -14,7 +14,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// The clock may be set at any time, and nobody tells.
+// Check at least this often, because the wall clock may be changed without notice.
 constexpr std::chrono::microseconds kLongestSleep = 1s;
 
 bool is_rival(const Schedule &one, const Schedule &other) {
@@ -23,7 +23,7 @@ bool is_rival(const Schedule &one, const Schedule &other) {
 
 } // namespace
 
-// ---- What operators ask for ----
+// ---- Operators' requests ----
 
 Scheduler::Answer Scheduler::add(const RequestBody &request) {
     Schedule wanted;
@@ -56,7 +56,7 @@ Scheduler::Answer Scheduler::add(const RequestBody &request) {
     return {.message = "scheduled: " + text, .schedule = wanted.id};
 }
 
-// What can be known beforehand to come to nothing.
+// Refuses a schedule that is already known to fail. The answer's code is `done` if there is no objection.
 Scheduler::Answer Scheduler::refusal_of(const Schedule &schedule) const {
     const auto conflict = [](std::string why) {
         return Answer{.code = AnswerCode::conflict, .message = std::move(why)};
@@ -89,7 +89,7 @@ Scheduler::Answer Scheduler::remove(uint64_t id) {
     return {.message = text, .schedule = id};
 }
 
-// ---- When the time has come ----
+// ---- Starting scheduled operations ----
 
 void Scheduler::drop_missed() {
     for (const Schedule &schedule : shared_.schedules()) {
@@ -114,7 +114,7 @@ std::optional<std::chrono::nanoseconds> Scheduler::look() {
                        .primary = nodes_.primary()});
         switch (decision.step) {
         case ScheduleStep::wait: {
-            // One that is due waits for what is under way.
+            // A schedule that is due, but waits for another operation, is checked again after kLongestSleep.
             const bool soon = now_us < schedule.at_us && schedule.at_us - now_us < kLongestSleep.count();
             const auto at =
                 monotonic_now() + (soon ? std::chrono::microseconds(schedule.at_us - now_us) : kLongestSleep);
@@ -148,7 +148,7 @@ void Scheduler::drop(const Schedule &schedule, std::string_view why) {
     tell(schedule, "skipped: " + describe(schedule) + ": " + std::string(why));
 }
 
-// ---- Words ----
+// ---- Messages ----
 
 bool Scheduler::exists(int node) const {
     NodeSnapshot now;

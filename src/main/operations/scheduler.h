@@ -1,7 +1,7 @@
-// scheduler.h: switchovers and restarts that are to happen at a certain time.
+// scheduler.h: switchovers and restarts that are scheduled for a certain time.
 //
-// Shared memory holds them, for all readers; the state file keeps them over a restart. What is new of one, and why it
-// was not done, is told in the log and in the history. Supervisor only.
+// Schedules are published in shared memory, and saved in the state file to survive a restart. Every change of a
+// schedule, and the reason for dropping one, goes to the log and the history. Supervisor only.
 #pragma once
 
 #include "main/agreement/council.h"
@@ -18,27 +18,27 @@ namespace pgbalancer {
 
 class Scheduler {
   public:
-    // All must outlive it.
+    // All arguments must outlive this object.
     Scheduler(SharedState &shared, const NodeTable &nodes, Operations &operations)
         : shared_(shared), nodes_(nodes), operations_(operations) {}
 
     struct Answer {
         AnswerCode code = AnswerCode::done;
-        std::string message; // for a person
+        std::string message; // shown to the operator
         uint64_t schedule = 0;
     };
-    // A promotion or restart with a time (RequestBody::at_us). Its nodes exist.
+    // Schedules a promotion or restart for RequestBody::at_us. The caller has checked that the nodes exist.
     Answer add(const RequestBody &request);
     Answer remove(uint64_t id);
 
-    // With other pgbalancers only the one that leads begins anything.
+    // With other pgbalancers, only the leader starts scheduled operations.
     void join(const Council &council) { council_ = &council; }
-    // The highest number that they have given to any.
+    // Notes the highest schedule number that any pgbalancer has assigned, so that it is not used again.
     void note_last(uint64_t id) { last_id_ = std::max(last_id_, id); }
 
-    // Once, before anything else: reports what an earlier service has left and whose time has passed.
+    // Drops and reports saved schedules whose time has passed. Call it once at startup, before look().
     void drop_missed();
-    // Begins what is due. To be asked after every change of nodes and operations, and at the time it returns.
+    // Starts the operations that are due. Call it after every change of nodes or operations, and at the returned time.
     std::optional<std::chrono::nanoseconds> look();
 
   private:
