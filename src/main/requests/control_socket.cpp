@@ -50,7 +50,7 @@ Result<UniqueFd> connect_control_socket(const std::string &work_dir) {
     return connect_privately(ControlSocket::path_in(work_dir));
 }
 
-// ---- Who asks ----
+// ---- Clients of the control socket ----
 
 class ControlServer::Client final : private ChildLink::Owner, public Requester {
   public:

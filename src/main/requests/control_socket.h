@@ -1,7 +1,7 @@
-// control_socket.h: where `pgbalancer ctl` reaches the running service: a Unix-domain socket in work_dir.
+// control_socket.h: the Unix-domain socket in work_dir through which `pgbalancer ctl` reaches the running service.
 //
-// Speaks the messages of control_message.h, `request` one way and `answer` the other; nodes are named by their numbers.
-// Only the user whom the service runs as, and root, may connect. Supervisor only, but for connect_control_socket().
+// Carries the `request` and `answer` messages of control_message.h, with nodes named by number. Only the service's
+// account and root may connect. Supervisor only, except for connect_control_socket().
 #pragma once
 
 #include "common/event_loop.h"
@@ -18,7 +18,7 @@ namespace pgbalancer {
 class NodeTable;
 class RequestHandler;
 
-// The socket in the file system: made before the first fork, removed by the process that made it.
+// The listening socket. It is created before the first fork, and removed only by the process that created it.
 class ControlSocket {
   public:
     static std::string path_in(const std::string &work_dir) { return work_dir + "/pgbalancer.control"; }
@@ -40,13 +40,13 @@ class ControlSocket {
     pid_t owner_;
 };
 
-// The other end, for a process of its own; blocks no longer than it takes the kernel. Error: nobody listens there.
+// Connects to the control socket from another process, without waiting for the supervisor. Fails if none is listening.
 Result<UniqueFd> connect_control_socket(const std::string &work_dir);
 
-// Takes connections and passes on what they ask for.
+// Accepts connections on the control socket, and passes their requests to the RequestHandler.
 class ControlServer {
   public:
-    // All must outlive it.
+    // All arguments must outlive this object.
     ControlServer(EventLoop &loop, const ControlSocket &socket, RequestHandler &requests, NodeTable &nodes);
     ~ControlServer();
 

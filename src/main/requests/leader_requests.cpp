@@ -22,7 +22,7 @@ AnswerBody refusal(uint64_t tag, std::string_view why) {
 
 } // namespace
 
-// Another pgbalancer, as far as one request of its is concerned.
+// The Requester for one request that another pgbalancer has forwarded. Sends the answer back through the watchdog.
 class LeaderRequests::Peer final : public Requester {
   public:
     Peer(const Tell &tell, uint64_t ticket, int peer) : tell_(tell), ticket_(ticket), peer_(peer) {}
@@ -46,7 +46,7 @@ LeaderRequests::LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestH
     : loop_(loop), nodes_(nodes), requests_(requests), leads_(std::move(leads)), tell_(std::move(tell)) {}
 LeaderRequests::~LeaderRequests() = default;
 
-// ---- Asked here ----
+// ---- Requests made here, for the leader ----
 
 void LeaderRequests::ask(const RequestBody &request, const UniqueFd &text, Requester &from) {
     PeerRequestBody body{.ticket = ++last_ticket_, .peer = -1, .request = request};
@@ -102,7 +102,7 @@ void LeaderRequests::on_watchdog_gone() {
     }
 }
 
-// ---- Asked elsewhere ----
+// ---- Requests forwarded to this instance ----
 
 bool LeaderRequests::take_question(ControlMessage message) {
     const auto question = RequestHandler::read_distant(message);

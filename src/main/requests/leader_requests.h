@@ -1,5 +1,5 @@
-// leader_requests.h: what is asked for here and decided by the pgbalancer that leads, and the other way round. By way
-// of the watchdog processes, which answer themselves when nobody leads, or the leader is lost. Supervisor only.
+// leader_requests.h: forwards operators' requests to the leading pgbalancer, and carries out forwarded requests on the
+// leader. They travel through the watchdog processes, which answer themselves if there is no leader. Supervisor only.
 #pragma once
 
 #include "main/requests/request_handler.h"
@@ -15,27 +15,27 @@ namespace pgbalancer {
 
 class LeaderRequests {
   public:
-    // To the watchdog process; `text`: a sealed memfd that comes along, or -1. False: there is none now.
+    // Sends a message to the watchdog process, with the sealed memfd `text` or -1. Returns false if it cannot be sent.
     using Tell = std::function<bool(ControlType type, std::span<const std::byte> body, int text)>;
 
-    // All must outlive it. `leads`: whether this instance does.
+    // The references must outlive this object. `leads` returns whether this instance is the leader.
     LeaderRequests(EventLoop &loop, const NodeTable &nodes, RequestHandler &requests, std::function<bool()> leads,
                    Tell tell);
     ~LeaderRequests();
 
-    // ---- Asked here ----
+    // ---- Requests made here, for the leader ----
     void ask(const RequestBody &request, const UniqueFd &text, Requester &from);
-    // The numbers of servers here are not those of the leader, as this says; empty: they are.
+    // `how` describes a node number that differs from the leader's. Unless it is empty, requests naming a node fail.
     void note_misnumbered(std::string how) { misnumbered_ = std::move(how); }
-    // Of the leader. False: the message makes no sense.
+    // Passes the leader's answer to the requester. Returns false if the message is malformed.
     bool take_answer(const ControlMessage &message);
     void forget(const Requester &gone);
     void on_watchdog_gone();
 
-    // ---- Asked elsewhere ----
-    // One that comes a moment before this instance knows that it leads waits for that.
+    // ---- Requests forwarded to this instance ----
+    // A request that arrives just before this instance learns that it is the leader waits briefly for that.
     bool take_question(ControlMessage message);
-    // Who was answered is forgotten. To be called now and then.
+    // Frees the forwarded requests that have been answered. Call it periodically.
     void tidy();
 
   private:

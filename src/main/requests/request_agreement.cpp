@@ -1,4 +1,4 @@
-// Requests where several pgbalancers agree: who does what, and when it is done.
+// request_agreement.cpp: requests with several pgbalancers: which ones go to the leader, and when they are answered.
 #include "common/clock.h"
 #include "common/log.h"
 #include "main/requests/request_handler.h"
@@ -11,7 +11,8 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// Who is lost is waited for two seconds at most. Another one may have trouble with what was agreed.
+// How long an answer waits for all pgbalancers to apply the change. A lost peer delays it by two seconds at most, but a
+// live peer may have trouble applying the change.
 constexpr std::chrono::microseconds kEverywherePatience = 15s;
 
 } // namespace

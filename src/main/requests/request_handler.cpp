@@ -18,11 +18,11 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kLookInterval = 10ms;
-// Transactions are mostly shorter than this: then the answer to a detach is that the node is detached.
+// How long a detach waits before answering. Most transactions are shorter, so the answer is usually "detached".
 constexpr auto kDetachPatience = 500ms;
-// Workers need a moment to say that nothing is under way.
+// Minimum wait of a pause: workers need a moment to report that no transaction is running.
 constexpr std::chrono::nanoseconds kPausePatience = 100ms;
-// A worker hears of it within a tenth of a second.
+// How long a reconnect waits for idle connections to close. A worker notices the request within 0.1 s.
 constexpr auto kReconnectPatience = 1000ms;
 
 bool is_about_node(RequestKind kind) {
@@ -38,7 +38,7 @@ bool is_about_node(RequestKind kind) {
     }
 }
 
-// Any other byte than 0 and 1 is no bool, and may not be copied into one.
+// Checks the body's size and its bool fields. Copying a byte other than 0 or 1 into a bool is undefined behaviour.
 template <class Body> bool has_request_at(const ControlMessage &message, size_t place) {
     const auto is_bool = [&](size_t field) { return std::to_integer<unsigned>(message.body[place + field]) <= 1; };
     return message.body.size() == sizeof(Body) && is_bool(offsetof(RequestBody, force)) &&
@@ -84,7 +84,7 @@ std::optional<PeerRequestBody> RequestHandler::read_distant(const ControlMessage
 
 void RequestHandler::find_nodes(RequestBody &request, const NodeTable &nodes) {
     for (int32_t *node : {&request.node, &request.leader}) {
-        // What does not exist must not become the -1 that means "any".
+        // An unknown node number must become an invalid index, not -1, which means "any node".
         if (*node != -1 && !is_about_peers(request.kind)) {
             const int index = nodes.find_id(*node);
             *node = index < 0 ? nodes.size() : index;
@@ -116,7 +116,7 @@ void RequestHandler::forget(const Requester &gone) {
 
 std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &request, const UniqueFd &text,
                                                            Requester &from) {
-    // Whom a pause holds may still go on then.
+    // resume is allowed during a shutdown, so that paused sessions can still finish.
     if (service_.stopping() && request.kind != RequestKind::stop && request.kind != RequestKind::resume) {
         return shutting_down();
     }
@@ -142,12 +142,12 @@ std::optional<RequestHandler::Outcome> RequestHandler::act(const RequestBody &re
         if (request.mode > ShutDownMode::immediate) {
             return Outcome{.code = AnswerCode::invalid, .message = "unknown stop mode"};
         }
-        // The last that this requester hears may be the answer.
+        // Answer first, because the shutdown may end the requester's connection.
         answer(from, request.tag, {.message = "pgbalancer is shutting down"});
         service_.stop(request.mode);
         return std::nullopt;
     case RequestKind::transfer_lead:
-    case RequestKind::remove_peer: // else they are the watchdog's
+    case RequestKind::remove_peer: // with use_watchdog, the watchdog answers these
         return Outcome{.code = AnswerCode::conflict,
                        .message = "this request needs the watchdog, but use_watchdog is off"};
     default: return Outcome{.code = AnswerCode::invalid, .message = "unknown request"};
@@ -166,7 +166,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
     switch (request.kind) {
     case RequestKind::attach:
     case RequestKind::enable:
-        // Writes to a primary that comes back now would be lost with it.
+        // Do not attach an old primary while it is being replaced: writes sent to it would be lost.
         if (NodeSnapshot node; operations_.moves_primary() && shared_.read_node(request.node, node) &&
                                node.role == NodeRole::primary && node.status != NodeStatus::up) {
             return Outcome{.code = AnswerCode::conflict,
@@ -203,7 +203,7 @@ std::optional<RequestHandler::Outcome> RequestHandler::about_node(const RequestB
     return with_storage(std::move(outcome));
 }
 
-// For a change that is to outlast a restart. With other pgbalancers their log keeps it.
+// Adds a warning to the answer if the change could not be saved. With other pgbalancers, the watchdog's log keeps it.
 RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
     const std::string error = shared_.storage_error();
     if (outcome.code == AnswerCode::done && council_ == nullptr && !error.empty()) {
@@ -214,7 +214,7 @@ RequestHandler::Outcome RequestHandler::with_storage(Outcome outcome) const {
     return outcome;
 }
 
-// Now, or when it is to be.
+// Starts a promotion, recovery or restart, or schedules it if the request has a start time.
 RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     if (request.kind == RequestKind::promote && request.leader != -1 && request.leader != nodes_.primary()) {
         return {.code = AnswerCode::conflict, .message = "the node to switch over from is not the primary"};
@@ -236,7 +236,7 @@ RequestHandler::Outcome RequestHandler::begin(const RequestBody &request) {
     return {.code = begun.code, .message = begun.message, .operation = begun.id};
 }
 
-// What is to be done later is remembered before the answer.
+// Saves the changed schedules, and then converts the scheduler's answer.
 RequestHandler::Outcome RequestHandler::keep(const Scheduler::Answer &said) const {
     service_.on_nodes_changed();
     return with_storage({.code = said.code, .message = said.message, .schedule = said.schedule});
@@ -282,7 +282,7 @@ RequestHandler::Outcome RequestHandler::resume() {
 
 RequestHandler::Outcome RequestHandler::turn_maintenance(bool on) {
     if (maintenance_.turn(on)) {
-        service_.on_nodes_changed(); // what was withheld begins now
+        service_.on_nodes_changed(); // starts any operation that maintenance mode held back
     }
     const bool goes_on = on && operations_.moves_primary();
     return with_storage({.message = maintenance_text(shared_) +
@@ -365,7 +365,7 @@ void RequestHandler::on_reloaded(const ReloadGaps &gaps) {
     if (!gaps.missing.empty()) {
         outcome.message += "; " + gaps.missing;
     }
-    // At the end, where a long list may be cut short.
+    // Pending parameters come last, because a long message is truncated.
     for (const std::string &name : gaps.pending) {
         outcome.message +=
             (&name == gaps.pending.data() ? ", except for parameters that need a restart: " : ", ") + name;
@@ -384,7 +384,7 @@ void RequestHandler::wait(Waiting waiting) {
     }
 }
 
-// What was asked for may have been undone by others meanwhile, which is no success, whatever it looks like.
+// Returns the answer to a waiting request, or nullopt to keep waiting. A request that another has undone is a conflict.
 std::optional<RequestHandler::Outcome> RequestHandler::outcome_of(const Waiting &waiting) const {
     const bool late = waiting.deadline != 0ns && monotonic_now() >= waiting.deadline;
     if (waiting.kind == RequestKind::pause) {
@@ -446,7 +446,7 @@ void RequestHandler::look_again() {
 
 void RequestHandler::show(const RequestBody &request, Requester &from) const {
     if (request.kind == RequestKind::show_operations && request.schedule != 0) {
-        Operation operation; // one that another pgbalancer has begun may not be known yet
+        Operation operation; // an unknown operation counts as running: another pgbalancer may just have started it
         const bool ended =
             shared_.read_operation(request.schedule, operation) && operation.state != OperationState::running;
         answer(from, request.tag,

@@ -1,8 +1,7 @@
-// request_handler.h: answers what an operator asks for, whoever brings the request: a child that serves operators, or
-// `pgbalancer ctl` over the control socket.
+// request_handler.h: carries out and answers operators' requests, from the REST API process or from `pgbalancer ctl`.
 //
-// An answer says that what was asked for is in force: published in shared memory and, where that takes more, taken over
-// by every process. So some answers come later, and whoever waits for one must say when it goes away. Supervisor only.
+// An answer means that the change is in effect: published in shared memory and, where needed, applied by every process.
+// So some answers come later, and a requester that goes away must call forget(). Supervisor only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -22,17 +21,17 @@
 
 namespace pgbalancer {
 
-// Who waits for answers. May be asked to take one from within handle().
+// The sender of a request, which receives the answer. take_answer() may be called from within handle().
 class Requester {
   public:
-    // `text`: a sealed memfd that comes along, or -1. False: it is gone or does not read.
+    // `text` is a sealed memfd that belongs to the answer, or -1. Returns false if the answer cannot be delivered.
     virtual bool take_answer(const AnswerBody &answer, int text) = 0;
 
   protected:
     ~Requester() = default;
 };
 
-// What `node` is in such a request: the number of a pgbalancer, not a place in the node table.
+// Returns true if `node` in this kind of request is the number of a pgbalancer, not an index in the node table.
 constexpr bool is_about_peers(RequestKind kind) {
     return kind == RequestKind::transfer_lead || kind == RequestKind::remove_peer;
 }
@@ -43,54 +42,53 @@ class RequestHandler {
     class Service {
       public:
         virtual void stop(ShutDownMode mode) = 0;
-        // Reads the configuration again and hands it to all children; on_reloaded() follows when all have answered,
-        // perhaps before this returns. `changes`: lines of `name = value` to take over first, and for good. Error:
-        // there are mistakes, and everything stays as it was.
+        // Reloads the configuration and sends it to all children. on_reloaded() follows when all have answered, perhaps
+        // before this call returns. `changes` are `name = value` lines to apply first, and to keep permanently. If the
+        // configuration has errors, the call fails and nothing changes.
         virtual Status reload(const std::string &changes) = 0;
         virtual Status reopen_logs() = 0;
         virtual bool stopping() const = 0;
-        // Nodes have changed by request: to be remembered before the answer.
+        // Called when a request has changed the nodes. Must save the state, because the answer follows.
         virtual void on_nodes_changed() = 0;
 
       protected:
         ~Service() = default;
     };
 
-    // All must outlive it.
+    // All arguments must outlive this object.
     RequestHandler(EventLoop &loop, SharedState &shared, NodeTable &nodes, Operations &operations, Scheduler &scheduler,
                    Service &service)
         : loop_(loop), shared_(shared), nodes_(nodes), operations_(operations), scheduler_(scheduler),
           service_(service), maintenance_(loop, shared) {}
 
-    // The request in a message, if it is one.
+    // Returns the request in a message, or nullopt if the message is not a valid request.
     static std::optional<RequestBody> read(const ControlMessage &message);
-    // Likewise, of another pgbalancer.
+    // Like read(), for a request that another pgbalancer has forwarded.
     static std::optional<PeerRequestBody> read_distant(const ControlMessage &message);
-    // From numbers of nodes to their places.
+    // Converts the node numbers in a request to indexes in the node table.
     static void find_nodes(RequestBody &request, const NodeTable &nodes);
     void handle(const RequestBody &request, const UniqueFd &text, Requester &from);
-    // No answer will reach it any more.
+    // Drops the pending requests of a requester that has gone, so that no answer is sent to it.
     void forget(const Requester &gone);
 
-    // Every process has answered to the new configuration. It is in force in all, but for what is named here.
+    // The parts of a reload that did not take effect. on_reloaded() gets them when every process has answered.
     struct ReloadGaps {
-        std::string outdated;             // processes that go on with the former one
-        std::string unusable;             // a file that it names, and why
-        std::string missing;              // what it wants and a process could not have: a port, a login
-        std::vector<std::string> pending; // parameters that take a restart
+        std::string outdated; // processes that still use the old configuration
+        std::string unusable; // a configured file that cannot be used, and why
+        std::string missing;  // something configured that a process could not get, such as a port or a login
+        std::vector<std::string> pending; // parameters that need a restart
     };
     void on_reloaded(const ReloadGaps &gaps);
 
-    // -- With other pgbalancers, which must outlive this. What concerns them all is for the one that leads to do, and
-    // done when they have agreed; this instance alone is stopped, reloads its configuration and renews its server
-    // connections.
+    // -- With other pgbalancers. `council` must outlive this object. Requests that concern all pgbalancers go to the
+    // leader, and are answered after agreement. stop, reload and reconnect affect only this instance.
     void join(Council &council) { council_ = &council; }
-    // Something that Council::fate() tells has changed.
+    // Answers the requests whose agreement has been decided or has timed out. Call it when Council::fate() changes.
     void on_settled();
-    // What another one was asked for.
+    // Applies the agreed pause and maintenance mode, which were requested at another pgbalancer.
     void take_over(int64_t paused_since_us, int64_t maintenance_since_us);
     int64_t paused_since_us() const { return paused_since_us_; } // 0 = not paused
-    bool awaits_others() const; // somebody waits until nothing is under way any more, here and there
+    bool awaits_others() const; // a pause or detach request waits for transactions on all pgbalancers to end
 
   private:
     struct Waiting {
@@ -99,12 +97,12 @@ class RequestHandler {
         RequestKind kind;
         int node;
         std::chrono::nanoseconds deadline; // 0 = none
-        int64_t asked_us = 0;              // of reconnect, wall clock
-        int connections = 0;               // likewise: that were there then
-        bool asked_to_wait = false;        // of pause
-        bool configures = false;           // of reload: with changes, which are everybody's
+        int64_t asked_us = 0;              // reconnect: wall-clock time of the request
+        int connections = 0;               // reconnect: server connections at that time
+        bool asked_to_wait = false;        // pause: the request gave a time to wait
+        bool configures = false;           // reload: it changes parameters, which applies to all pgbalancers
     };
-    // What an answer consists of, but for the tag.
+    // The fields of an answer, except the tag.
     struct Outcome {
         AnswerCode code = AnswerCode::done;
         std::string message;
@@ -114,7 +112,7 @@ class RequestHandler {
         bool not_stored = false;
     };
 
-    // Done here, and to be agreed.
+    // A request that has been carried out here, and waits for the pgbalancers to agree.
     struct Agreeing {
         Requester *who;
         uint64_t tag;
@@ -128,7 +126,7 @@ class RequestHandler {
     bool is_for_leader(RequestKind kind) const;
     void conclude(Requester &who, uint64_t tag, const Outcome &outcome, bool configures = false);
     static void answer(Requester &who, uint64_t tag, const Outcome &outcome, int text = -1);
-    // Nothing: the answer comes later.
+    // Carries out a request. Returns nullopt if the answer is sent separately, usually later.
     std::optional<Outcome> act(const RequestBody &request, const UniqueFd &text, Requester &from);
     std::optional<Outcome> about_node(const RequestBody &request, Requester &from);
     Outcome begin(const RequestBody &request);
@@ -155,7 +153,7 @@ class RequestHandler {
     Maintenance maintenance_;
     std::vector<Waiting> waiting_;
     TimerEvent look_timer_;
-    std::chrono::nanoseconds paused_at_{0}; // for how long, and since when for others
+    std::chrono::nanoseconds paused_at_{0}; // start of the pause: monotonic here, wall clock below for the peers
     int64_t paused_since_us_ = 0;
     Council *council_ = nullptr;
     std::vector<Agreeing> agreeing_;
