@@ -46,8 +46,8 @@ bool keeps_everybody_out(const Config &config) {
            config.auth_user.empty() && !lists_somebody(config.pool_passwd);
 }
 
-// Those that it does not make itself, and that are not there, or not for this account. Whoever starts services makes
-// their own first.
+// Returns the needed directories that are missing or not writable. Omits those that pgbalancer or a service manager
+// creates.
 std::vector<std::string> missing_directories(const Config &config) {
     std::vector<std::string> needed = config.unix_socket_directories;
     std::erase_if(needed, [&](const std::string &directory) { return does_without(config, directory); });
@@ -56,7 +56,7 @@ std::vector<std::string> missing_directories(const Config &config) {
         const std::filesystem::path work_dir = config.work_dir;
         needed.push_back(access(work_dir.c_str(), F_OK) == 0 ? work_dir : work_dir.parent_path());
     }
-    if (!config.pgbalancer_user.empty()) { // who starts it as root has these made
+    if (!config.pgbalancer_user.empty()) { // a start as root creates these
         std::erase(needed, std::filesystem::path(config.pid_file_name).parent_path().string());
         std::erase(needed, config.work_dir);
     }
@@ -76,7 +76,7 @@ std::string fault_of(const std::string &directory) {
     return "the directory \"" + directory + (exists ? "\" is not writable by " + login_name({}) : "\" does not exist");
 }
 
-// Those that pgbalancer shows. The one for clients is judged where it is loaded.
+// Returns the certificates that pgbalancer presents, except the one for SQL clients, which is checked when loaded.
 std::set<std::string> own_certificates(const Config &config) {
     std::set<std::string> paths;
     if (config.enable_rest_api) {

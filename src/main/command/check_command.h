@@ -1,5 +1,5 @@
-// check_command.h: what `pgbalancer check` says of a configuration without mistakes: whether it can serve, and whether
-// it survives the loss of a server.
+// check_command.h: what `pgbalancer check` reports about a valid configuration: whether it can serve clients, and
+// whether it survives the loss of a server.
 #pragma once
 
 #include "config/config.h"
@@ -9,11 +9,11 @@
 
 namespace pgbalancer {
 
-// Reads pool_passwd and certificates, and looks for directories, as the account that this process is of. Asks no
+// Returns the problems found in pool_passwd, certificates and directories, with this process's rights. Contacts no
 // server.
 std::vector<std::string> find_shortcomings(const Config &config);
 
-// Tries every login that pgbalancer will need at every server, and says how each went. False: not all of them work.
+// Tries every login that pgbalancer needs on every server, and prints each result. Returns false if any login fails.
 bool try_logins(const Config &config);
 
 } // namespace pgbalancer

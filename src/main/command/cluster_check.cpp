@@ -55,7 +55,7 @@ std::string operations_in_words(unsigned hinders) {
     return text;
 }
 
-// False if the service is known to run as another account, whose rights are not ours.
+// Returns false if the service is known to run as another account than this process.
 bool is_service_account(const Config &config) {
     if (!config.pgbalancer_user.empty()) {
         const passwd *account = getpwnam(config.pgbalancer_user.c_str());
@@ -85,7 +85,7 @@ class ClusterCheck {
   public:
     explicit ClusterCheck(const Config &config)
         : config_(config), cluster_{.config = config}, environment_(forget_libpq_environment()) {
-        // The service does not have the libpq settings of the person who runs this.
+        // Keep libpq's variables from the commands, because the service does not have the user's libpq settings.
         std::erase_if(environment_, [](const auto &variable) {
             return !variable.first.starts_with("PGBALANCER_") && !variable.first.starts_with("PG_");
         });
@@ -105,7 +105,7 @@ class ClusterCheck {
     struct Server {
         uint64_t system_identifier = 0; // 0 = not known
         uint32_t timeline = 0;
-        std::string conninfo; // its primary_conninfo
+        std::string conninfo; // the server's primary_conninfo
     };
 
     int size() const { return static_cast<int>(servers_.size()); }
@@ -146,7 +146,7 @@ class ClusterCheck {
         }
     }
 
-    // Of several primaries, the one whose cluster has the most nodes, and then the one with the newest timeline.
+    // Chooses the primary. Among several, prefers the one whose cluster has the most nodes, then the newest timeline.
     void find_primary() {
         const auto rank = [&](int node) {
             return std::pair(std::ranges::count(servers_, server(node).system_identifier, &Server::system_identifier),
@@ -168,7 +168,7 @@ class ClusterCheck {
     }
 
     void try_commands() {
-        std::map<std::string, unsigned> commands; // with the operations that each stands for
+        std::map<std::string, unsigned> commands; // each check command, and the operations that it tests
         commands[checking_command(config_.restart_command)] |= kHindersRestart;
         if (config_.backend_discovery.empty()) {
             commands[checking_command(config_.recovery_command)] |= kHindersRecovery;
@@ -189,7 +189,8 @@ class ClusterCheck {
         }
     }
 
-    // A standby is recovered from the primary. The primary will follow whichever standby takes its place.
+    // Runs a check command for a node, once per possible source of a recovery: for a standby that is the primary, and
+    // for the primary it is each standby that could replace it.
     void try_command(const std::string &command, unsigned operations, int node) {
         std::vector<int> sources;
         for (int other = 0; other < size() && operations != kHindersRestart; other++) {
@@ -237,11 +238,11 @@ class ClusterCheck {
         return std::move(output.answers);
     }
 
-    // A problem that several nodes have is told once.
+    // Turns problems into findings. A problem that several nodes share is reported once.
     void report(std::vector<Problem> problems) {
         for (Problem &problem : problems) {
             const auto tried = tried_for_.find({problem.node, std::string(problem.condition)});
-            if (tried != tried_for_.end()) { // the primary will need a recovery, too
+            if (tried != tried_for_.end()) { // the primary may also need a recovery later
                 problem.hinders = tried->second & (problem.hinders | kHindersRecovery);
             }
         }
@@ -266,13 +267,13 @@ class ClusterCheck {
     const Config &config_;
     AskedCluster cluster_;
     Environment environment_;
-    std::vector<Server> servers_; // by index, as cluster_.nodes
-    // By node and condition: the operations whose command has reported it.
+    std::vector<Server> servers_; // in the same order as cluster_.nodes
+    // For each node and condition, the operations whose check command reported it.
     std::map<std::pair<int, std::string>, unsigned> tried_for_;
     std::vector<ClusterFinding> findings_;
 };
 
-// In the child. Each finding is a sign for `prevents`, its text and a zero byte.
+// Runs the check in the child. Writes each finding as '!' (if it `prevents`) or ' ', then its text and a zero byte.
 [[noreturn]] void write_findings_as(const ServiceOwner &owner, const Config &config, int output) {
     if (chdir("/") != 0 || (geteuid() != owner.user && !become_account(owner.user, owner.group, false))) {
         _exit(1);

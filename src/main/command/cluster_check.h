@@ -1,6 +1,6 @@
-// cluster_check.h: what would hinder a failover, a switchover, a recovery or a restart, for `init` and
-// `check --online`. Asks every server the question of the table of conditions, and runs `pgbalancer-server check` for
-// it. Changes nothing on the servers. Blocks.
+// cluster_check.h: finds what would hinder a failover, switchover, recovery or restart, for `init` and `check
+// --online`. Queries every server for the known conditions, and runs `pgbalancer-server check` for each server. Changes
+// nothing on the servers. Blocks.
 #pragma once
 
 #include "config/config.h"
@@ -13,13 +13,13 @@ namespace pgbalancer {
 
 struct ClusterFinding {
     std::string text;      // the nodes and the problem; the hint on a line of its own
-    bool prevents = false; // an operation that is configured cannot work
+    bool prevents = false; // the problem makes a configured operation impossible
 };
 
-// As the account of this process. A server that refuses the login is left out: try_logins() tells of it.
+// Runs the check with this process's account. Skips a server that refuses the login, which try_logins() reports.
 std::vector<ClusterFinding> check_cluster(const Config &config);
 
-// The same for a process that may be root and has to stay root: a child process becomes the service's account.
+// Like check_cluster(), but in a child process with the service's account, so that the caller can stay root.
 std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Config &config);
 
 } // namespace pgbalancer

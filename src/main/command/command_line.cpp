@@ -106,7 +106,7 @@ std::optional<Command> command_with_words(std::string_view word) {
                                 : std::nullopt;
 }
 
-// `ctl`, `passwd` and the like where a command stands, and not an option's value.
+// Finds a command that takes its own arguments, such as `ctl` or `passwd`. Skips words that are the value of an option.
 std::span<const char *const>::iterator find_command_with_words(std::span<const char *const> arguments) {
     for (auto it = arguments.begin(); it != arguments.end(); ++it) {
         const std::string_view word = *it;
@@ -125,7 +125,7 @@ std::span<const char *const>::iterator find_command_with_words(std::span<const c
 
 Error usage_error(const std::string &message) { return Error{.message = message, .sqlstate = {}}; }
 
-// `words`: what is no option. `with_words`: the command that follows them with words of its own, if there is one.
+// `words` are the arguments that are not options. `with_words` is a following command that takes its own, or empty.
 Result<Command> read_command(std::span<char *const> words, const std::string &with_words) {
     if (words.empty()) {
         return with_words.empty() ? Command::serve : *command_with_words(with_words);
@@ -144,12 +144,12 @@ Result<Command> read_command(std::span<char *const> words, const std::string &wi
 Result<CommandLine> parse_command_line(std::span<const char *const> arguments) {
     CommandLine result;
     bool stop_option = false;
-    // getopt permutes its array and keeps its place in globals.
+    // Copy the arguments, because getopt reorders its array. getopt also keeps its position in globals, reset below.
     std::vector<char *> argv;
     for (const char *argument : arguments) {
         argv.push_back(const_cast<char *>(argument));
     }
-    // What follows such a command is its own.
+    // Hide the words after a command such as `ctl` from getopt: that command parses them itself.
     const auto end = find_command_with_words(arguments);
     result.arguments.assign(end == arguments.end() ? end : end + 1, arguments.end());
     const int argc = static_cast<int>(end - arguments.begin());

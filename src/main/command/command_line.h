@@ -1,4 +1,4 @@
-// command_line.h: what the program was asked to do. No effects, no output.
+// command_line.h: parses the command line. Has no side effects and prints nothing.
 #pragma once
 
 #include "common/result.h"
@@ -34,11 +34,11 @@ enum class Command : uint8_t {
 struct CommandLine {
     Command command = Command::serve;
     std::string config_file = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
-    bool foreground = false;                      // serve
-    bool online = false;                          // of check
-    ShutDownMode stop_mode = ShutDownMode::smart; // stop
-    std::chrono::seconds stop_timeout{60};        // stop
-    std::vector<std::string> arguments;           // ctl, passwd, hba-test, import: all that follows
+    bool foreground = false;                      // for serve
+    bool online = false;                          // for check
+    ShutDownMode stop_mode = ShutDownMode::smart; // for stop
+    std::chrono::seconds stop_timeout{60};        // for stop
+    std::vector<std::string> arguments;           // the words after ctl, passwd, hba-test, import or init
 };
 
 // `arguments` begins with the program's name, as argv does.

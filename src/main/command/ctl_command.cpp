@@ -20,11 +20,11 @@ using namespace std::chrono_literals;
 
 constexpr int kRefused = 1;
 constexpr int kNotUnderstood = 2;
-// A missing right or a wrong path ends an operation within this time.
+// How long to watch a new operation without --wait. A missing right or a wrong path makes it fail within this time.
 constexpr std::chrono::seconds kFirstMoments = 2s;
 constexpr auto kOutcomePause = 50ms;
 
-// Waits for as long as the service takes: it answers when what was asked for is in force, or ends.
+// Sends a request and waits without a time limit, until the service answers or exits.
 Result<ControlMessage> ask(ControlChannel &channel, const CtlRequest &request) {
     UniqueFd text;
     if (request.body.kind == RequestKind::configure) {
@@ -54,7 +54,7 @@ void print_answer(const AnswerBody &answer, FILE *out) {
     fprintf(out, "%.*s\n", static_cast<int>(strnlen(answer.message, sizeof answer.message)), answer.message);
 }
 
-// Nothing: the operation still runs after that time, or pgbalancer does not say how it has ended.
+// Polls for an operation's outcome. Returns nullopt if it still runs after `patience`, or the outcome is unavailable.
 std::optional<AnswerBody> await_outcome(ControlChannel &channel, uint64_t operation, std::chrono::seconds patience) {
     CtlRequest question;
     question.body.kind = RequestKind::show_operations;
@@ -63,7 +63,7 @@ std::optional<AnswerBody> await_outcome(ControlChannel &channel, uint64_t operat
         std::this_thread::sleep_for(kOutcomePause);
         const auto message = ask(channel, question);
         const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
-        if (!answer || answer->operation != operation) { // it has ended, or is of an earlier release
+        if (!answer || answer->operation != operation) { // pgbalancer has exited, or is an earlier release
             break;
         }
         if (answer->code != AnswerCode::begun) {
@@ -73,8 +73,8 @@ std::optional<AnswerBody> await_outcome(ControlChannel &channel, uint64_t operat
     return std::nullopt;
 }
 
-// Without --wait, exit code and standard output say only that the operation has begun. A script that moves or restarts
-// a server that is in use is not delayed either.
+// Prints an operation's outcome and returns the exit code. Without --wait, the exit code and standard output say only
+// that the operation has begun, and only a recovery or a user at a terminal waits briefly for an early failure.
 int tell_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t operation) {
     fflush(stdout);
     const bool watches = request.body.kind == RequestKind::recover || isatty(STDERR_FILENO) != 0;

@@ -63,7 +63,7 @@ struct RequestWord {
     RequestKind kind;
     Needs needs;
     bool force;               // takes --force
-    std::string_view seconds; // option that takes them
+    std::string_view seconds; // the option that sets RequestBody::seconds; empty = none
 };
 
 constexpr RequestWord kWords[] = {
@@ -90,7 +90,7 @@ constexpr RequestWord kWords[] = {
     {"stop", RequestKind::stop, kMode, false, {}},
 };
 
-// An option of what may be done later, or under conditions. False: it is none of these.
+// Parses --at, --if-role or --if-older-than, and puts any error in `wrong`. Returns false for any other option.
 bool take_term(RequestKind kind, const std::string &word, const std::string &value, RequestBody &body,
                std::string &wrong) {
     const bool restart = kind == RequestKind::restart;
@@ -111,7 +111,7 @@ bool take_term(RequestKind kind, const std::string &word, const std::string &val
     return true;
 }
 
-// Takes the options out of `words`. Returns what is wrong with them.
+// Parses the options and removes them from `words`. Returns an error message, or nullopt on success.
 std::optional<std::string> take_options(const RequestWord &request, std::vector<std::string> &words,
                                         CtlRequest &parsed) {
     RequestBody &body = parsed.body;
@@ -210,7 +210,7 @@ std::optional<std::string> take_maintenance(std::vector<std::string> &words, Req
     return std::nullopt;
 }
 
-// One line each; a value is quoted, so that nothing in it means anything to the reader but itself.
+// Appends one line per parameter to `text`. Values are quoted, so that the configuration parser takes them literally.
 std::optional<std::string> take_settings(std::vector<std::string> &words, bool with_values, std::string &text) {
     if (words.empty()) {
         return "the parameter name is missing";

@@ -1,4 +1,4 @@
-// ctl_request.h: from the words behind `pgbalancer ctl` to a request. Pure.
+// ctl_request.h: parses the arguments of `pgbalancer ctl` into a request. Pure.
 #pragma once
 
 #include "common/result.h"
@@ -13,9 +13,9 @@ namespace pgbalancer {
 
 struct CtlRequest {
     RequestBody body{};
-    std::string text; // of configure
+    std::string text; // the parameter lines of a configure request
     bool help = false;
-    std::optional<std::chrono::seconds> wait; // promote, recover, restart: for the outcome
+    std::optional<std::chrono::seconds> wait; // promote, recover, restart: how long to wait for the outcome
 };
 
 Result<CtlRequest> parse_ctl_request(std::span<const std::string> words);

@@ -1,5 +1,5 @@
-// hba_test_command.h: `pgbalancer hba-test`: which line of pool_hba decides about a client, and how. In a process of
-// its own; the running service has no part in it.
+// hba_test_command.h: `pgbalancer hba-test`: shows which line of pool_hba matches a client, and its method. Does not
+// contact the running service.
 #pragma once
 
 #include "config/config.h"
@@ -10,10 +10,10 @@
 
 namespace pgbalancer {
 
-// `words` is what follows `hba-test` on the command line. Words that only ask for help, or are not understood: the exit
-// code. Nothing: run_hba_test() does it.
+// `words` is what follows `hba-test` on the command line. Prints the help or a usage error and returns the exit code.
+// Returns nullopt if the words are valid; the caller then calls run_hba_test().
 std::optional<int> explain_hba_test(std::span<const std::string> words);
-// 0 = it may log in, if it proves who it is; 1 = it is refused; 2 = that cannot be told.
+// Returns the exit code: 0 = the client may log in if it authenticates; 1 = it is refused; 2 = the test was impossible.
 int run_hba_test(const Config &config, std::span<const std::string> words);
 
 } // namespace pgbalancer

@@ -88,9 +88,9 @@ constexpr Group kGroups[] = {
     {RemarkKind::refused, "Refused"},
 };
 
-// Those with the same text together.
+// Prints the remarks of one kind. Remarks with the same text are merged.
 void print_group(const Group &group, const std::vector<ImportRemark> &remarks) {
-    std::vector<std::pair<std::string, std::string>> texts; // and the subjects
+    std::vector<std::pair<std::string, std::string>> texts; // each text, and its subjects
     for (const ImportRemark &remark : remarks) {
         if (remark.kind != group.kind) {
             continue;
@@ -116,7 +116,7 @@ void print_report(const ImportedConfiguration &made) {
     }
 }
 
-// What would keep `check` from passing: files that are named and cannot be used.
+// Refuses the import if the configuration names an unusable file, which would make `pgbalancer check` fail.
 void check_files_of(ImportedConfiguration &made, const std::string &path) {
     const ConfigLoad load = load_config_text(made.text, path);
     const auto errors = load.config ? check_named_files(*load.config).errors : std::vector<std::string>();
@@ -127,7 +127,7 @@ void check_files_of(ImportedConfiguration &made, const std::string &path) {
     }
 }
 
-// The files of a result with a directory of its own. They go again unless they are kept.
+// The files written to --output-directory. The destructor removes them unless keep() was called.
 class ImportedFiles {
   public:
     explicit ImportedFiles(std::string directory) : directory_(std::move(directory)) {}

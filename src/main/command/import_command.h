@@ -1,5 +1,5 @@
-// import_command.h: `pgbalancer import`: a configuration from a pgpool.conf or a pgbouncer.ini. In a process of its
-// own; prints it, or makes files in a directory.
+// import_command.h: `pgbalancer import`: converts a pgpool.conf or a pgbouncer.ini to a configuration. Prints the
+// result, or writes files to a directory. Runs outside the service.
 #pragma once
 
 #include <span>

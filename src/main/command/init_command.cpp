@@ -25,7 +25,7 @@ int run_init(const std::string &config_file, std::span<const std::string> words)
     }
     Initialisation initialisation(*options, config_file);
     const Status done = initialisation.run();
-    // What was done is told whatever came then: a password may be in it.
+    // Print the report even after a failure, because it may contain a new password.
     initialisation.report().print(options->print_sql ? stderr : stdout);
     if (!done) {
         fprintf(stderr, "pgbalancer: %s\n", done.error().message.c_str());

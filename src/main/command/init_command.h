@@ -1,5 +1,5 @@
-// init_command.h: `pgbalancer init`: from an existing cluster to a pgbalancer that serves it. In a process of its own;
-// changes what doc/QUICK_START.md says, and tells what it did.
+// init_command.h: `pgbalancer init`: sets up a pgbalancer for an existing cluster. Makes the changes that
+// doc/QUICK_START.md describes, and reports them. Runs outside the service.
 #pragma once
 
 #include <span>

@@ -24,7 +24,7 @@ or a prompt.
 
 namespace {
 
-constexpr size_t kLongestRole = 50; // another word is added
+constexpr size_t kLongestRole = 50; // leaves room for the suffix "_admin"
 
 Error init_error(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
 
@@ -34,7 +34,7 @@ bool is_plain_name(const std::string &name) {
     });
 }
 
-// psql takes a lone word for a database. Here it can only be a server.
+// Treats a plain word as a server name, unlike psql, which takes it for a database name.
 std::string as_conninfo(const std::string &word) {
     const bool is_conninfo = word.find('=') != std::string::npos || word.find("://") != std::string::npos;
     return is_conninfo ? word : "postgresql://" + word;

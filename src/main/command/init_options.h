@@ -1,4 +1,4 @@
-// init_options.h: the words behind `pgbalancer init`. Pure.
+// init_options.h: parses the arguments of `pgbalancer init`. Pure.
 #pragma once
 
 #include "common/result.h"
@@ -9,10 +9,10 @@
 namespace pgbalancer {
 
 struct InitOptions {
-    std::string conninfo; // empty: as psql without arguments
+    std::string conninfo; // empty = connect as psql does without arguments
     std::string directory;
     std::string role = "pgbalancer";
-    std::string listen; // empty: nothing is said of it
+    std::string listen; // empty = leave listen_addresses as it is
     bool print_sql = false;
     bool start = true;
     bool help = false;

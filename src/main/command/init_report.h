@@ -1,4 +1,4 @@
-// init_report.h: what `pgbalancer init` tells when it is done.
+// init_report.h: the report that `pgbalancer init` prints at the end.
 #pragma once
 
 #include <cstdint>
@@ -19,8 +19,8 @@ class InitReport {
 
   private:
     std::vector<std::pair<const char *, std::string>> done_;
-    std::vector<std::string> left_; // to decide, or to mend
-    uint16_t port_ = 0;             // 0: it does not serve yet
+    std::vector<std::string> left_; // what the operator still has to decide or fix
+    uint16_t port_ = 0;             // 0 = pgbalancer has not been started
 };
 
 } // namespace pgbalancer

@@ -32,7 +32,7 @@ constexpr size_t kMostFileBytes = 1 << 18;
 
 Error stop(std::string why) { return {.message = std::move(why), .sqlstate = {}}; }
 
-// What an earlier run has written is a login as well: that of whoever may not be superuser otherwise.
+// Builds a connection string from cluster_admin_user, as set by an earlier run, for a user who has no superuser login.
 std::string configured_login(const Config &config) {
     std::string hosts;
     std::string ports;
@@ -50,7 +50,7 @@ std::string configured_login(const Config &config) {
 
 std::string name_of(const ServerAddress &server) { return host_and_port(server.host, server.port); }
 
-// What has to be done for a standby to be found.
+// Returns advice on how to make an unreachable standby reachable.
 std::string way_to(const HiddenMember &standby, const ServerAddress &primary) {
     if (const auto admission = missing_admission(standby.place, standby.reason)) {
         return *admission + "\n    Then run \"pgbalancer init\" again";
@@ -76,7 +76,7 @@ std::string way_back(const Config &config, const BackendConfig &backend) {
                : command;
 }
 
-// By any name. Looks names up.
+// Returns the configured node for this server, even under another host name, or null. Resolves host names.
 const BackendConfig *node_at(const Config &config, const ServerAddress &server) {
     const auto found = std::ranges::find_if(
         config.backends, [&](const BackendConfig &backend) { return lead_to_one_server(server, place_of(backend)); });
@@ -157,7 +157,7 @@ Status Initialisation::read_present() {
         return present.error();
     }
     present_ = std::move(*present);
-    // An earlier run may have been told other names.
+    // Keep the role names from an earlier run, which may have had another --role.
     const std::string &former = present_.config.health_check_user;
     own_.user = !former.empty() && present_.config.cluster_admin_user == former + "_admin" ? former : own_.user;
     starter_ = geteuid() == 0 ? service_starter(config_file_) : ServiceStarter::nobody;
@@ -213,7 +213,7 @@ Status Initialisation::name_servers_only() {
 
 bool Initialisation::may_make_superuser() const { return cluster_.members.front().asked_by_superuser; }
 
-// Not before a superuser has told where the data directories are.
+// Returns true if the server commands should be configured. That needs the data directories, read by a superuser.
 bool Initialisation::wants_commands() const {
     return manages_servers(present_, cluster_.manager) && may_make_superuser() &&
            !cluster_.members.front().data_directory.empty();
@@ -250,7 +250,7 @@ std::vector<DraftPart> Initialisation::parts() const {
     return parts;
 }
 
-// With the nodes in any case, for the questions that remain.
+// Builds text_ and config_. config_ lists the nodes even with backend_discovery, because the later checks need them.
 Status Initialisation::load_draft() {
     std::vector<DraftPart> all = parts();
     auto text = with_parts(present_, all);
@@ -301,9 +301,9 @@ Result<ServerLink> Initialisation::open_as_admin(const ServerAddress &server) co
                                    : stop(judge_refusal(attempt.problem, attempt.needs_password).reason);
 }
 
-// They may be known there by other names than here.
+// Matches the configured nodes with the servers that were found, which the configuration may know by other names.
 void Initialisation::recognise_configured() {
-    std::map<std::string, const BackendConfig *> known; // by instance
+    std::map<std::string, const BackendConfig *> known; // keyed by ServerPortrait::instance
     for (const BackendConfig &backend : present_.config.backends) {
         const ServerAddress address = place_of(backend);
         const auto link = silence_of(address) == nullptr ? open_as_admin(address) : Result<ServerLink>(Error{});
@@ -405,7 +405,7 @@ void Initialisation::check_logins() {
             report_.left(name_of(server) + " denies access to role " + needed.login.user + ": " +
                          (admission ? *admission : opinion.reason));
             if (admission) {
-                break; // it is the same for all
+                break; // the same advice would apply to the other roles
             }
         }
     }
@@ -417,14 +417,14 @@ void Initialisation::check_operations() {
                      " is missing, so the commands for recovery, switchover and restart are not set" +
                      "\n    Install the program, and run \"pgbalancer init\" again");
     }
-    Config answering = config_; // a silent server has cost its time already
+    Config answering = config_; // skip unreachable servers, to avoid waiting for them again
     std::erase_if(answering.backends, [&](const BackendConfig &node) { return silence_of(place_of(node)) != nullptr; });
     for (const ClusterFinding &finding : check_cluster_as(owner_, answering)) {
         report_.left(finding.text);
     }
 }
 
-// Servers that were named, and are in no configuration for want of an answer.
+// Reports the servers that were named, but were not added to the configuration because they did not answer.
 void Initialisation::tell_of_silent_strangers() {
     for (const SilentServer &silent : cluster_.silent) {
         if (node_at(config_, silent.address) == nullptr) {

@@ -19,7 +19,7 @@ class Initialisation {
   public:
     Initialisation(InitOptions options, std::string config_file);
 
-    // Nothing is started, and no configuration written, if something cannot be done.
+    // Runs all steps. If the cluster cannot be examined or prepared, writes no configuration and starts nothing.
     Status run();
     const InitReport &report() const { return report_; }
 
@@ -56,10 +56,10 @@ class Initialisation {
     GivenCluster cluster_;
     std::vector<ServerPortrait> former_nodes_; // see NodeDraft::former
     std::vector<ConninfoOption> tls_;
-    std::string new_roles_; // in words
-    std::string discovery_; // backend_discovery, if its servers are to be asked for the nodes
-    std::string text_;      // of the configuration file to be
-    Config config_;         // what it says, with the nodes that were found
+    std::string new_roles_; // describes the created roles, for the report
+    std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
+    std::string text_;      // the text of the new configuration file
+    Config config_;         // the new configuration, including the nodes that were found
     InitReport report_;
 };
 

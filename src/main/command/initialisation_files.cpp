@@ -1,4 +1,4 @@
-// What `pgbalancer init` writes: the configuration, and the files that it names.
+// initialisation_files.cpp: writes the files of `pgbalancer init`: the configuration, and the files that it names.
 #include "main/command/initialisation.h"
 
 #include "common/host_port.h"
@@ -51,7 +51,7 @@ Status Initialisation::write_companions() {
                              owner_, FileRight::write);
 }
 
-// As whoever starts it may not see them either.
+// Reports the TLS files for server connections that the service's account cannot read.
 void Initialisation::look_for_unreadable() {
     for (const std::string *path :
          {&config_.backend_ssl_ca_cert, &config_.backend_ssl_crl_file, &config_.backend_ssl_cert}) {

@@ -23,12 +23,12 @@ constexpr int kUnknown = 4;
 
 struct Instance {
     pid_t pid;
-    // pidfd: cannot come to mean another process. None where Linux is older than 5.3, or a container runtime forbids
-    // it.
+    // A pidfd, which unlike a pid never refers to another process. Empty on Linux before 5.3, or if a container runtime
+    // forbids it.
     UniqueFd process;
 };
 
-// Prints what prevents it from being found, except that it does not run. `failed` is set then.
+// Returns the running instance, or nullopt. If the lookup itself fails, prints the error and sets `failed`.
 std::optional<Instance> find_instance(const Config &config, bool &failed) {
     failed = false;
     const auto owner = find_owner(config.pid_file_name);
@@ -42,7 +42,7 @@ std::optional<Instance> find_instance(const Config &config, bool &failed) {
     }
     // glibc's own pidfd_open (2.36) cannot be called from C++: its header lacks extern "C".
     Instance instance{.pid = **owner, .process = UniqueFd(static_cast<int>(syscall(SYS_pidfd_open, **owner, 0)))};
-    // It still holds the lock, so the number has not changed hands before.
+    // Check that the process still holds the lock. This proves that its pid was not reused before pidfd_open.
     const auto again = find_owner(config.pid_file_name);
     if (!again || *again != *owner) {
         return std::nullopt;
@@ -70,7 +70,7 @@ bool send_signal(const Instance &instance, int signal) {
     return false;
 }
 
-// Whether it ends within this time.
+// Returns true if the process exits within `timeout`.
 bool await_end(const Instance &instance, std::chrono::milliseconds timeout) {
     if (instance.process) {
         pollfd ended{.fd = instance.process.get(), .events = POLLIN, .revents = 0}; // readable when its process ends

@@ -1,6 +1,5 @@
-// instance_command.h: stop, reload, status: what a second invocation does to the running service. Finds it through the
-// pid file's lock, signals it, and waits where there is something to wait for. Each returns the process's exit code and
-// prints for people.
+// instance_command.h: `pgbalancer stop`, `reload` and `status`. Each function finds the running service through the pid
+// file's lock, signals it and waits if necessary, prints a message, and returns the exit code.
 #pragma once
 
 #include "config/config.h"
@@ -10,16 +9,16 @@
 
 namespace pgbalancer {
 
-// What init scripts expect of "status" where the service does not run (LSB).
+// The exit code that init scripts expect from "status" if the service is not running (LSB).
 constexpr int kExitNotRunning = 3;
 
-// 0 = it has stopped, or did not run; 1 = it could not be told to, or did not stop within the time-out.
+// Returns 0 if the service has stopped or was not running, and 1 if it could not be signalled or did not stop in time.
 int stop_instance(const Config &config, ShutDownMode mode, std::chrono::seconds timeout);
 
-// 0 = told; 1 = it does not run. The caller has validated the configuration.
+// Returns 0 if SIGHUP was sent, otherwise 1. The caller has validated the configuration.
 int reload_instance(const Config &config);
 
-// 0 = runs, 3 = does not, 4 = cannot tell.
+// Returns 0 if the service is running, 3 if it is not, and 4 if that is unknown.
 int show_instance_status(const Config &config);
 
 } // namespace pgbalancer

@@ -100,7 +100,7 @@ Result<SecretText> read_standard_input() {
     return SecretText(line);
 }
 
-// Two who do this at once do it one after the other.
+// Locks the file's directory, so that concurrent `pgbalancer passwd` commands run one after the other.
 UniqueFd lock_directory_of(const std::string &path) {
     UniqueFd directory(open(path.substr(0, path.rfind('/') + 1).c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
     if (directory) {
@@ -109,7 +109,7 @@ UniqueFd lock_directory_of(const std::string &path) {
     return directory;
 }
 
-// A new file is for the account that the service runs as, to which its work_dir belongs.
+// When run as root, gives a new file to the service's account, which is the owner of work_dir.
 void give_to_service(const std::string &path, const Config &config) {
     struct stat work_dir {};
     if (geteuid() == 0 && stat(config.work_dir.c_str(), &work_dir) == 0 &&

@@ -1,5 +1,5 @@
-// passwd_command.h: `pgbalancer passwd`: makes a user's line in pool_passwd. In a process of its own; asks for the
-// password on the terminal, or reads it from standard input.
+// passwd_command.h: `pgbalancer passwd`: writes a user's line in pool_passwd. Asks for the password on the terminal, or
+// reads it from standard input. Runs outside the service.
 #pragma once
 
 #include "config/config.h"
@@ -10,8 +10,8 @@
 
 namespace pgbalancer {
 
-// `words` is what follows `passwd` on the command line. Words that only ask for help, or are not understood: the exit
-// code. Nothing: run_passwd() does it.
+// `words` is what follows `passwd` on the command line. Prints the help or a usage error and returns the exit code.
+// Returns nullopt if the words are valid; the caller then calls run_passwd().
 std::optional<int> explain_passwd(std::span<const std::string> words);
 int run_passwd(const Config &config, std::span<const std::string> words);
 

@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// OpenSSL switches the echo off too, but only after it has asked; and on again if it was on.
+// Turns the terminal's echo off before the prompt. OpenSSL does so only after the prompt, and restores the prior state.
 class NoEcho {
   public:
     NoEcho() {

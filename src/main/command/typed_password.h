@@ -1,4 +1,4 @@
-// typed_password.h: a password that somebody types at the terminal, who sees nothing of it.
+// typed_password.h: reads a password from the terminal, without echo.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -8,7 +8,7 @@
 
 namespace pgbalancer {
 
-// A new one is asked for twice. Error: there is no terminal, or nothing was typed.
+// type_new_password() asks twice. Both fail if there is no terminal, or if the password cannot be read.
 Result<SecretText> type_password(const std::string &user);
 Result<SecretText> type_new_password(const std::string &user);
 
