@@ -19,14 +19,14 @@ namespace pgbalancer {
 
 namespace {
 
-// A process that asks for somebody.
+// A forked process that checks one login. It is killed if the worker closes its end of the socket.
 class Inquiry {
   public:
     Inquiry(EventLoop &loop, pid_t pid, UniqueFd socket) : pid_(pid), socket_(std::move(socket)) {
         asker_.arm<&Inquiry::on_asker_gone>(loop, socket_.get(), EV_CLOSED, this);
     }
     pid_t pid() const { return pid_; }
-    void give_up() { kill(pid_, SIGKILL); } // it has not been reaped yet, so the number is its own
+    void give_up() { kill(pid_, SIGKILL); } // not reaped yet, so the pid cannot have been reused
 
   private:
     void on_asker_gone(short) {
@@ -35,7 +35,7 @@ class Inquiry {
     }
 
     pid_t pid_;
-    UniqueFd socket_; // the asker sees it close when the process has ended, whether that has answered or not
+    UniqueFd socket_; // closed when the process has ended, which the worker sees even if no answer was sent
     IoEvent asker_;
 };
 

@@ -1,9 +1,9 @@
-// authenticator.h: the process that has passwords checked by somebody else than pgbalancer: LDAP directories.
+// authenticator.h: the process that has passwords checked by an external service (LDAP or PAM).
 //
-// Workers hand it questions, each a socket with a packet that it never reads. It forks a process for each, which asks,
-// answers through the socket and ends. So the libraries may block, and whoever hangs holds up nobody else; nothing is
-// left of a password; and what goes wrong in such a library is forgotten with the process. One whose asker has given up
-// is killed. When the authenticator itself dies, those under way go on.
+// A worker passes it a socket that holds one login request, which the authenticator never reads. It forks a process per
+// request, which asks the service, answers on the socket and exits. So the libraries may block without delaying other
+// logins, no password stays in memory, and a library's faults end with the process. A process is killed if its worker
+// gives up. If the authenticator dies, the running checks continue.
 #pragma once
 
 #include "config/config.h"
@@ -16,7 +16,7 @@ class ProcessTitle;
 struct AuthenticatorContext {
     Config config;
     ControlChannel control; // to the supervisor
-    int questions;          // where they come from workers: sockets, passed on (common/passed_descriptor.h)
+    int questions;          // receives one socket per login request from the workers (common/passed_descriptor.h)
     ProcessTitle &title;
 };
 

@@ -18,7 +18,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kLeaderLook = 100ms;
-// A process that does not get to its configuration may not keep this instance from following the others.
+// After this time a reload counts as applied, so that one slow process cannot keep this instance from following.
 constexpr int64_t kReloadPatienceUs = 1'000'000;
 constexpr uint64_t kNotAgreedYet = std::numeric_limits<uint64_t>::max();
 
@@ -34,7 +34,7 @@ bool concerns_all(const Event &event) {
     case EventType::maintenance_began:
     case EventType::maintenance_ended:
     case EventType::schedule: return event.peer < 0;
-    default: return false; // each has its own, or finds out by itself
+    default: return false; // other events are local, or each pgbalancer records them itself
     }
 }
 
@@ -114,7 +114,7 @@ void ClusterSeat::look_as_leader() {
 void ClusterSeat::on_configured() {
     read_parameters();
     if (!agreement_.leads() && agreement_.agreed().has("nodes")) {
-        adopt_nodes(agreement_.agreed().state.nodes); // a weight in the file counts when the leader has read it, too
+        adopt_nodes(agreement_.agreed().state.nodes); // a weight in the file applies only once the leader has it too
     }
 }
 
@@ -123,7 +123,8 @@ void ClusterSeat::read_parameters() {
     parameters_.note(text && *text ? **text : std::string());
 }
 
-// Before it is told what is in force here, so that nobody hears of that alone.
+// Publishes what this instance could not apply. This must precede the report of the applied revision, so that the peers
+// never see the revision without the gap.
 void ClusterSeat::tell_gap() {
     std::string gap = parameters_.refusal();
     if (const std::string outdated = parts_.host.outdated(); !outdated.empty()) {
@@ -149,7 +150,7 @@ bool ClusterSeat::leads() const {
 bool ClusterSeat::finds_lost(int node) const {
     WatchdogView view;
     if (!shared_.watchdog().view.read(view)) {
-        return false; // just being written
+        return false; // the watchdog is writing the view right now
     }
     const int number = parts_.nodes.id(node);
     const auto has = [number](const std::array<std::atomic<uint64_t>, 2> &set) {
@@ -181,7 +182,8 @@ std::string ClusterSeat::gaps() const {
 
 void ClusterSeat::begin_hold() { shared_.watchdog().hold_revision.store(kNotAgreedYet, std::memory_order_release); }
 
-// Until what is held was agreed nobody else can comply with it, and when nothing is, nobody has to.
+// Tells the watchdog whether the hold is for a failover. If nothing is held, clears the revision that the peers must
+// comply with; on_agreement() sets it once a hold is agreed.
 void ClusterSeat::watch_hold() {
     WatchdogShm &watchdog = shared_.watchdog();
     const uint64_t held = parts_.operations.record().hold;
@@ -198,7 +200,7 @@ void ClusterSeat::on_agreement() {
     }
 }
 
-// ---- What is to be agreed ----
+// ---- The state to propose ----
 
 ClusterState ClusterSeat::present() const {
     const ClusterState &agreed = agreement_.agreed().state;
@@ -222,7 +224,7 @@ ClusterState ClusterSeat::present() const {
     return state;
 }
 
-// Another primary than the agreed one, which may be lost to this instance alone.
+// Returns the primary to propose. Keeps the agreed primary if it may be lost to this instance alone.
 int ClusterSeat::primary_to_agree() const {
     const int nominee = parts_.nodes.nominee();
     const int agreed = parts_.nodes.agreed_primary();
@@ -248,7 +250,7 @@ std::vector<Event> ClusterSeat::events_after(uint64_t number) const {
     return events;
 }
 
-// ---- What is in force ----
+// ---- What is applied here ----
 
 bool ClusterSeat::in_force() const {
     if (!parts_.host.is_reloading()) {
@@ -265,7 +267,7 @@ bool ClusterSeat::complies() const {
     const bool restarts = operation.shown.kind == OperationKind::restart && operation.hold != 0 &&
                           operation.shown.node != operation.shown.old_primary;
     if (operation.hold == 0 && parts_.nodes.is_draining()) {
-        return false; // who waits for a primary does not wait for this
+        return false; // an unfinished drain delays compliance, but never an operation's hold
     }
     return ((shared_.hold() & kHoldReasons) == 0 || shared_.workers_held()) &&
            (!restarts || shared_.leases(operation.shown.node).active == 0);

@@ -1,8 +1,8 @@
-// cluster_seat.h: this instance among the pgbalancers that agree: what of it is to be agreed, and how what others have
-// decided comes into force here.
+// cluster_seat.h: ClusterSeat, this instance's membership in a cluster of pgbalancers. It collects the local state to
+// propose, and applies the agreed state here.
 //
-// Between Agreement, which knows the order of things, and those who know what they mean: nodes, operations, requests,
-// schedules, parameters. Only with use_watchdog. Supervisor only.
+// It connects Agreement, which orders the changes, with the classes that own the state: nodes, operations, requests,
+// schedules and parameters. Exists only with use_watchdog. Supervisor only.
 #pragma once
 
 #include "common/event_loop.h"
@@ -24,15 +24,15 @@ namespace pgbalancer {
 
 class ClusterSeat final : public Council, private Agreement::Site {
   public:
-    // What the supervisor does for it.
+    // What the ClusterSeat needs from the supervisor.
     class Host {
       public:
-        // False: there is no watchdog process now, or it does not read.
+        // Sends a message to the watchdog process. Returns false if that is not running or not reading.
         virtual bool tell_watchdog(ControlType type, std::span<const std::byte> body, int text) = 0;
         // As RequestHandler::Service::reload().
         virtual Status change_parameters(const std::string &changes) = 0;
-        virtual bool is_reloading() const = 0;    // some process has not taken over the latest configuration yet
-        virtual std::string outdated() const = 0; // processes that could not, for people
+        virtual bool is_reloading() const = 0;    // some process has not applied the latest configuration yet
+        virtual std::string outdated() const = 0; // names the processes that could not apply it
         virtual void on_nodes_changed() = 0;
         virtual void look_at_nodes() = 0;
 
@@ -40,7 +40,7 @@ class ClusterSeat final : public Council, private Agreement::Site {
         ~Host() = default;
     };
 
-    // All must outlive it.
+    // All parts must outlive the ClusterSeat.
     struct Parts {
         EventLoop &loop;
         SharedState &shared;
@@ -53,14 +53,14 @@ class ClusterSeat final : public Council, private Agreement::Site {
     };
     explicit ClusterSeat(Parts parts);
 
-    // From the watchdog process. False: it makes no sense.
+    // Handles a message from the watchdog process. Returns false if the message is invalid.
     bool take(ControlMessage &message);
     void on_watchdog_gone();
-    // After every turn of the loop.
+    // Call this after every turn of the event loop.
     void look();
-    // There is a new configuration.
+    // Called after the configuration has been reloaded.
     void on_configured();
-    // These parameters were changed by request here.
+    // Called when a request has changed these parameters on this instance.
     void on_changed(const std::string &changes) { parameters_.settle(changes); }
 
     // Council
@@ -102,14 +102,14 @@ class ClusterSeat final : public Council, private Agreement::Site {
     SharedState &shared_;
     LeaderRequests leader_requests_;
     Agreement agreement_;
-    bool adopted_ = false;            // something, since the start
-    std::set<std::string> strangers_; // that the log has told of
+    bool adopted_ = false;            // an agreed state has been adopted since the start
+    std::set<std::string> strangers_; // agreed nodes that this configuration lacks, already logged
     AgreedParameters parameters_;
     std::string misnumbered_; // see NodeTable::Adoption
     std::string told_gap_;
-    uint64_t seen_events_ = 0; // up to this revision
+    uint64_t seen_events_ = 0; // agreed events up to this revision are in the history
     mutable int64_t reloading_since_us_ = 0;
-    TimerEvent leader_timer_; // what others find lost, and the end of the lease, is told by nobody
+    TimerEvent leader_timer_; // polls: no message announces that a peer has lost a node, or that the lease has ended
 };
 
 } // namespace pgbalancer

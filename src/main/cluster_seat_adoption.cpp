@@ -1,4 +1,4 @@
-// How what the pgbalancers have agreed on comes into force here.
+// cluster_seat_adoption.cpp: applies the state that the pgbalancers have agreed on to this instance.
 #include "common/clock.h"
 #include "common/log.h"
 #include "main/cluster_seat.h"
@@ -79,7 +79,7 @@ void ClusterSeat::adopt_schedules(const ClusterState &agreed) {
     }
 }
 
-// Those that are not in the history yet. It may have lost the oldest.
+// Adds the agreed events that the history lacks, except those so old that a full history has already dropped them.
 void ClusterSeat::adopt_events(const std::vector<AgreedEvent> &events) {
     std::vector<Event> present;
     if (std::ranges::any_of(events, [this](const AgreedEvent &event) { return event.revision > seen_events_; })) {

@@ -1,4 +1,4 @@
-// main.cpp: what the program was asked for, and the way there.
+// main.cpp: the entry point. Loads the configuration and runs the command given on the command line.
 
 #include "common/log.h"
 #include "config.h"
@@ -106,10 +106,11 @@ int check(const Config &config, bool online) {
     return 0;
 }
 
-// Where a file cannot be used, what it had before stays in force; all else is taken over. The answer tells what waits
-// for a restart. Who changes work_dir finds no socket there before that: a signal reaches the running one all the same.
+// Implements `pgbalancer reload`. If a configured file is unusable, its old contents stay in effect and the rest is
+// applied. The answer names what needs a restart. If work_dir was changed, no control socket is there yet, so SIGHUP is
+// used.
 int reload(const Config &config) {
-    // Root's private keys are for the running one alone, which says itself what is wrong with them.
+    // Skip the file check if this account cannot read root's private keys. The running pgbalancer reports their errors.
     const bool sees_less = !config.pgbalancer_user.empty() && geteuid() != 0;
     // The files are checked with the rights of the running pgbalancer, which owns the pid file.
     const bool good = is_for_account(config, AccountFor::command) &&
@@ -125,7 +126,7 @@ int serve(ConfigLoad load, ProcessTitle &title, bool foreground) {
     if (!is_for_account(*load.config, AccountFor::service)) {
         return kExitDoNotRestart;
     }
-    // Somebody may have to type it: not without a terminal.
+    // Get the passphrase before becoming a daemon, because the user may have to type it on the terminal.
     if (const Status learned = learn_passphrase(*load.config); !learned) {
         fprintf(stderr, "%s\n", learned.error().message.c_str());
         return kExitDoNotRestart;
@@ -144,7 +145,7 @@ int serve(ConfigLoad load, ProcessTitle &title, bool foreground) {
         return 1;
     }
     const ServiceEnd end = run_service(std::move(load), title, *notice);
-    // Heard only if it never served.
+    // This notice has an effect only if the service never became ready.
     notice->tell(end.exit_code != 0 ? end.exit_code : 1,
                  end.failure.empty() ? "stopped before startup was complete" : end.failure);
     return end.exit_code;
@@ -177,13 +178,13 @@ int run(const CommandLine &line, ProcessTitle &title) {
         }
     }
     if (line.command == Command::init) {
-        title.set("init"); // a connection string may have a password
+        title.set("init"); // hides the arguments from ps: a connection string may contain a password
         return run_init(line.config_file, line.arguments);
     }
     ConfigLoad loaded = load(line.config_file);
     const bool serving = line.command == Command::serve;
     print_problems(loaded, line.command == Command::check || (serving && !line.foreground));
-    // Whoever has made a mistake in the file can still tell the running instance what to do.
+    // These commands work even if the configuration file has errors, so that the running instance stays controllable.
     const bool needs_little = line.command == Command::stop || line.command == Command::status ||
                               line.command == Command::ctl || line.command == Command::passwd;
     if (!loaded.config && needs_little) {

@@ -16,14 +16,14 @@ void ChildRecord::start(EventLoop &loop, pid_t new_pid, UniqueFd control) {
 }
 
 void ChildRecord::end() {
-    // From here on the number may belong to another process.
+    // The process has been reaped, so its pid may now belong to another process.
     pid_ = 0;
     ready = false;
     timer_.disarm();
     link_->drain();
     link_.reset();
     timer_.disarm();
-    reloads_awaited = 0; // its successor starts with the latest
+    reloads_awaited = 0; // the replacement starts with the latest configuration
     outdated = false;
 }
 

@@ -1,4 +1,4 @@
-// process_table.h: the supervisor's record of its children: the only source of what to signal and what to replace.
+// process_table.h: the supervisor's record of its children. Signals and replacements are based only on this table.
 #pragma once
 
 #include "common/event_loop.h"
@@ -16,12 +16,12 @@ namespace pgbalancer {
 
 enum class ChildKind : uint8_t { worker, health, watchdog, restapi, authenticator };
 
-// Without which clients are not served as they should be, so that a start waits for it.
+// Returns true for the children that are needed to serve clients. The startup waits for them.
 constexpr bool is_needed_by_clients(ChildKind kind) { return kind == ChildKind::worker || kind == ChildKind::health; }
 
 class ChildRecord;
 
-// Who is told what happens to a child. No call may destroy the record or its link.
+// Receives the events of the children. A callback must not destroy the record or its link.
 class ProcessObserver {
   public:
     virtual void on_child_message(ChildRecord &child, ControlMessage message) = 0;
@@ -32,16 +32,16 @@ class ProcessObserver {
     ~ProcessObserver() = default;
 };
 
-// A place for a child: stays when the process in it ends and another takes over.
+// The slot of one child. The record stays when the process exits and is replaced.
 class ChildRecord final : public Requester, private ChildLink::Owner {
   public:
     ChildRecord(ChildKind kind_of_child, int number, ProcessObserver &observer);
 
-    // A process has been forked into this place; `control` is our end of its channel.
+    // Records a newly forked process. `control` is the supervisor's end of its channel.
     void start(EventLoop &loop, pid_t new_pid, UniqueFd control);
-    // It has been reaped: delivers what it still had to say, then forgets it.
+    // Called when the process has been reaped. Delivers its unread messages, and then clears the record.
     void end();
-    // observer.on_child_timer() after this interval: to replace a child that is gone, or kill one that will not go.
+    // Calls on_child_timer() after the interval, to replace a child that has exited or to kill one that does not exit.
     void arm_timer(EventLoop &loop, std::chrono::milliseconds after);
 
     bool running() const { return pid_ != 0; }
@@ -51,13 +51,13 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
     bool take_answer(const AnswerBody &answer, int text) override;
 
     const ChildKind kind;
-    const int index; // among its kind
+    const int index; // index among the children of this kind
     bool ready = false;
-    bool wanted = true;      // else there is nothing for it to do yet
-    bool abandoned = false;  // not to be replaced any more
-    int quick_deaths = 0;    // in a row
-    int reloads_awaited = 0; // configurations it was handed and has not answered yet
-    bool outdated = false;   // it has refused the latest one, or could not be handed it
+    bool wanted = true;      // false = not started, because there is no work for this child yet
+    bool abandoned = false;  // the child is no longer replaced
+    int quick_deaths = 0;    // consecutive exits soon after the fork
+    int reloads_awaited = 0; // configurations sent to the child and not answered yet
+    bool outdated = false;   // the child refused the latest configuration, or it could not be sent
     std::chrono::nanoseconds forked_at{0};
 
   private:
@@ -80,7 +80,7 @@ class ProcessTable {
     };
     ProcessTable(const Places &places, ProcessObserver &observer);
 
-    // Health first, then the watchdog: workers want to know the primary, and whether they may write.
+    // In start order. Health and the watchdog come first: workers need to know the primary, and whether they may write.
     const std::vector<std::unique_ptr<ChildRecord>> &all() const { return children_; }
     ChildRecord *find(pid_t pid) const;
     ChildRecord &worker(int index) const {
@@ -88,15 +88,16 @@ class ProcessTable {
     }
     ChildRecord &health() const { return *children_[0]; }
     ChildRecord &authenticator() const { return *children_.back(); }
-    ChildRecord *watchdog() const { return first_worker_ > 1 ? children_[1].get() : nullptr; } // null: there is none
+    // Null without use_watchdog.
+    ChildRecord *watchdog() const { return first_worker_ > 1 ? children_[1].get() : nullptr; }
 
     int running(ChildKind kind) const;
-    int others_running() const; // all but workers
+    int others_running() const; // counts all children except workers
     int ready(ChildKind kind) const;
     int worker_count() const { return workers_; }
-    // Nobody waits for a watchdog or a REST API that does not get up.
+    // Returns true if every wanted child is ready. A child that clients do not need is ignored after a quick death.
     bool all_ready() const;
-    // Whether some other worker serves, or will.
+    // Returns true if another worker is running, or will be restarted.
     bool other_worker_left(const ChildRecord &child) const;
 
   private:

@@ -18,7 +18,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The overrides as they would be with these changes.
+// Returns the overrides file's text with `changes` merged in. Writes nothing.
 Result<std::string> with_changes(const std::string &path, const std::string &changes) {
     const auto present = read_file_text(path);
     if (!present) {
@@ -42,7 +42,7 @@ std::string unusable_text(const CredentialProblems &files) {
     return files.errors.front() + (others == 0 ? "" : " (and " + std::to_string(others) + " more, see the log)");
 }
 
-// What every process is handed of a configuration that makes sense.
+// Builds the configuration that every process receives, from a valid `load`.
 Result<Reloaded> hand_out(const Config &running, const ConfigLoad &load) {
     Config next = reloadable_part(running, *load.config);
     ConfigText text = ConfigText::split(load.text);
@@ -60,7 +60,7 @@ Result<Reloaded> hand_out(const Config &running, const ConfigLoad &load) {
                     .pending = changes_needing_restart(running, *load.config)};
 }
 
-// A secret is the same to everybody, whatever it was.
+// Describes a changed parameter. A secret's old and new values are both masked, so it is reported only as "changed".
 std::string change_text(const ParameterChange &change) {
     const auto shown = [](const std::string &value) { return value.empty() ? std::string("''") : value; };
     const bool is_secret = change.from == change.to;
@@ -99,7 +99,7 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     if (const std::string obstacle = kernel_tls_obstacle(*load.config); !obstacle.empty()) {
         log_at(LogLevel::warning, "reload: %s", obstacle.c_str());
     }
-    // What is switched on anew has no former contents that could stay in force: nobody would get in.
+    // A newly enabled feature has no old file contents to fall back on. With an unusable file, no client could log in.
     const bool switches_on = (!running.enable_pool_hba && load.config->enable_pool_hba) ||
                              (running.ssl == ClientEncryption::off && load.config->ssl != ClientEncryption::off);
     if (!files.errors.empty() && (!changes.empty() || switches_on)) {

@@ -1,4 +1,4 @@
-// reload.h: from the configuration file as it is now to what a running service makes of it. Supervisor only.
+// reload.h: rereads the configuration file and computes the new configuration of a running service. Supervisor only.
 #pragma once
 
 #include "common/result.h"
@@ -11,22 +11,21 @@
 namespace pgbalancer {
 
 struct Reloaded {
-    Config config;             // in force from now on
-    std::string text;          // the same file
-    UniqueFd sealed;           // and as a sealed memfd, which children get
-    std::string unusable = {}; // why a file that it names cannot be used, so that its former contents stay in force
-    std::vector<std::string> pending = {}; // parameters that take a restart
-    std::string changes = {};              // what is changed, from what to what; empty: nothing
+    Config config;                         // the configuration in effect from now on
+    std::string text;                      // the text that it was loaded from
+    UniqueFd sealed;                       // that text as a sealed memfd, for the children
+    std::string unusable = {};             // why a configured file is unusable; its old contents stay in effect
+    std::vector<std::string> pending = {}; // parameters that need a restart
+    std::string changes = {};              // the changed parameters with old and new values; empty = none
 };
 
-// Reads the file that `running` came from, and what operators have changed besides. `changes`: more of that, taken over
-// for good if it makes sense (see config/overrides.h), with the files that the configuration names then. Logs every
-// problem, every change, and what takes a restart; applies the log settings to this process. Error: there were
-// mistakes, and everything stays as it is.
+// Reads the file that `running` came from, and the operators' overrides (config/overrides.h). `changes` are new
+// overrides, which are stored if the resulting configuration and the files that it names are valid. Logs every problem
+// and change, and what needs a restart. Applies the log settings to this process. On an error, nothing changes.
 Result<Reloaded> reload_configuration(const Config &running, const std::string &changes = {});
 
-// Likewise with other members (config/members.h), which are kept for the next start, too. Reads no file: `text` is what
-// `running` was read from.
+// Like reload_configuration(), for a new list of discovered members (config/members.h), which is also saved for the
+// next start. Reads no file: `text` is the text that `running` was loaded from.
 Result<Reloaded> reload_members(const Config &running, const std::string &text,
                                 const std::vector<DiscoveredNode> &members);
 // Writes config.members to work_dir. A failure is logged.

@@ -26,8 +26,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The children of a supervisor that was killed see that at once; this is how long their last turn may take. They remove
-// its files, too, so nothing else may be left to tell that there was one.
+// How long to wait for the children of a killed supervisor to finish their last turn and free the ports. They also
+// remove its files, so a busy port may be the only sign of that supervisor.
 constexpr auto kPredecessorPatience = 3000ms;
 
 ServiceEnd refuse(const std::string &why) {
@@ -35,7 +35,7 @@ ServiceEnd refuse(const std::string &why) {
     return {.exit_code = kExitDoNotRestart, .failure = why};
 }
 
-// Until the supervisor's loop takes signals, none may end the process and leave files behind.
+// Blocks all signals until the supervisor's loop handles them, so that none ends the process and leaves files behind.
 void hold_signals() {
     signal(SIGPIPE, SIG_IGN);
     signal(SIGUSR2, SIG_IGN);
@@ -59,7 +59,7 @@ SharedStateSizes sizes_for(const Config &config) {
             .spare_nodes = static_cast<uint32_t>(config.backend_places - config.backends.size())};
 }
 
-// What the process itself needs before it opens anything for others.
+// Sets up signals, work_dir, the log, rights and the descriptor limit, before any socket is opened.
 Status prepare_process(const Config &config, const std::vector<ConfigProblem> &warnings) {
     hold_signals();
     if (Status made = make_directory(config.work_dir); !made) {
@@ -78,7 +78,7 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
         log_at(LogLevel::warning, "every account on this machine can stop and reconfigure pgbalancer through the REST "
                                   "API; to prevent this, set rest_api_local_changes = owner or rest_api_auth = on");
     }
-    // With rights over the network the question has the kernel load what it takes.
+    // Probe kernel TLS before giving up the network rights: with them, the probe makes the kernel load its TLS module.
     if (const std::string obstacle = kernel_tls_obstacle(config); !obstacle.empty()) {
         log_at(LogLevel::warning, "%s", obstacle.c_str());
     }
@@ -126,7 +126,7 @@ ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice
         return refuse(shared.error().message);
     }
     if (config.use_watchdog) {
-        shared->watchdog().writes_until_us.store(0, std::memory_order_relaxed); // until it is known what others do
+        shared->watchdog().writes_until_us.store(0, std::memory_order_relaxed); // no writes until the peers are known
     }
     StatusFile status_file(StatusFile::path_in(config.work_dir));
     std::vector<LeftFile> left_files = listeners->left_files();

@@ -1,4 +1,4 @@
-// service.h: from a validated configuration to a running service: everything that is made before the first fork.
+// service.h: starts the service from a validated configuration, and creates everything needed before the first fork.
 #pragma once
 
 #include "config/config_loader.h"
@@ -12,12 +12,12 @@ class ProcessTitle;
 
 struct ServiceEnd {
     int exit_code = 0;
-    std::string failure; // why it could not start or go on; logged already
+    std::string failure; // why the service could not start or continue; already logged
 };
 
-// `load` has a config; what it warns of is logged. Runs in the process that becomes the supervisor; returns when the
-// service has ended and left nothing behind. `notice` is told when it serves. Exit code 2: it could not start (port
-// taken, no directory, descriptor limit), and trying again would not help.
+// Runs the supervisor in this process, and returns when the service has ended and cleaned up. `load` must have a
+// config; its warnings are logged. `notice` is told when the service is ready. Exit code 2 means that the start failed
+// (port in use, no directory, descriptor limit) and a retry would not help.
 ServiceEnd run_service(ConfigLoad load, ProcessTitle &title, StartNotice &notice);
 
 } // namespace pgbalancer

@@ -53,7 +53,7 @@ int Supervisor::run() {
     make_questions();
     make_bells();
     passwords_.serve(config_);
-    address_.begin(); // before the watchdog can tell the others that this machine has no address
+    address_.begin(); // first, so that the watchdog cannot wrongly report that this machine has no address
     for (const auto &child : children_.all()) {
         if (child->wanted) {
             spawn(*child);
@@ -65,7 +65,7 @@ int Supervisor::run() {
     event.time_us = shared_.start_time_us();
     shared_.append_event(event);
     if (!seat_) {
-        scheduler_.drop_missed(); // another pgbalancer may have seen to them
+        scheduler_.drop_missed(); // only without peers: another pgbalancer may have run them
     }
     if (config_.use_watchdog) {
         leadership_.begin();
@@ -94,7 +94,7 @@ void Supervisor::arm_signals() {
     reload_.arm<&Supervisor::on_reload_signal>(loop_, SIGHUP, this);
     reopen_.arm<&Supervisor::on_reopen_signal>(loop_, SIGUSR1, this);
     child_.arm<&Supervisor::on_child_signal>(loop_, SIGCHLD, this);
-    // Blocked since before there was anything to clean up.
+    // Unblock the signals, which hold_signals() blocked before any file was created.
     sigset_t none;
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, nullptr);
@@ -129,7 +129,7 @@ void Supervisor::on_child_signal(int) {
     }
 }
 
-// ---- What operators ask for ----
+// ---- Operators' requests ----
 
 Status Supervisor::reopen_logs() {
     const bool reopened = log_reopen();
@@ -166,7 +166,7 @@ Status Supervisor::reload(const std::string &changes) {
     return reloaded ? Status(Ok{}) : Status(reloaded.error());
 }
 
-// Here at once, in the children when they get to it.
+// Applies a new configuration in the supervisor at once, and sends it to the children, which answer later.
 void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
     config_ = std::move(reloaded.config);
     parts_.config_text = std::move(reloaded.text);
@@ -196,7 +196,7 @@ void Supervisor::take_over(Reloaded reloaded, std::optional<EventType> event) {
 
 // ---- Nodes ----
 
-// Those of removed nodes that no process refers to any more.
+// Marks the slots of removed nodes as reusable, once no process refers to them.
 void Supervisor::vacate_places() {
     const bool heard = std::ranges::none_of(children_.all(), [](const auto &child) {
         return child->reloads_awaited > 0 || (child->running() && child->outdated);
@@ -214,7 +214,7 @@ void Supervisor::on_nodes_changed() {
     remember();
 }
 
-// After every turn: what has just happened is written together with what follows at once.
+// Called after every turn. Saves new state after a short delay, so that a burst of changes causes one write.
 void Supervisor::remember_soon() {
     const bool news = shared_.last_event() != remembered_event_ || nodes_.epoch() != remembered_epoch_ || new_standbys_;
     if (news && !remember_timer_.pending()) {
@@ -229,7 +229,7 @@ void Supervisor::remember() {
     state_.save(nodes_, shared_);
 }
 
-// What could not be written to work_dir is written when that is possible again.
+// Retries the writes to work_dir that have failed.
 void Supervisor::check_storage() {
     state_.check(nodes_, shared_);
     if (status_outdated_) {
@@ -247,7 +247,7 @@ void Supervisor::check_storage() {
     }
 }
 
-// Some of what is decided about nodes is due at a certain time.
+// Runs the decisions about nodes, operations and schedules, and arms a timer for the next one that depends on time.
 void Supervisor::look_at_nodes() {
     if (nodes_.look()) {
         update_status();
@@ -269,7 +269,7 @@ void Supervisor::look_at_nodes() {
 
 // ---- Messages ----
 
-// False: the message is none that this child may send.
+// Handles a child's message. Returns false if the message is malformed, or this child may not send it.
 bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
     switch (message.type) {
     case ControlType::ready: on_ready(child); return message.body.empty();
@@ -350,7 +350,7 @@ void Supervisor::on_ready(ChildRecord &child) {
 
 bool Supervisor::take_request(ChildRecord &child, const ControlMessage &message) {
     const auto request = RequestHandler::read(message);
-    // No other serves operators.
+    // The REST API process is the only child that may send operators' requests.
     if (child.kind != ChildKind::restapi || !request) {
         return false;
     }
@@ -367,9 +367,9 @@ bool Supervisor::pass_on_suspicion(const ControlMessage &message) {
     return true;
 }
 
-// Has the node checked at once.
+// Asks the health process to check the node at once.
 void Supervisor::suspect(int node) {
-    // Nothing is lost when health is not there, since it probes every node when it comes back.
+    // If health is not running, skip the request: health checks every node when it restarts.
     ChildRecord &health = children_.health();
     if (health.running() && !health.link()->send_body(ControlType::node_suspect, NodeBody{.node = node})) {
         log_at(LogLevel::warning, "could not request an immediate health check of a node: the health process is not "
@@ -413,7 +413,7 @@ void Supervisor::on_reload_answer(ChildRecord &child, bool done) {
     tell_of_reload();
 }
 
-// Once nobody is still at it: what one process refuses has not been done.
+// Reports the result of the pending reloads once every child has answered. A reload that any child refused has failed.
 void Supervisor::tell_of_reload() {
     if (reloads_.empty() ||
         std::ranges::any_of(children_.all(), [](const auto &child) { return child->reloads_awaited > 0; })) {
@@ -439,8 +439,8 @@ void Supervisor::tell_of_reload() {
     requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
 }
 
-// Once per turn, whoever has changed something in it: a worker that sleeps would see it with its next client, and who
-// waits for the change would wait on.
+// Called once per turn. Wakes the workers if nodes or holds have changed. A sleeping worker would otherwise notice only
+// with its next client, and its waiting sessions would keep waiting.
 void Supervisor::wake_workers() {
     const uint64_t nodes = shared_.nodes_generation();
     const uint64_t hold = shared_.hold();
@@ -453,7 +453,7 @@ void Supervisor::wake_workers() {
     }
     for (const auto &child : children_.all()) {
         if (child->kind == ChildKind::worker && child->running()) {
-            (void)child->link()->send(ControlType::look); // one that has not read its channel for long looks by itself
+            (void)child->link()->send(ControlType::look); // if this fails, the worker has unread messages to wake it
         }
     }
 }

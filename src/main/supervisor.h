@@ -1,7 +1,7 @@
-// supervisor.h: the parent of all: forks, reaps, decides; serves nobody.
+// supervisor.h: the parent process. It forks, reaps and decides, and serves no clients.
 //
-// Single-threaded, one event loop, never blocks and takes no lock. What it is to decide is in the *_policy files; what
-// it knows is in its own tables. Children only report: what they say makes the supervisor look, never fail.
+// Single-threaded, with one event loop; it never blocks and takes no lock. Its decisions are in the *_policy files, and
+// its knowledge is in its own tables. Children only report: a message can prompt a check, but never make it fail.
 #pragma once
 
 #include "common/event_loop.h"
@@ -38,14 +38,14 @@ namespace pgbalancer {
 
 class Supervisor final : private ProcessObserver, private RequestHandler::Service, private ClusterSeat::Host {
   public:
-    // All must outlive the supervisor.
+    // The referenced parts must outlive the supervisor.
     struct Parts {
         SharedState &shared;
         Listeners &listeners;
         ControlSocket &control_socket;
         Listeners &rest_listeners;
         Listeners &peer_listeners;
-        std::string config_text; // what the configuration was read from
+        std::string config_text; // the text that the configuration was loaded from
         StatusFile &status_file;
         ProcessTitle &title;
         StartNotice &notice;
@@ -56,7 +56,7 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
 
     // Serves until told to stop and every child has gone. Returns the exit code.
     int run();
-    // Why it ended by itself; empty when it was told to stop.
+    // Returns why the supervisor stopped by itself, or an empty string if it was told to stop.
     const std::string &failure() const { return failure_; }
 
   private:
@@ -121,14 +121,14 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     void check_storage();
     void on_nodes_changed() override;
 
-    // What operators ask for
+    // Operators' requests
     void stop(ShutDownMode mode) override { begin_shutdown(mode); }
     Status reload(const std::string &changes) override;
     void take_over(Reloaded reloaded, std::optional<EventType> event);
     Status reopen_logs() override;
     bool stopping() const override { return stopping_.has_value(); }
 
-    // Going down
+    // Shutdown
     void stop_service(int exit_code, const std::string &why);
     void begin_shutdown(ShutDownMode mode);
     void continue_shutdown();
@@ -143,9 +143,9 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     Parts parts_;
     SharedState &shared_;
     std::array<unsigned char, 32> login_key_{}; // see WorkerContext
-    std::vector<UniqueFd> bells_;               // with use_watchdog: its process's, then the workers'
-    std::deque<Inbox> inboxes_;                 // by worker; none: there is only one
-    ControlChannel::Pair questions_;            // workers' end, the authenticator's
+    std::vector<UniqueFd> bells_;    // eventfds, with use_watchdog: the watchdog's first, then one per worker
+    std::deque<Inbox> inboxes_;      // one per worker; empty if there is only one worker
+    ControlChannel::Pair questions_; // login requests: workers use supervisor_end, the authenticator child_end
     ChildWatch watch_;
     StateFile state_;
     NodeTable nodes_;
@@ -156,33 +156,33 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     VirtualAddress address_;
     PasswordDesk passwords_;
     LeadershipNews leadership_;
-    ProcessTable children_; // after those who answer them
+    ProcessTable children_; // declared after the members that answer the children, so destroyed first
     ControlServer control_;
     SignalEvent stop_smart_, stop_fast_, stop_immediate_, reload_, reopen_, child_;
     TimerEvent tick_;
     TimerEvent shutdown_timer_;
     TimerEvent remember_timer_;
-    TimerEvent node_timer_; // when time alone changes a node's state
+    TimerEvent node_timer_; // fires when a decision about nodes is due
 
     bool service_ready_ = false;
-    bool storage_failed_ = false;  // at the last tick
+    bool storage_failed_ = false;  // saving the state was failing at the last tick
     bool status_outdated_ = false; // the status file could not be written
     std::optional<ShutDownMode> stopping_;
-    bool left_ = false; // the other pgbalancers, or the watchdog was told to
+    bool left_ = false; // the watchdog has been told to leave the other pgbalancers
     bool others_told_ = false;
     std::chrono::nanoseconds shutdown_phase_began_{0};
     struct Reload {
-        std::optional<EventType> event; // none: by nobody's wish
+        std::optional<EventType> event; // for the history; nullopt if backend_discovery caused the reload
         std::string changes;
     };
-    std::vector<Reload> reloads_; // that some process has not answered yet
+    std::vector<Reload> reloads_; // reloads that some process has not answered yet
     std::string missing_;         // see RequestHandler::ReloadGaps
-    std::string unusable_;        // see Reloaded, as the next one
+    std::string unusable_;        // for this field and the next, see Reloaded
     std::vector<std::string> pending_;
     uint64_t remembered_event_ = 0;
     uint64_t remembered_epoch_ = 0;
-    bool new_standbys_ = false; // that commits wait for, not remembered yet
-    uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() that workers have been woken for
+    bool new_standbys_ = false; // the synchronous standbys have changed, and that is not saved yet
+    uint64_t nodes_seen_ = 0;   // SharedState::nodes_generation() and hold() when the workers were last woken
     uint64_t hold_seen_ = 0;
     int exit_code_ = 0;
     std::string failure_;

@@ -1,4 +1,4 @@
-// The supervisor's children: how they are started, what becomes of those that end, and what is said of them.
+// supervisor_children.cpp: starts the supervisor's children, replaces those that exit, and publishes their state.
 #include "child/credentials.h"
 #include "common/bell.h"
 #include "common/clock.h"
@@ -44,7 +44,8 @@ void Supervisor::make_inboxes() {
     }
 }
 
-// Without them, nobody but who waits for the others' knowledge is the worse for it.
+// Creates the eventfds by which workers and the watchdog wake each other. A failure is not fatal: it affects only
+// sessions that wait for information from the other pgbalancers.
 void Supervisor::make_bells() {
     for (int i = 0; config_.use_watchdog && i <= config_.num_init_children; i++) {
         bells_.push_back(make_bell());
@@ -60,7 +61,7 @@ void Supervisor::make_questions() {
     questions_ = std::move(*ends);
 }
 
-// From the first rule on that needs it.
+// Starts the authenticator once a pool_hba rule needs it (ldap or pam).
 void Supervisor::want_authenticator() {
     ChildRecord &child = children_.authenticator();
     if (!child.wanted && questions_.child_end && has_rules_for_others(config_)) {
@@ -95,7 +96,7 @@ void Supervisor::spawn(ChildRecord &child) {
 
 void Supervisor::reap(pid_t pid, int wait_status) {
     if (operations_.reap(pid, wait_status)) {
-        // Servers are something else now, or may be: health need not find out by and by.
+        // The operation may have changed the servers, so have health check them all now.
         for (int node = 0; node < nodes_.size(); node++) {
             suspect(node);
         }
@@ -117,7 +118,7 @@ void Supervisor::reap(pid_t pid, int wait_status) {
     }
     ChildRecord *child = children_.find(pid);
     if (child == nullptr) {
-        return; // not ours: as process 1 of a container we inherit orphans
+        return; // not a known child: as process 1 of a container, the supervisor inherits orphans
     }
     on_child_ended(*child, wait_status);
 }
@@ -185,7 +186,7 @@ void Supervisor::replace(ChildRecord &child, const SpawnDecision &decision) {
     spawn(child);
 }
 
-// What a child gave up over may have been corrected.
+// Restarts abandoned children after a reload, which may have corrected the cause of their failure.
 void Supervisor::give_another_chance() {
     for (const auto &child : children_.all()) {
         if (child->abandoned) {
@@ -201,9 +202,9 @@ void Supervisor::kill_child(const ChildRecord &child) {
     }
 }
 
-// The timer is armed anew each time, so that no tick is made up for after a pause.
+// Runs every kSupervisorTick. The timer is rearmed each time, so that ticks missed during a pause are not caught up.
 void Supervisor::on_tick() {
-    // A fast shutdown has a limit of its own.
+    // Do not kill silent children during a fast or immediate shutdown, which has its own time limit.
     const bool kills = !stopping_ || *stopping_ == ShutDownMode::smart;
     watch_.tick(kills ? config_.child_response_timeout : 0ms);
     publish_silence();

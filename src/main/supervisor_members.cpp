@@ -1,4 +1,4 @@
-// What the supervisor makes of the members that backend_discovery tells of.
+// supervisor_members.cpp: updates the nodes and the leader from the member list that backend_discovery reports.
 #include "common/log.h"
 #include "config/members.h"
 #include "main/reload.h"
@@ -26,14 +26,14 @@ std::vector<DiscoveredNode> listed_in(const MembersBody &body) {
 
 } // namespace
 
-// False: the message makes no sense.
+// Applies a member list from the health process. Returns false if the message is invalid.
 bool Supervisor::take_members(const ControlMessage &message) {
     const auto body = message.body_as<MembersBody>();
     if (!body || body->count > kMostMembers || body->leader >= static_cast<int32_t>(body->count)) {
         return false;
     }
     if (config_.backend_discovery.empty() || stopping_) {
-        return true; // as of late
+        return true; // a late message: discovery has been turned off, or a shutdown has begun
     }
     const std::vector<DiscoveredNode> listed = listed_in(*body);
     const std::vector<DiscoveredNode> members = update_members(config_.members, listed, body->complete != 0);
@@ -56,7 +56,7 @@ bool Supervisor::take_members(const ControlMessage &message) {
         on_nodes_changed();
     }
     if (leader >= 0 && leader != before) {
-        suspect(leader); // it may be the primary already
+        suspect(leader); // check the new leader at once: it may already be the primary
     }
     return true;
 }

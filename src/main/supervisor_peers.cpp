@@ -1,4 +1,4 @@
-// The supervisor's part in a cluster of several pgbalancers: its line to the watchdog process, and what that brings.
+// supervisor_peers.cpp: the supervisor's messages to and from the watchdog process, with several pgbalancers.
 #include "common/log.h"
 #include "main/supervisor.h"
 
@@ -19,7 +19,7 @@ void Supervisor::join_others() {
     }
 }
 
-// False: the message makes no sense, or this child may not send it.
+// Handles a message that concerns the other pgbalancers. Returns false if it is invalid, or this child may not send it.
 bool Supervisor::take_from_others(const ChildRecord &child, ControlMessage &message) {
     if (message.type == ControlType::distant_cancel) {
         const auto body = message.body_as<DistantCancelBody>();
@@ -29,7 +29,7 @@ bool Supervisor::take_from_others(const ChildRecord &child, ControlMessage &mess
         if (child.kind == ChildKind::watchdog) {
             cancel_for_others(*body);
         } else {
-            (void)tell_watchdog(ControlType::distant_cancel, message.body, -1); // without it, the session is not found
+            (void)tell_watchdog(ControlType::distant_cancel, message.body, -1); // no watchdog: the request is dropped
         }
         return true;
     }

@@ -1,4 +1,4 @@
-// What each child of the supervisor is to do, and what it keeps open for it. The bodies run in the child.
+// supervisor_roles.cpp: the body of each kind of child, and the descriptors that it keeps. The bodies run in the child.
 #include "child/worker.h"
 #include "config.h"
 #include "health/health.h"
@@ -116,7 +116,7 @@ ChildSpec Supervisor::watchdog_role(UniqueFd &control) {
     keep(spec, bells);
     spec.body = [this, &control, listeners, bells] {
         if constexpr (PGBALANCER_HAS_WATCHDOG == 0) {
-            return 0; // use_watchdog was refused
+            return 0; // unreachable: a build without the watchdog refuses use_watchdog
         } else {
             return run_watchdog({.config = config_,
                                  .shared = &shared_,

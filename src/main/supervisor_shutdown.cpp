@@ -1,4 +1,4 @@
-// How the service goes down: workers first, then the others, as shutdown_policy decides.
+// supervisor_shutdown.cpp: stops the workers first and then the other children, as shutdown_policy decides.
 #include "common/clock.h"
 #include "common/log.h"
 #include "main/process/service_manager.h"
@@ -65,7 +65,7 @@ void Supervisor::continue_shutdown() {
         left_ = true;
         shutdown_phase_began_ = monotonic_now();
         shutdown_timer_.disarm();
-        (void)children_.watchdog()->link()->send(ControlType::leave); // one that does not read is ended later
+        (void)children_.watchdog()->link()->send(ControlType::leave); // if this fails, the watchdog is stopped later
         continue_shutdown();
         break;
     case ShutdownStep::tell_others:
