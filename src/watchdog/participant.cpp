@@ -20,11 +20,11 @@ Participant::Participant(Start start, SharedState &shared, Surroundings &outside
       promises_(enrolment_.unbound_from_us()) {
     memory_ = AgreedMemory::from_text(start.agreed);
     node_votes_.configure(config_.startup_grace);
-    // What the process before has promised is no longer kept up.
+    // This process does not maintain the guarantees that the previous watchdog process published.
     shm_.leads_until_us = 0;
     shm_.complied_revision = 0;
     shm_.address_free_us = kForEver;
-    // What it has been granted holds: the instance is the same.
+    // The right to write that the previous process obtained stays valid, because the instance is the same.
     if (const int64_t until = shm_.writes_until_us; until > now_us_) {
         granted_us_ = std::min(until - kWriteLeaseUs, now_us_);
     }
@@ -56,10 +56,10 @@ void Participant::turn() {
     requests_.turn(leader(), peers_.self(), "the watchdog has no leader: " + obstacle());
     send_pulses();
     show();
-    tell_supervisor(); // who hears that something is in force everywhere finds all that was said of it
+    tell_supervisor(); // last: once the supervisor learns that a change is in force, all its data is published
 }
 
-// ---- What happens ----
+// ---- Events ----
 
 void Participant::on_connected(int peer) {
     peers_.on_connected(peer);
@@ -93,7 +93,7 @@ void Participant::hear(int number, Pulse pulse) {
     now_us_ = outside_.now_us();
     const bool related = !enrolment_.cluster().empty() && pulse.cluster == enrolment_.cluster();
     if (!related) {
-        // What it says of an agreed state is about another one.
+        // The peer belongs to another cluster, so its promises and revisions do not apply here.
         pulse.promise_us = 0;
         pulse.free_us = -1;
         pulse.revision = pulse.in_force = pulse.complied = 0;
@@ -104,7 +104,7 @@ void Participant::hear(int number, Pulse pulse) {
     if (!related) {
         return;
     }
-    // Only the leader's own pulse says whose term it is. The engine may name the leader of the term before.
+    // Only the leader's own pulse proves who leads a term. The engine may still name the previous term's leader.
     if (said.leads && said.term > former_.term) {
         former_ = {.term = said.term, .heard_of_us = now_us_};
         former_leader_ = number;
@@ -117,7 +117,8 @@ void Participant::hear(int number, Pulse pulse) {
         promised_[static_cast<size_t>(number)] = true;
         answers_due_ |= voter(number);
     }
-    // To an earlier process, another instance may have been granted it, which knew what this one has to learn again.
+    // Ignore a grant to an earlier process. It may have been for another instance, which knew state that this instance
+    // still has to learn.
     if (said.granted_us >= started_us_ && said.granted_us <= now_us_) {
         granted_us_ = std::max(granted_us_, said.granted_us);
     }
@@ -172,7 +173,7 @@ void Participant::on_question(const PeerRequestBody &question, std::string_view 
     const bool alone = request.kind == RequestKind::remove_peer && request.force && leader() < 0;
     if (is_about_peers(request.kind) && (leader() == peers_.self() || alone)) {
         requests_.answer({.ticket = question.ticket, .peer = -1, .answer = carry_out(request)}, {});
-        requests_.deliver(); // this process may end now, and begin anew
+        requests_.deliver(); // now, because this process may be about to restart
     } else {
         requests_.ask(question, text);
     }
@@ -196,7 +197,8 @@ bool Participant::is_about_peers(RequestKind kind) {
     return kind == RequestKind::transfer_lead || kind == RequestKind::remove_peer;
 }
 
-// Who was taken out of the configuration first is a member until it is removed.
+// Returns true if the peer is configured or is a member. A peer that was deleted from the configuration stays a member
+// until it is removed.
 bool Participant::knows(int peer) const {
     if (peer < 0 || peer >= static_cast<int>(kPeerPlaces)) {
         return false;

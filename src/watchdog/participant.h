@@ -1,8 +1,8 @@
-// participant.h: this pgbalancer among those that agree: everything the watchdog process decides, without the process.
+// participant.h: all decisions of the watchdog process for this pgbalancer, separated from the process's I/O.
 //
-// Told of what happens (messages of peers, of the supervisor, of the engine), it notes that and does nothing; turn()
-// then does what follows from all of it, and what is due by the clock: after every event, and every kTick. So it never
-// acts on half of what is known, and a test can have many of them in one process, with a time of its own.
+// An event (a message from a peer, the supervisor or the engine) is only recorded. turn() then acts on all recorded
+// events and on timeouts; it runs after every event, and every kTick. So a Participant never acts on partial knowledge,
+// and a test can run many of them in one process with a simulated clock.
 #pragma once
 
 #include "shm/shared_state.h"
@@ -30,20 +30,20 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
 
     struct Start {
         Config config;
-        std::optional<MemberRecord> record; // nothing: an empty disk
-        std::string agreed;                 // as was remembered last; may be empty
+        std::optional<MemberRecord> record; // nullopt if the disk holds no record
+        std::string agreed;                 // the agreed state as last saved; may be empty
     };
     Participant(Start start, SharedState &shared, Surroundings &outside);
     Participant(const Participant &) = delete;
     Participant &operator=(const Participant &) = delete;
-    // The engine, if there is one, has stopped, or the process ends anyway.
+    // Destroy a Participant only after its engine, if any, has stopped, or when the process is exiting.
     ~Participant() = default;
 
-    // Before the first turn; outlives this.
+    // Call before the first turn(). `network` must outlive this object.
     void use(PeerNetwork &network) { network_ = &network; }
     void configure(const Config &config);
     void turn();
-    // Something has happened since the last one.
+    // Returns true if an event has occurred since the last turn().
     bool has_news() const { return news_; }
     Consensus *engine() const { return enrolment_.engine(); }
 
@@ -60,7 +60,7 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
     void on_answer(const PeerAnswerBody &answer, std::string_view text);
     void on_cancel(const DistantCancelBody &request);
     void on_leave();
-    // A worker has something to acknowledge.
+    // Called when a worker wants to acknowledge a write to its client.
     void on_bell() { news_ = true; }
 
   private:
@@ -100,7 +100,7 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
         return promise_length_us(std::chrono::microseconds(config_.wd_election_timeout).count());
     }
     bool leads() const { return lead_.begun() && confirmed_ && memory_.founded && !resignation_.resigns(); }
-    int leader() const; // that this one knows of and hears; -1 = none
+    int leader() const; // the leader's number, if this pgbalancer knows and reaches the leader; otherwise -1
     Voters voters() const;
     Resignation::View resignation_view() const;
     std::string obstacle() const;
@@ -124,7 +124,7 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
     Lead lead_;
     Silence silence_;
     bool confirming_ = false;
-    bool confirmed_ = false; // in this term: it knows everything that was agreed before
+    bool confirmed_ = false; // as the leader of this term, this pgbalancer has applied all earlier commands
     Resignation resignation_;
     PeerRequests requests_;
     KeptOut kept_out_;
@@ -137,25 +137,25 @@ class Participant final : public PeerNetwork::Observer, private Consensus::Obser
 
     // As a follower
     Promises promises_;
-    int64_t granted_us_ = 0;   // the latest stamp of ours with which we may write
-    PerPeer<bool> promised_{}; // to whom, with his last pulse
-    FormerLead former_;        // whom this one has heard of last
+    int64_t granted_us_ = 0;   // the latest of our time stamps for which a leader granted the right to write
+    PerPeer<bool> promised_{}; // whether the peer's last pulse made this pgbalancer give it a promise
+    FormerLead former_;        // the most recent leader that sent a pulse
     int former_leader_ = -1;
     OldLogWatch old_log_;
-    bool joins_anew_ = false; // no more promises: the directory is emptied when the last one has ended
+    bool joins_anew_ = false; // no more promises are made; the directory is emptied when the last promise has ended
 
     Following own_;
     NodeVotes::Found found_;
     bool leaving_ = false;
-    AgreedMemory memory_;        // the latest agreed state that counts here
-    bool caught_up_ = false;     // it is the engine's; until then what was known before the start
-    AgreedBody told_{};          // last, to the supervisor
+    AgreedMemory memory_;        // the latest agreed state that this pgbalancer uses
+    bool caught_up_ = false;     // `memory_` follows the engine; until then it holds the state saved before the start
+    AgreedBody told_{};          // what was last sent to the supervisor
     int64_t store_again_us_ = 0; // when `memory_` is written next; 0 = it is on the disk
     LogThrottle disk_{60'000};
 
-    Pulse last_pulse_; // as all peers got it
+    Pulse last_pulse_; // the last pulse that was sent to all peers
     int64_t pulsed_us_ = 0;
-    Voters answers_due_ = 0; // to whom a pulse goes now
+    Voters answers_due_ = 0; // the peers that get a pulse in this turn
 };
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// What follows from what a Participant knows.
+// participant_turn.cpp: the steps of Participant::turn(), which acts on the recorded events.
 #include "common/log.h"
 #include "watchdog/participant.h"
 
@@ -10,14 +10,14 @@ namespace pgbalancer {
 
 namespace {
 
-// By the time the right to write ends at a machine that is cut off, it has to know.
+// A majority counts as lost after this time. An isolated machine must notice that before its right to write ends.
 constexpr int64_t kMissedUs = 500'000;
 constexpr int64_t kStoodStillUs = 300'000;
 constexpr int64_t kStoreAgainUs = 1'000'000;
 
 } // namespace
 
-// ---- Who leads ----
+// ---- Leadership ----
 
 Voters Participant::voters() const {
     return enrolment_.engine() == nullptr ? 0 : voters_among(enrolment_.engine()->members());
@@ -139,8 +139,9 @@ bool Participant::is_known_to_most(uint64_t revision) const {
     return informed >= majority_of(all);
 }
 
-// The engine's log outlasts a power failure, what is remembered of its commands may not. Until a leader tells which of
-// them were agreed, any may have been. The whole directory may also be an old copy, which only another peer can show.
+// Returns true if this pgbalancer may have lost part of the agreed state. The engine's log survives a power failure,
+// but the saved result of its commands may not. Until a leader reports which commands are committed, any of them may
+// be. The whole directory may also be an old copy, which only another peer's revision can reveal.
 bool Participant::has_forgotten() const {
     const Consensus *engine = enrolment_.engine();
     const auto knows_more = [this](const PeerRecord &peer) { return peer.said.revision > memory_.revision; };
@@ -166,7 +167,8 @@ int64_t Participant::nobody_led() const {
     return nobody_led_at(peers_.self(), peers);
 }
 
-// What workers may acknowledge, and read. Before pulses are sent: who gets one takes it for granted that this counts.
+// Publishes what workers may acknowledge and read. Must run before pulses are sent, because the receiver of a pulse
+// assumes that these limits already apply.
 void Participant::keep_silence() {
     if (leads()) {
         silence_.know_of(lead_.unable(peers_.self(), now_us_), promise_us(), now_us_);
@@ -254,11 +256,11 @@ Resignation::View Participant::resignation_view() const {
     return view;
 }
 
-// In good order: leadership and vote go to others first. The last one keeps both.
+// Clean shutdown: leadership and the vote are handed to other peers first. The last pgbalancer keeps both.
 void Participant::leave() {
     const Consensus *engine = enrolment_.engine();
     const bool alone = (voters() & ~voter(peers_.self())) == 0;
-    bool awaited = false; // by one that has just come, and is let in first
+    bool awaited = false; // a peer that has just arrived must be admitted first
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
         const Pulse &said = peers_[i].said;
         awaited = awaited || (i != peers_.self() && peers_.is_alive(i, now_us_) && !said.leaving &&
@@ -271,7 +273,7 @@ void Participant::leave() {
 
 // ---- The supervisor ----
 
-// What the engine tells after a start is old at first.
+// Saves the agreed state, but only after catching up: after a start, the engine first replays old commands.
 void Participant::remember_agreed() {
     const int leader_now = leader();
     if (!caught_up_) {
@@ -329,7 +331,7 @@ Pulse Participant::common_pulse() const {
     pulse.speaks = silence_.speaks();
     pulse.unable = lead_.unable(peers_.self(), now_us_);
     pulse.founded = memory_.founded;
-    pulse.revision = memory_.revision; // what outlasts this process
+    pulse.revision = memory_.revision; // the revision that survives a restart of this process
     pulse.in_force = own_.in_force;
     pulse.complied = own_.complied;
     if (FixedText<200> gap; shm_.gap.read(gap)) {
@@ -379,9 +381,9 @@ void Participant::send_pulses() {
     answers_due_ = 0;
 }
 
-// ---- Those who want to know ----
+// ---- Status reports ----
 
-// The one is often the reason for the other.
+// Explains why there is no leader. Refused connections are included, because they are often the cause.
 std::string Participant::obstacle() const {
     const std::string kept_out = kept_out_.text(now_us_);
     return why_nobody_leads() + (kept_out.empty() ? "" : "; ") + kept_out;
@@ -397,7 +399,7 @@ std::string Participant::why_nobody_leads() const {
                std::to_string(std::popcount(voters())) + " voting pgbalancers, and " + std::to_string(there) +
                " can be reached";
     }
-    // A link may be broken between two only.
+    // The link may be broken only between this pgbalancer and the leader.
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
         const uint64_t leader = peers_.is_alive(i, now_us_) ? peers_[i].said.leader : 0;
         for (int other = 0; leader != 0 && other < static_cast<int>(kPeerPlaces); other++) {
@@ -410,7 +412,7 @@ std::string Participant::why_nobody_leads() const {
     return memory_.founded ? "an election is in progress" : "the watchdog cluster is being formed";
 }
 
-// Why this member cannot follow a leader; empty: it can.
+// Returns why this member cannot follow a leader, or an empty string if it can.
 std::string Participant::hindrance() const {
     const std::string name = "pgbalancer " + std::to_string(peers_.self());
     if (old_log_.found()) {
@@ -426,7 +428,7 @@ void Participant::show() {
     view.self = peers_.self();
     view.leader = leader();
     view.quorum = votes != 0 && std::popcount(votes & peers_.alive(now_us_)) >= majority_of(votes);
-    // Who was not heard for a moment may be busy; and who stood still himself has not listened.
+    // A briefly silent peer may only be busy. If this process itself was suspended, it could not receive anything.
     if (view.quorum || now_us_ - shown_us_ > kStoodStillUs) {
         majority_seen_us_ = now_us_;
     }

@@ -19,7 +19,7 @@ using std::chrono::milliseconds;
 constexpr milliseconds kLeastRetryDelay{20};
 constexpr milliseconds kMostRetryDelay{1000};
 constexpr milliseconds kCountsPeriod{60000};
-// A connection that has lasted for so long was a success.
+// A connection that lasted this long counts as a success, and resets the retry delay.
 constexpr uint64_t kSuccessMs = 1000;
 constexpr const char *kItself = "this pgbalancer has connected to itself";
 
@@ -35,7 +35,7 @@ class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner, privat
     void close(std::function<void()> done) override;
 
   private:
-    // Another peer. Who has the lower number calls.
+    // The connection state for another peer. The peer with the lower number opens the connection.
     struct Partner {
         TlsPeerNetwork &network;
         PeerContact contact;
@@ -71,7 +71,7 @@ class TlsPeerNetwork final : public PeerNetwork, private PeerDoor::Owner, privat
     Observer &observer_;
     int self_;
     uint64_t process_ = random_u64();
-    bool met_itself_ = false; // where its own hostnameN leads to
+    bool met_itself_ = false; // connecting to its own hostnameN has reached this very process
     PeerPatience patience_;
     std::vector<PeerConfig> peers_;
     std::unique_ptr<PeerCredentials> credentials_;
@@ -128,7 +128,7 @@ void TlsPeerNetwork::on_called(Partner &partner, PeerCall::Outcome outcome) {
     partner.call.reset();
     const PeerConfig &peer = partner.contact.config;
     if (peer.id == self_ && !outcome.problem.starts_with(kItRefuses)) {
-        retry(partner); // what others make of it they say
+        retry(partner); // if other peers cannot reach this address, they log it themselves
         return;
     }
     if (!is_caller(peer.id)) {
@@ -150,8 +150,8 @@ void TlsPeerNetwork::on_called(Partner &partner, PeerCall::Outcome outcome) {
     }
 }
 
-// Counted from the last call's beginning, so that a call that gets no answer costs no more time than one that is
-// refused.
+// The delay counts from the start of the last attempt, so an attempt that gets no answer costs no more time than a
+// refused attempt.
 void TlsPeerNetwork::retry(Partner &partner) {
     const uint64_t now = uv_now(loop_);
     const uint64_t due = partner.called_ms + static_cast<uint64_t>(partner.retry_delay.count());
@@ -159,7 +159,7 @@ void TlsPeerNetwork::retry(Partner &partner) {
     partner.retry_delay = std::clamp(partner.retry_delay * 2, kLeastRetryDelay, kMostRetryDelay);
 }
 
-// The observer may take the peer out of the configuration whenever he is called.
+// Any call to the observer may remove the peer from the configuration.
 void TlsPeerNetwork::connect(int peer, uint64_t process, TlsLinkPtr link, std::string_view early) {
     lose(peer);
     const auto found = partners_.find(peer);
@@ -170,7 +170,7 @@ void TlsPeerNetwork::connect(int peer, uint64_t process, TlsLinkPtr link, std::s
     found->second.messages.reset(messages);
     found->second.connected_ms = uv_now(loop_);
     observer_.on_connected(peer);
-    messages->start(early); // nothing, if it was let go of
+    messages->start(early); // does nothing if the observer has closed the link
 }
 
 void TlsPeerNetwork::lose(int peer) {
@@ -209,7 +209,7 @@ std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
     if (hello.purpose == Hello::Purpose::engine) {
         return engines_.judge(hello);
     }
-    // The peer's former process may have died without a word, but one that has just spoken is alive.
+    // The peer's previous process may have died silently, but a process that has just sent data is alive.
     const auto &present = partners_.at(hello.from).messages;
     const auto silence = present ? milliseconds(uv_now(loop_) - present->link().heard_at_ms()) : patience_.silence;
     if (silence < patience_.silence && present->process() != hello.process) {
@@ -280,7 +280,7 @@ Status TlsPeerNetwork::configure(const Config &config) {
     if (!credentials) {
         return credentials.error();
     }
-    // Whoever is shaking hands does so with the former ones.
+    // Abort the handshakes in progress, because they use the old credentials.
     engines_.end_calls();
     for (auto &[id, partner] : partners_) {
         partner.call.reset();
@@ -308,7 +308,7 @@ Status TlsPeerNetwork::configure(const Config &config) {
     return Ok{};
 }
 
-// What was closed before this handle is gone when it is.
+// `done` runs from the close callback of a final timer. By then libuv has freed all handles closed earlier.
 void TlsPeerNetwork::close(std::function<void()> done) {
     counts_.disarm();
     door_.reset();

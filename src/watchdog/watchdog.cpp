@@ -89,7 +89,8 @@ class WatchdogProcess final : private Surroundings {
                 static_cast<WatchdogProcess *>(event->data)->on_bell();
             });
         }
-        // The engine's, which tells what is new to it, was started later and so runs before.
+        // The engine's own prepare handle, which reports the engine's changes, is started later and therefore runs
+        // first.
         before_waiting_.reset(prepare.release());
         before_waiting_->data = this;
         uv_prepare_start(before_waiting_.get(), [](uv_prepare_t *event) noexcept {
@@ -272,7 +273,7 @@ class WatchdogProcess final : private Surroundings {
         return std::nullopt;
     }
 
-    // Without the record, what is left of a log is nobody's.
+    // Deletes all saved state. Without the member record, the remaining log would belong to no member.
     void forget() {
         std::error_code failure;
         for (const char *name : {"member", "agreed", "log"}) {
@@ -281,7 +282,7 @@ class WatchdogProcess final : private Surroundings {
         std::filesystem::create_directories(directory_ + "/log", failure);
     }
 
-    // ---- The end ----
+    // ---- Shutdown ----
 
     void finish(int exit_code) {
         if (exit_code_) {
@@ -330,7 +331,8 @@ class WatchdogProcess final : private Surroundings {
 
 int run_watchdog(WatchdogContext context) {
     signal(SIGPIPE, SIG_IGN);
-    // Not destroyed: libuv's handles would outlive their loop, and the process ends. Static, so that it is no leak.
+    // Never destroyed: libuv's handles would outlive their loop, and the process exits anyway. The pointer is static so
+    // that the object does not count as a leak.
     static auto *const process = new WatchdogProcess(std::move(context));
     return process->run();
 }

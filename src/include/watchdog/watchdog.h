@@ -1,8 +1,8 @@
-// watchdog.h: the process that agrees with the other pgbalancers.
+// watchdog.h: the process that agrees with the other pgbalancers on a leader and on shared state.
 //
-// It alone speaks with them: it keeps the order of what was agreed (consensus.h), says in shared memory who leads and
-// until when (shm/watchdog_layout.h), and hands the supervisor the agreed state whenever that is new. It may die at any
-// time: its successor begins with what is on disk.
+// Only this process talks to the peers. It keeps the log of agreed commands (consensus.h), publishes in shared memory
+// who leads and until when (shm/watchdog_layout.h), and sends the supervisor the agreed state after every change. The
+// process may die at any time: its successor continues from the state on disk.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -16,14 +16,14 @@ namespace pgbalancer {
 struct WatchdogContext {
     Config config;
     SharedState *shared;        // the segment, mapped before the fork; outlives the process
-    std::vector<int> listeners; // for peers; open as long as the process lives
+    std::vector<int> listeners; // sockets on which peers connect; open as long as the process lives
     UniqueFd control;           // socketpair to the supervisor
-    int bell = -1;              // rings when a worker has something for this process; see common/bell.h
+    int bell = -1;              // readable when a worker wakes this process; see common/bell.h
     std::vector<int> worker_bells = {};
 };
 
-// Returns the process's exit code. There is none in a program built without C-Raft: ask `if constexpr
-// (PGBALANCER_HAS_WATCHDOG)` (config.h).
+// Returns the process's exit code. This function does not exist in a build without C-Raft: guard the call with `if
+// constexpr (PGBALANCER_HAS_WATCHDOG)` (config.h).
 int run_watchdog(WatchdogContext context);
 
 } // namespace pgbalancer

@@ -48,7 +48,7 @@ void Accord::answer(bool leads, const std::function<bool(uint64_t)> &is_in_force
                 ++proposal;
                 continue;
             }
-            proposal->outcome = ProposalOutcome::unknown; // where it is in force is for another leader to know
+            proposal->outcome = ProposalOutcome::unknown; // only the next leader can know where it is in force
         }
         if (!tell({.tag = proposal->tag, .outcome = *proposal->outcome, .revision = proposal->revision})) {
             return;

@@ -11,7 +11,7 @@ namespace {
 
 using Json = std::unique_ptr<json_t, decltype([](json_t *value) { json_decref(value); })>;
 
-// Equal values have equal texts.
+// Keys are sorted, so equal values give equal texts.
 std::string text_of(const json_t *value) {
     const std::unique_ptr<char, decltype([](char *text) { free(text); })> text(
         json_dumps(value, JSON_COMPACT | JSON_ENCODE_ANY | JSON_SORT_KEYS));
@@ -19,7 +19,7 @@ std::string text_of(const json_t *value) {
 }
 
 struct Command {
-    json_t *expect; // null where there is none
+    json_t *expect; // null if the command lacks the key
     json_t *set;
     json_t *events;
 };

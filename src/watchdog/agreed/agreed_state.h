@@ -1,12 +1,12 @@
 // agreed_state.h: what the pgbalancers of a cluster have agreed on: named values, and a list of events.
 //
-// The state machine behind the consensus engine. Pure and deterministic: the same commands in the same order give the
-// same state everywhere, whichever version reads them, so a command says what is to be stored and never what follows
-// from it. A change names the revision it was decided on; if another one came first, nothing of it happens. What the
-// values mean is the supervisor's business (main/accord.h).
+// This is the state machine behind the consensus engine. It is pure and deterministic: the same commands in the same
+// order give the same state in every version. A command therefore says what to store, never what follows from it. A
+// command names the revisions it is based on; if one of them has changed, the whole command has no effect. Only the
+// supervisor interprets the values (main/agreement/agreed_text.h).
 //
-// A command is a JSON object: {"expect": {name: revision}, "set": {name: value or null}, "events": [value]}; each of
-// them may be missing. Revision 0: there is no such value; null removes it. What a reader does not know it ignores.
+// A command is a JSON object: {"expect": {name: revision}, "set": {name: value or null}, "events": [value]}. Each key
+// is optional. Revision 0 expects that the value does not exist; null removes a value. Unknown keys are ignored.
 #pragma once
 
 #include <cstdint>
@@ -24,16 +24,16 @@ class AgreedState {
     static constexpr size_t kMostEvents = 256;
 
     struct Value {
-        uint64_t revision = 0; // of the command that has set it
+        uint64_t revision = 0; // log index of the command that set the value
         std::string json;
         bool operator==(const Value &) const = default;
     };
 
-    // The next command, at this place in the order. False: it was decided on something that has changed since, or is
-    // none, and nothing has happened. A value that is set to what it was has a new revision.
+    // Applies the command at log position `index`. Returns false and changes nothing if the command is malformed or an
+    // expected revision does not match. Setting a value to its current content still gives it a new revision.
     bool apply(uint64_t index, std::string_view command);
 
-    // Of the last command that has changed anything; 0 = nothing is agreed yet.
+    // Log index of the last command that changed anything; 0 if nothing is agreed yet.
     uint64_t revision() const { return revision_; }
     const std::map<std::string, Value, std::less<>> &values() const { return values_; }
 
@@ -50,7 +50,7 @@ class AgreedState {
 
     uint64_t revision_ = 0;
     std::map<std::string, Value, std::less<>> values_;
-    std::deque<Event> events_; // the latest
+    std::deque<Event> events_; // the latest kMostEvents events
 };
 
 } // namespace pgbalancer

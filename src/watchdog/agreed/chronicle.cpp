@@ -12,7 +12,7 @@ namespace {
 constexpr int64_t kIntervalUs = 10'000'000;
 constexpr int64_t kAdvance = 4;
 constexpr int64_t kClockUs = 3'000'000;
-// An election is nothing to write about.
+// A missing leader is logged only after this time, so that a normal election causes no warning.
 constexpr int64_t kElectionUs = 3'000'000;
 
 } // namespace
@@ -54,7 +54,7 @@ void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_
     }
 }
 
-// Once, until it is right again.
+// Warns once about a peer's wrong clock, and logs again when the clock is correct.
 void Chronicle::tell_clock(const PeerView &peer, size_t number) {
     const int64_t off = std::abs(peer.clock_ahead_us);
     bool &told = clock_told_[number];

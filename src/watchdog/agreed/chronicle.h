@@ -1,6 +1,6 @@
-// chronicle.h: what an operator reads in the log about the other pgbalancers: who leads, who is lost, why nobody leads.
+// chronicle.h: logs the state of the other pgbalancers: which one leads, which are lost, and why there is no leader.
 //
-// Something that changes all the time is told every ten seconds, as it is then.
+// A state that keeps changing is logged only every ten seconds, with its value at that time.
 #pragma once
 
 #include "shm/watchdog_layout.h"
@@ -13,21 +13,21 @@ namespace pgbalancer {
 
 class Chronicle {
   public:
-    // `obstacle`: why there is no leader, or none that this one knows; empty: there is one.
+    // `obstacle` says why this pgbalancer knows no leader; it is empty if there is a leader.
     void tell(const WatchdogView &view, std::string_view obstacle, int64_t now_us);
 
   private:
     struct Subject {
-        bool is_due(int64_t now_us); // and then told
-        int64_t spent_until_us = 0;  // each line costs an interval; a few can be had in advance
+        bool is_due(int64_t now_us); // true if a line may be logged now; counts that line
+        int64_t spent_until_us = 0;  // rate limit: each line costs one interval, and a short burst is allowed
     };
 
     void tell_peer(const WatchdogView &view, size_t number, int64_t now_us);
     void tell_clock(const PeerView &peer, size_t number);
 
-    std::array<PeerState, kPeerPlaces> peers_{}; // as told last
+    std::array<PeerState, kPeerPlaces> peers_{}; // the states last logged
     std::array<Subject, kPeerPlaces> peer_subjects_;
-    std::array<bool, kPeerPlaces> clock_told_{}; // that it is wrong
+    std::array<bool, kPeerPlaces> clock_told_{}; // a warning about the peer's clock has been logged
     int32_t leader_ = -1;
     uint64_t term_ = 0;
     std::string obstacle_;

@@ -1,8 +1,8 @@
-// node_votes.h: which servers this machine's health process finds lost, as it votes for the other pgbalancers. In the
-// watchdog process.
+// node_votes.h: the nodes that this machine's health process finds lost. The watchdog process sends them to the other
+// pgbalancers as its vote.
 //
-// A server that does not answer is lost, and so is one that has said for longer than startup_grace that it starts up:
-// the supervisor goes by the same (main/nodes/node_policy.h).
+// A node is lost if it does not answer, or if it has been starting up for longer than startup_grace. The supervisor
+// uses the same rule (main/nodes/node_policy.h).
 #pragma once
 
 #include "shm/shared_state.h"
@@ -24,7 +24,7 @@ class NodeVotes {
   public:
     struct Found {
         NodeSet lost{};
-        NodeSet known{}; // that it has looked at
+        NodeSet known{}; // the nodes that have been checked
         bool operator==(const Found &) const = default;
     };
 
@@ -32,13 +32,13 @@ class NodeVotes {
     void configure(std::chrono::microseconds startup_grace) { startup_grace_ = startup_grace; }
 
     Found look(int64_t now_us);
-    // Number of the node that takes writes, or did last; -1 = none is known.
+    // Returns the number of the current primary, or else of the last primary; -1 if neither is known.
     int primary() const;
 
   private:
     const SharedState &shared_;
     std::chrono::microseconds startup_grace_{0};
-    std::vector<int64_t> starting_since_us_; // by place; 0 = it does not start up
+    std::vector<int64_t> starting_since_us_; // by index in shared memory; 0 if the node is not starting up
 };
 
 } // namespace pgbalancer

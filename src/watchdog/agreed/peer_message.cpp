@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// More are no message of ours.
+// The reader stops after this many fields; no valid message has more.
 constexpr size_t kMostFields = 256;
 
 std::string_view take_line(std::string_view &text) {

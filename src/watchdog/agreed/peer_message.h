@@ -1,8 +1,7 @@
-// peer_message.h: the form of what the watchdog processes tell each other, so that releases understand each other.
-// Pure.
+// peer_message.h: the format of messages between watchdog processes, which different releases can read. Pure.
 //
-// The first line is the kind of the message, each further one "NAME VALUE", in any order; a reader passes over names he
-// does not know, and does without those he misses. Behind an empty line comes a text that goes along as it is.
+// The first line is the kind of the message. Each further line is "NAME VALUE", in any order. A reader ignores unknown
+// names and tolerates missing names. An empty line may be followed by a text, which is passed on unchanged.
 #pragma once
 
 #include "common/number_text.h"
@@ -26,7 +25,7 @@ class PeerMessageWriter {
         return put(name, std::string_view(std::to_string(value)));
     }
 
-    PeerMessageWriter &put(std::string_view name, double value); // exactly
+    PeerMessageWriter &put(std::string_view name, double value); // without loss of precision
 
     std::string take() { return std::move(text_); }
     std::string take_with(std::string_view enclosed) { return std::move(text_.append(1, '\n').append(enclosed)); }
@@ -35,19 +34,19 @@ class PeerMessageWriter {
     std::string text_;
 };
 
-// Lives no longer than the text it reads.
+// The reader must not outlive the text that it reads.
 class PeerMessageReader {
   public:
     explicit PeerMessageReader(std::string_view text);
 
     std::string_view kind() const { return kind_; }
-    // As put(); empty: there is none with this name.
+    // Returns the value given to put(), or an empty string if the message has no such field.
     std::string text(std::string_view name) const;
     template <class Number> Number number(std::string_view name, Number otherwise = {}) const {
         return parse_number<Number>(raw(name)).value_or(otherwise);
     }
     bool has(std::string_view name) const { return raw(name).data() != nullptr; }
-    // Null data: nothing goes along.
+    // Returns the text after the empty line. Its data() is null if the message has no such text.
     std::string_view enclosed() const { return enclosed_; }
 
   private:

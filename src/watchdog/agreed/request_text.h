@@ -1,7 +1,6 @@
-// request_text.h: requests of operators and their answers, on their way to the pgbalancer that leads and back. Pure.
+// request_text.h: encodes operators' requests to the leader, and the leader's answers, as peer messages. Pure.
 //
-// Another release may have other requests and fields: what a request is has a name, and so has each of its fields
-// (peer_message.h).
+// Another release may have other requests and fields, so request kinds and fields are sent by name (peer_message.h).
 #pragma once
 
 #include "main/control_message.h"
@@ -12,7 +11,7 @@
 namespace pgbalancer {
 
 void put_request(PeerMessageWriter &writer, const RequestBody &request);
-// Nothing: this release does not know what is asked for.
+// Returns nullopt if this release does not know the kind of request.
 std::optional<RequestBody> request_of(const PeerMessageReader &message);
 
 void put_answer(PeerMessageWriter &writer, const AnswerBody &answer);

@@ -1,8 +1,8 @@
-// consensus.h: one order of commands, agreed with the other peers and kept on disk: all that the watchdog asks of a
-// consensus engine.
+// consensus.h: the interface to a consensus engine, which keeps one ordered log of commands, agreed with the other
+// peers and stored on disk.
 //
-// Everything happens in the event loop of the watchdog process. Functions given to an engine are called later, once,
-// never from within the call that takes them; after stop() none is called but the one given there.
+// Everything runs in the event loop of the watchdog process. A callback is called once and later, never from within the
+// call that takes it. After stop(), only the callback given to stop() is called.
 #pragma once
 
 #include "common/result.h"
@@ -17,29 +17,29 @@ namespace pgbalancer {
 
 class Consensus {
   public:
-    // Who takes part. An identity is never used again: who has lost his disk comes back as another member.
+    // A member of the cluster. An identity is never reused: a peer that lost its disk returns as a new member.
     struct Member {
         uint64_t id = 0;     // not 0
-        std::string address; // what the transport knows it by; unique
+        std::string address; // the member's address for the transport; unique
         bool votes = true;
     };
 
     enum class Role : uint8_t { follower, candidate, leader };
     enum class Outcome : uint8_t {
         committed,
-        refused, // not the leader, or not possible now: nothing has happened
-        unknown, // leadership was lost on the way: it may have been committed, or yet be
+        refused, // this member is not the leader, or the request is not possible now; nothing has happened
+        unknown, // leadership was lost meanwhile: the request may be committed, now or later
     };
     using Done = std::function<void(Outcome)>;
 
     class Observer {
       public:
-        // The next committed command, in its order; after a start those of before come again. The leader's own `Done`
-        // follows, before the next command.
+        // Delivers the next committed command, in log order. After a start, earlier commands are delivered again. On
+        // the leader, the proposal's `Done` is called next, before the next command.
         virtual void on_command(uint64_t index, std::string_view command) = 0;
         // Role, term, leader or members have changed.
         virtual void on_change() = 0;
-        // The disk, or the engine, has failed for good: the process should end, and begin anew.
+        // The disk or the engine has failed permanently. The process should exit and be restarted.
         virtual void on_failure(const Error &why) = 0;
 
       protected:
@@ -48,42 +48,42 @@ class Consensus {
 
     virtual ~Consensus() = default;
 
-    // Before start(), in an empty directory: a new cluster, whose only member is this one.
+    // Creates a new cluster with this member as the only member. Call before start(), with an empty directory.
     virtual Status found() = 0;
-    // Before start(), in a directory that is not empty: the other members will never come back, and this one goes on
-    // without them, with everything that its log has.
+    // Makes this member continue alone with its whole log, because the other members will never return. Call before
+    // start(), with a directory that is not empty.
     virtual Status outlive() = 0;
     virtual Status start() = 0;
     virtual void stop(std::function<void()> done) = 0;
 
     // After a vote for a successor that the leader has asked for, term() is the new term and leader() the old leader.
     virtual Role role() const = 0;
-    virtual uint64_t term() const = 0;               // the latest in which this one has voted, or heard from somebody
-    virtual uint64_t leader() const = 0;             // identity; 0 = none is known
-    virtual std::vector<Member> members() const = 0; // as its log has them, committed or not
+    virtual uint64_t term() const = 0;   // the latest term in which this member has voted or received a message
+    virtual uint64_t leader() const = 0; // identity; 0 = none is known
+    virtual std::vector<Member> members() const = 0; // according to this member's log, committed or not
 
-    // The last command that its disk had at the start, agreed or not; 0 = none.
+    // Index of the last command that was on disk at the start, committed or not; 0 if there was none.
     virtual uint64_t last_command_at_start() const = 0;
-    // How many messages of a leader in a row, with entries or without, have left this member short of what is
-    // committed, and have brought it no closer. A slow disk does not count.
+    // The number of consecutive messages from a leader, with or without entries, that left this member behind the
+    // leader's commit index and brought no progress. A slow disk does not count.
     virtual uint64_t useless_appends() const = 0;
 
-    // Until this time (monotonic_now_us) no vote for another leaves this one, and it does not stand for election,
-    // unless the leader itself has asked for a successor. An earlier time than before changes nothing. Leases rest on
-    // it (lease_policy.h): what was promised to a leader must hold whatever the engine's timers and terms do meanwhile.
+    // Until this time (monotonic_now_us), this member votes for no other member and does not stand for election, unless
+    // the leader itself has asked for a successor. The time can only be extended. Leases depend on this
+    // (lease_policy.h): a promise to a leader must hold regardless of the engine's timers and terms.
     virtual void abstain(int64_t until_us) = 0;
 
-    // -- The leader; others refuse.
+    // -- Requests for the leader. Other members refuse them.
     virtual void propose(std::string_view command, Done done) = 0;
-    // Committed: this one led when it was asked, whatever has become of it since, and knows everything that was agreed
-    // before. Once a term: it is an entry of the log, which only grows.
+    // If the outcome is `committed`, this member was the leader at the time of the call and has all earlier commands;
+    // it may have lost leadership since. Call once per term: each call adds an entry to the log, which only grows.
     virtual void confirm(Done done) = 0;
-    // Committed when it has everything and votes. One change of members at a time; a second is refused.
+    // Committed when the new member has the whole log and votes. A second, concurrent change of members is refused.
     virtual void add(const Member &member, Done done) = 0;
-    // It keeps its place, and counts in no majority until it is added again.
+    // The member stays in the cluster, but counts in no majority until it is added again.
     virtual void retire(uint64_t id, Done done) = 0;
     virtual void remove(uint64_t id, Done done) = 0;
-    // Another voter is to lead; 0 = any. Committed: this one does not lead any more.
+    // Hands leadership to the voter `id`, or to any voter if `id` is 0. Committed when this member no longer leads.
     virtual void transfer(uint64_t id, Done done) = 0;
 };
 

@@ -48,7 +48,7 @@ EngineStream::EngineStream(TlsLinkPtr link, std::string_view early, std::functio
 }
 
 EngineStream::~EngineStream() {
-    if (engine_end_ != nullptr) { // nobody wanted it
+    if (engine_end_ != nullptr) { // take_engine_end() was never called
         uv_close(reinterpret_cast<uv_handle_t *>(engine_end_), [](uv_handle_t *closed) { raft_free(closed); });
     }
 }
@@ -74,7 +74,7 @@ void EngineStream::to_engine(std::string_view text) {
                 self->link_->resume();
             }
         }) == 0) {
-        (void)write.release(); // it belongs to its callback now
+        (void)write.release(); // the callback frees the request
     }
     if (stream->write_queue_size > kMostEngineWaitingBytes && !link_paused_) {
         link_paused_ = true;
@@ -112,7 +112,7 @@ void EngineStream::on_room() { read_engine(); }
 void EngineStream::on_end(const Error &) { end(); }
 
 void EngineStream::end() {
-    pipe_.reset(); // the engine's end reads that it is over
+    pipe_.reset(); // the engine then reads end-of-file
     const std::function<void()> on_end = std::move(on_end_);
     on_end();
 }

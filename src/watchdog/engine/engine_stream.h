@@ -1,7 +1,7 @@
-// engine_stream.h: a connection between two peers' consensus engines: what the engine sees is one end of a local
-// socketpair, whose other end is pumped through TLS.
+// engine_stream.h: a connection between the consensus engines of two peers. The engine gets one end of a local
+// socketpair, and this class relays the other end through TLS.
 //
-// Neither side is read while the other has much left to take.
+// Reading from one side pauses while much data is waiting for the other side.
 #pragma once
 
 #include "watchdog/transport/tls_link.h"
@@ -13,13 +13,13 @@ namespace pgbalancer {
 
 class EngineStream final : private TlsLink::Owner {
   public:
-    // `on_end` is called once, from the loop, and may destroy the stream. `early`: what the link has brought already.
+    // `on_end` is called once, from the loop, and may destroy the stream. `early` is data already read from `link`.
     EngineStream(TlsLinkPtr link, std::string_view early, std::function<void()> on_end);
     ~EngineStream();
     EngineStream(const EngineStream &) = delete;
     EngineStream &operator=(const EngineStream &) = delete;
 
-    // The engine's end, in memory of raft_malloc(): it closes and frees it. Null: there are no descriptors left.
+    // Returns the engine's end, from raft_malloc(); the engine closes and frees it. Null if no descriptors are left.
     uv_stream_t *take_engine_end();
     const TlsSession &session() const { return link_->session(); }
 

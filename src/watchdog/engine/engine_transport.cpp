@@ -6,7 +6,7 @@ namespace pgbalancer {
 
 namespace {
 
-// C-Raft has one; others may not have noticed yet that they are dead.
+// C-Raft uses one stream per peer and direction. The others may be dead connections that are not yet detected.
 constexpr long kMostStreamsOfPeer = 4;
 
 EngineTransport *transport_of(raft_uv_transport *transport) { return static_cast<EngineTransport *>(transport->impl); }

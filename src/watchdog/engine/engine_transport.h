@@ -1,7 +1,7 @@
-// engine_transport.h: how C-Raft reaches the engines of the other peers: its raft_uv_transport over TLS.
+// engine_transport.h: the raft_uv_transport over TLS, through which C-Raft reaches the engines of the other peers.
 //
-// C-Raft knows members by "NUMBER/INCARNATION" (MemberAddress); where a peer is at present is said by the
-// configuration. An engine speaks only with those that call it by its own address, all of it.
+// C-Raft addresses a member as "NUMBER/INCARNATION" (MemberAddress); the configuration gives the peer's current host.
+// An engine accepts only callers that ask for exactly its own address.
 #pragma once
 
 #include "watchdog/engine/engine_stream.h"
@@ -15,7 +15,7 @@ namespace pgbalancer {
 
 class EngineTransport {
   public:
-    // Opens a connection to a peer, with this hello; null: there is no such peer.
+    // Opens a connection to a peer with this Hello. Returns null if there is no such peer.
     using Call = std::function<std::unique_ptr<PeerCall>(int peer, Hello hello, PeerCall::Done done)>;
 
     EngineTransport(uv_loop_t *loop, Call call);
@@ -24,12 +24,12 @@ class EngineTransport {
 
     raft_uv_transport *raw() { return &transport_; }
 
-    // Why the engine cannot be reached by this hello; empty: it can.
+    // Returns why a caller with this Hello cannot reach the engine, or an empty string if it can.
     std::string judge(const Hello &hello) const;
     void on_visitor(PeerDoor::Visitor visitor);
-    // They fail; C-Raft tries again.
+    // Fails all pending connection attempts. C-Raft retries them.
     void end_calls(int status = RAFT_NOCONNECTION);
-    // Ends the streams of peers that do not fit any more.
+    // Closes the streams for which `fits` returns false.
     void close_unless(const std::function<bool(int peer, const TlsSession &session)> &fits);
 
   private:
@@ -39,7 +39,7 @@ class EngineTransport {
     };
     struct Stream {
         int peer;
-        bool called; // by the peer
+        bool called; // the peer opened the connection
         std::unique_ptr<EngineStream> stream;
     };
 
@@ -51,7 +51,7 @@ class EngineTransport {
     uv_loop_t *loop_;
     Call call_;
     raft_uv_transport transport_{};
-    std::string address_; // this member's; empty: there is no engine
+    std::string address_; // this member's address; empty if no engine is running
     raft_uv_accept_cb accept_ = nullptr;
     raft_uv_transport_close_cb close_ = nullptr;
     std::list<Request> requests_;

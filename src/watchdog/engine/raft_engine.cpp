@@ -16,11 +16,11 @@ namespace pgbalancer {
 
 namespace {
 
-// C-Raft makes two files of 8 MB to write to, and a third before the first is full.
+// C-Raft creates two log files of 8 MB, and a third before the first is full.
 constexpr uintmax_t kFreeBytesToStart = 32 << 20;
 constexpr size_t kMostCallsPerTurn = 1000;
 
-// C-Raft loses entries that are no multiple of 8 bytes long. The last byte says how many were added.
+// Pads a command to a multiple of 8 bytes, because C-Raft loses other entries. The last byte is the padding's length.
 raft_buffer padded(std::string_view command) {
     const size_t length = (command.size() / 8 + 1) * 8;
     auto *bytes = static_cast<char *>(raft_malloc(length));
@@ -38,7 +38,7 @@ std::string_view without_padding(const raft_buffer &entry) {
     return bytes.substr(0, bytes.size() - std::min(added, bytes.size()));
 }
 
-// Its own clock stands still during a turn of the loop, and an election would come early.
+// Replaces C-Raft's clock, which stands still during a turn of the event loop and would start elections too early.
 raft_time milliseconds_now(raft_io *) { return static_cast<raft_time>(monotonic_now_us() / 1000); }
 
 template <class Handle, auto Init> UvHandle<Handle> open_handle(uv_loop_t *loop, void *owner) {
@@ -56,7 +56,7 @@ struct RaftEngine::Proposal {
     struct raft_apply request;
     RaftEngine *engine;
     uint64_t term;
-    Done done; // null: it has been told
+    Done done; // null once the outcome has been reported
     std::list<Proposal>::iterator self;
 };
 
@@ -66,7 +66,7 @@ struct RaftEngine::Barrier {
     Done done;
 };
 
-// ---- Beginning and end ----
+// ---- Start and stop ----
 
 RaftEngine::RaftEngine(const Options &options, Observer &observer)
     : observer_(observer), loop_(options.loop), directory_(options.directory) {}
@@ -112,9 +112,9 @@ Status RaftEngine::open(const Options &options) {
         }
     };
     raft_uv_set_tracer(&io_, &log_);
-    // A log that cannot be read would be cut off, and with it what this member has acknowledged.
+    // Automatic recovery would truncate an unreadable log, and lose entries that this member has acknowledged.
     raft_uv_set_auto_recovery(&io_, false);
-    // It would try again with a pointer to something else.
+    // Never retry a failed disk write: C-Raft would retry with a wrong pointer.
     raft_uv_set_disk_retry(&io_, std::numeric_limits<unsigned>::max());
     raft_uv_set_connect_retry_delay(&io_, static_cast<unsigned>(options.heartbeat.count() * 2));
     io_.time = milliseconds_now;
@@ -161,7 +161,7 @@ Status RaftEngine::outlive() {
     return Ok{};
 }
 
-// 0: none, or they cannot be read, which start() will say.
+// Returns 0 if the log is empty or unreadable. start() reports an unreadable log.
 size_t RaftEngine::count_entries() {
     raft_term term = 0;
     raft_id vote = 0;
@@ -172,7 +172,7 @@ size_t RaftEngine::count_entries() {
     if (io_.load(&io_, &term, &vote, &snapshot, &first, &entries, &count) != 0) {
         return 0;
     }
-    const void *batch = nullptr; // the memory that several share
+    const void *batch = nullptr; // several entries share one allocation
     for (size_t i = 0; i < count; i++) {
         if (entries[i].batch != batch) {
             batch = entries[i].batch;
@@ -221,7 +221,7 @@ void RaftEngine::on_closed() {
     done(); // may delete this
 }
 
-// ---- What others are told, never from within C-Raft ----
+// ---- Callbacks, never called from within C-Raft ----
 
 void RaftEngine::later(std::function<void()> call) {
     calls_.push_back(std::move(call));
@@ -252,8 +252,8 @@ void RaftEngine::answer(Done done, Outcome outcome) {
 
 void RaftEngine::on_message(int level, std::string_view message) {
     log_at(level <= 2 ? LogLevel::warning : LogLevel::debug, "raft: %s", message.data());
-    // Others have agreed on something else than this one remembers, since it was given up for lost (outlive()). C-Raft
-    // says so and does nothing. After a start it takes what they have.
+    // This member's log conflicts with the committed log, because the others continued without it (outlive()). C-Raft
+    // only logs this. After a restart, this member takes over the others' log.
     if (message.ends_with("-> shutdown")) {
         guard_.fail("the local Raft log conflicts with the log of the other pgbalancers");
     }
@@ -275,7 +275,7 @@ void RaftEngine::on_turn() {
     }
 }
 
-// ---- What is known ----
+// ---- State ----
 
 Consensus::Role RaftEngine::role() const {
     switch (raft_.state) {
@@ -327,7 +327,7 @@ void RaftEngine::propose(std::string_view command, Done done) {
     }
 }
 
-// If nobody has been told yet, it was not applied while this one led without a break.
+// Drops a proposal. If it has no answer yet, it was not applied during this leadership, so its outcome is unknown.
 void RaftEngine::forget(std::list<Proposal>::iterator proposal) {
     if (proposal->done) {
         answer(std::move(proposal->done), Outcome::unknown);
@@ -344,7 +344,7 @@ void RaftEngine::apply(const raft_buffer &entry) {
     if (raft_.state != RAFT_LEADER) {
         return;
     }
-    // C-Raft itself answers only when it has applied all that was committed together.
+    // Answer the proposal here, because C-Raft answers only after it has applied the whole committed batch.
     const auto own = std::ranges::find_if(proposals_, [&](const Proposal &proposal) {
         return proposal.term == term() && proposal.request.index == index && proposal.done;
     });
@@ -440,8 +440,8 @@ void RaftEngine::change(bool possible, std::vector<Step> steps, Done done) {
     }
     change_done_ = std::move(done);
     steps_ = std::move(steps);
-    // Before anything of this term is committed, a change could undo one that others have agreed on, and C-Raft does
-    // not wait for that.
+    // Commit an entry of this term first. Otherwise the change could undo a change that other members have agreed on,
+    // and C-Raft does not wait for that itself.
     confirm([this](Outcome outcome) { on_step_done(outcome); });
 }
 
@@ -456,7 +456,7 @@ void RaftEngine::on_step_done(Outcome outcome) {
     change_.data = this;
     const int status = can_submit() ? step([](raft_change *request, int status) noexcept {
         auto *engine = static_cast<RaftEngine *>(request->data);
-        // Only a member that does not catch up leaves everything as it was.
+        // Only one failure is known to change nothing: a member that does not catch up (RAFT_NOCONNECTION).
         const Outcome outcome = status == 0                   ? Outcome::committed
                                 : status == RAFT_NOCONNECTION ? Outcome::refused
                                                               : Outcome::unknown;
@@ -487,7 +487,7 @@ void RaftEngine::on_transferred() {
         done(Outcome::committed);
         return;
     }
-    // The request may still be on its way. Behind another entry it comes to nothing.
+    // The transfer request may still be in transit. Appending another entry makes that request ineffective.
     confirm([done = std::move(done)](Outcome) { done(Outcome::refused); });
 }
 

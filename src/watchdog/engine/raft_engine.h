@@ -1,21 +1,19 @@
-// raft_engine.h: Consensus by C-Raft (0.22.1 or newer).
+// raft_engine.h: implements Consensus with C-Raft (0.22.1 or newer).
 //
-// It has its files in a directory that no other process may use meanwhile, and its connections from a transport. The
-// log only grows: C-Raft's snapshots crash it. An entry takes some 150 bytes of memory and its own size; a start reads
-// them all, 60,000 in a third of a second.
+// The engine keeps its files in a directory that no other process may use meanwhile, and gets its connections from a
+// transport. The log only grows, because snapshots crash C-Raft. An entry takes about 150 bytes of memory plus its own
+// size. A start reads all entries, 60,000 in a third of a second.
 //
-// What who uses it should know:
-// - libuv writes to connections that have ended: the process ignores SIGPIPE.
-// - After a start nothing is known to be committed, so no command is told, until a leader is heard of, or this one has
-//   become it. The only voter is at once.
-// - A member that does not vote hears nothing from the leader: no commands, no name, no term. It may still take itself
-// for
-//   a voter, and stands for election in vain.
-// - A member that was added may need several attempts, if much is missing: each goes on where the last one ended.
-// - Who transfers leadership gives up what he holds by it before he asks: the successor may lead at once.
-// - The leader can be neither retired nor removed: it hands leadership over first. So there is always a voter. If the
-// last
-//   one is gone for ever, the others cannot go on: outlive().
+// Notes for callers:
+// - libuv writes to closed connections, so the process must ignore SIGPIPE.
+// - After a start, no command is known to be committed, so none is delivered until this member hears from a leader or
+//   becomes the leader. A sole voter becomes the leader at once.
+// - A non-voting member receives nothing from the leader: no commands, leader identity or term. It may still believe
+//   that it votes, and stand for election without success.
+// - Adding a member that is far behind may need several attempts. Each attempt continues where the last one ended.
+// - The leader must give up its lease before it calls transfer(), because the successor may lead at once.
+// - The leader can be neither retired nor removed; it must transfer leadership first. So there is always a voter. If
+//   the last voter is lost permanently, another member can continue only through outlive().
 #pragma once
 
 #include "common/unique_fd.h"
@@ -38,19 +36,19 @@ class RaftEngine final : public Consensus {
 
     struct Options {
         uv_loop_t *loop;              // runs until stop() is done
-        raft_uv_transport *transport; // the engine's alone, and closed by it
-        std::string directory;        // exists
+        raft_uv_transport *transport; // used only by the engine, which closes it
+        std::string directory;        // must exist
         uint64_t id;
-        std::string address; // as in the others' Member
+        std::string address; // the same as Member::address on the other peers
         std::chrono::milliseconds election_timeout;
         std::chrono::milliseconds heartbeat;
     };
 
-    // Error: the directory is in use, cannot be written to, or holds what cannot be read.
+    // Fails if the directory is in use, is not writable, or holds unreadable data.
     static Result<std::unique_ptr<RaftEngine>> create(const Options &options, Observer &observer);
     RaftEngine(const RaftEngine &) = delete;
     RaftEngine &operator=(const RaftEngine &) = delete;
-    // After stop() has called back.
+    // Destroy the engine only after the callback of stop() has run.
     ~RaftEngine() override;
 
     Status found() override;
@@ -76,7 +74,7 @@ class RaftEngine final : public Consensus {
   private:
     struct Proposal;
     struct Barrier;
-    struct Seen { // what on_change() is about
+    struct Seen { // the values whose change triggers on_change()
         int state = 0;
         uint64_t term = 0;
         uint64_t leader = 0;
@@ -84,7 +82,7 @@ class RaftEngine final : public Consensus {
         raft_index new_members = 0;
         bool operator==(const Seen &) const = default;
     };
-    // What changes the members; calls back when that is committed, unless it returns an error.
+    // One step of a change of members. Calls `on_end` when the step is committed, unless it returns an error.
     using Step = std::function<int(raft_change_cb on_end)>;
 
     RaftEngine(const Options &options, Observer &observer);
@@ -133,12 +131,12 @@ class RaftEngine final : public Consensus {
     std::function<void()> stopped_;
 
     std::list<Proposal> proposals_; // not committed yet, in their order
-    // C-Raft has one change and one transfer at a time, and may look at them later.
+    // C-Raft runs one change and one transfer at a time, and may access these request structs later.
     raft_change change_{};
     std::vector<Step> steps_; // still to be done
-    Done change_done_;        // null: no change is under way
+    Done change_done_;        // null if no change is in progress
     struct raft_transfer transfer_ {};
-    Done transfer_done_; // null: as above
+    Done transfer_done_; // null if no transfer is in progress
 };
 
 } // namespace pgbalancer

@@ -9,7 +9,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Heartbeats. A disk may be busy for seconds with a checkpoint of a server on the same machine.
+// In heartbeat intervals. A checkpoint of a server on the same machine may keep the disk busy for seconds.
 constexpr unsigned kMostTicksForWrite = 300;
 
 const struct raft *engine_of(const raft_io *io) { return static_cast<const struct raft *>(io->data); }
@@ -22,7 +22,7 @@ unsigned count_before_change(const raft_append_entries &message) {
     return count;
 }
 
-// While one lives, a member that knows of no vote of its own has one.
+// While this object exists, C-Raft treats this member as a voter, even if the member's own log says otherwise.
 class MayVote {
   public:
     MayVote(struct raft &engine, bool may) {
@@ -114,7 +114,7 @@ int RaftIoGuard::load(raft_io *io, raft_term *term, raft_id *vote, raft_snapshot
     return set_term(io, ++*term);
 }
 
-// ---- Time and messages that come ----
+// ---- Ticks and incoming messages ----
 
 int RaftIoGuard::start(raft_io *io, unsigned interval, raft_io_tick_cb tick, raft_io_recv_cb receive) {
     RaftIoGuard &guard = of(io);
@@ -128,7 +128,7 @@ void RaftIoGuard::on_tick(raft_io *io) {
     if (guard.writes_ > 0 && ++guard.ticks_waited_ > kMostTicksForWrite) {
         guard.fail("the disk is full, or a write does not finish");
     }
-    // Who does not lead has only an election to begin.
+    // On a member that is not the leader, a tick can only start an election, so skip it while abstaining.
     if (engine_of(io)->state == RAFT_LEADER || !guard.abstains(io)) {
         guard.tick_(io);
     }
@@ -158,14 +158,15 @@ void RaftIoGuard::on_message(raft_io *io, raft_message *message) {
     }
 }
 
-// A leader that is wrong about this member's log sends what is refused, or the same entries again and again.
+// Counts appends without progress. A leader that is wrong about this member's log sends entries that are refused, or
+// the same entries again and again.
 void RaftIoGuard::note_append(raft_index committed_here, raft_index committed_at_leader) {
     const bool useless = committed_here <= most_committed_ && most_committed_ < committed_at_leader;
     useless_appends_ = useless ? useless_appends_ + 1 : 0;
     most_committed_ = std::max(most_committed_, committed_here);
 }
 
-// ---- What goes to peers and to the disk ----
+// ---- Outgoing messages and disk writes ----
 
 int RaftIoGuard::send(raft_io *io, raft_io_send *request, const raft_message *message, raft_io_send_cb done) {
     const RaftIoGuard &guard = of(io);
@@ -174,7 +175,7 @@ int RaftIoGuard::send(raft_io *io, raft_io_send *request, const raft_message *me
     }
     raft_message right = *message;
     if (message->type == RAFT_APPEND_ENTRIES) {
-        // What is left out is missed by the follower, and sent then.
+        // The follower notices that the omitted entries are missing, and the leader sends them then.
         right.append_entries.n_entries = count_before_change(message->append_entries);
     } else if (message->type == RAFT_REQUEST_VOTE) {
         right.request_vote.disrupt_leader &= guard.was_asked(message->request_vote.term);
@@ -199,7 +200,7 @@ int RaftIoGuard::append(raft_io *io, raft_io_append *request, const raft_entry *
             }
         });
     guard.ticks_waited_ = guard.writes_++ == 0 ? 0 : guard.ticks_waited_;
-    // One that was refused may be finished all the same, for nobody.
+    // A refused write may still complete. In that case C-Raft's callback must not be called.
     write.release()->done = status == 0 ? done : nullptr;
     return guard.check(io, status);
 }

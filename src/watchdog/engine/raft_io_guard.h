@@ -1,16 +1,17 @@
-// raft_io_guard.h: stands between C-Raft and its disk and peers, where 0.22.1 would do harm.
+// raft_io_guard.h: wraps C-Raft's disk and network I/O, to work around these faults of version 0.22.1.
 //
-// - A disk that refused a term or a vote would be ignored, and the vote given twice. Here it is the last thing that
-//   happens: nothing leaves this member any more, and the owner ends it.
-// - A follower takes a change of members for the entry that its message begins with. So each begins a message.
-// - The only voter elects itself again in the term of before, where others may have entries from it that it has lost
-//   itself. So it starts with a new term. (A follower would do the same if the leader retired and left it alone.)
-// - A member that does not know yet that it votes would not do so, although who is to lead may need it to commit just
-// that.
-// - Who asks in vain whether it would be voted for does not hear that its term is too old, and asks in vain for ever.
-// - Promises not to vote (Consensus::abstain) are unknown to C-Raft. It does not notice that time passes, nor hears of
-//   elections, as long as they hold. Who was asked by the leader to succeed it may stand, and be voted for, all the
-//   same, but once: C-Raft would go on demanding it, from whoever leads by then.
+// - C-Raft ignores a failure to store a term or a vote, and could vote twice. The guard makes such a failure final:
+//   this member sends nothing more, and the owner stops it.
+// - A follower assumes that a change of members is the first entry of its message. So each change starts a message.
+// - A sole voter re-elects itself in its previous term, although others may hold entries of that term that it has lost.
+//   So it starts with a new term. (A follower would do the same if the leader retired and left it alone.)
+// - A member that does not yet know that it is a voter would not vote, although a candidate may need that vote to
+//   commit this very change. So the guard lets the member vote.
+// - A refused pre-vote does not show the candidate that its term is too old, so it would retry for ever. So the refusal
+//   carries the current term.
+// - C-Raft knows no promises not to vote (Consensus::abstain). While a promise holds, the guard hides clock ticks and
+//   election messages. A successor that the leader asked for may still stand and get votes, but only once: C-Raft would
+//   keep demanding leadership, also from later leaders.
 #pragma once
 
 #include "watchdog/engine/raft_headers.h"
@@ -22,20 +23,20 @@ namespace pgbalancer {
 
 class RaftIoGuard {
   public:
-    // Between raft_init() and raft_start(); takes raft->data. Must outlive `raft`.
+    // Call between raft_init() and raft_start(). Uses raft->data. The guard must outlive `raft`.
     void install(struct raft &raft);
 
-    // Until this time of raft->io's clock, in milliseconds.
+    // Blocks voting until this time of raft->io's clock, in milliseconds.
     void abstain(raft_time until) { abstains_until_ = std::max(abstains_until_, until); }
 
-    // Before raft_start(): as far as memory knows, this member alone votes. It has to remove the others, so that the
-    // disk knows, too. (raft_recover() adds an entry to the log that the others may have another one for, in the same
-    // term.)
+    // Call before raft_start(). Makes this member the only voter, in memory only; it must then remove the others to
+    // make that durable. (raft_recover() would add a log entry for which the others may have a different entry in the
+    // same term.)
     void outlive() { outlives_ = true; }
 
     raft_index last_command_at_start() const { return last_command_; }
     uint64_t useless_appends() const { return useless_appends_; }
-    // Why this member must end, such as what its disk did not do; empty: nothing has failed.
+    // Returns why this member must stop, such as a failed disk write, or an empty string if nothing has failed.
     const std::string &failure() const { return failure_; }
     void fail(const std::string &why) { failure_ = failure_.empty() ? why : failure_; }
 
@@ -67,10 +68,10 @@ class RaftIoGuard {
     raft_io_tick_cb tick_ = nullptr;
     raft_io_recv_cb receive_ = nullptr;
     raft_time abstains_until_ = 0;
-    raft_term asked_for_ = 0; // the term that a leader wants to be this one's
+    raft_term asked_for_ = 0; // the term in which the leader has asked this member to succeed it
     bool outlives_ = false;
-    unsigned writes_ = 0;       // under way
-    unsigned ticks_waited_ = 0; // since the disk last finished one, or had none
+    unsigned writes_ = 0;       // in progress
+    unsigned ticks_waited_ = 0; // since a write last finished, or since the disk was idle
     std::string failure_;
 };
 

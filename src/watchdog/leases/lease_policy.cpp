@@ -59,7 +59,7 @@ int64_t others_lead_ended(Voters voters, int64_t elected_us, const PerPeer<int64
 }
 
 int64_t address_free(uint64_t term, int64_t others_ended_us, const FormerLead &former) {
-    // With a term in between there may have been a leader whom this one has never heard of.
+    // If a term lies in between, it may have had a leader that is unknown to this pgbalancer.
     const bool released = former.term != 0 && former.term + 1 == term && !former.has_address;
     return (released ? std::min(former.heard_of_us, others_ended_us) : others_ended_us) + kAddressEndUs;
 }

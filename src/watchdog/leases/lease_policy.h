@@ -1,42 +1,42 @@
-// lease_policy.h: until when this pgbalancer may lead, write, and take the virtual address. Pure.
+// lease_policy.h: until when this pgbalancer may lead and write, and when it may take the virtual address. Pure.
 //
-// All times are microseconds of this machine's CLOCK_MONOTONIC. No clock is compared with another machine's, but all
-// are taken to run at the same rate, give or take one in sixteen. A process may be stopped at any point for any time.
-// So a lease is the end of a time and never a state: who acts on one looks at the clock right before.
+// All times are microseconds of this machine's CLOCK_MONOTONIC. Clocks of different machines are never compared, but
+// their rates are assumed to differ by at most 1/16. A process may be suspended at any point for any time. So a lease
+// is an end time, never a state: a process checks the clock right before it acts on a lease.
 //
-// Leading. A peer that gets a pulse from who leads, and follows him in the same term, promises him: for 0.8 election
-// time-outs from now on I vote for nobody and do not stand for election (Consensus::abstain). The leader counts from
-// when he sent that pulse, which was earlier. He leads until the first moment at which fewer than a majority, himself
-// among them, are bound: he binds himself likewise before he relies on it. Another leader needs the votes of a
-// majority, and any two majorities have a peer in common, so there is none before that moment. A process that starts
-// waits until what the one before may have promised is over. Leadership that is handed over on request is given up
-// first.
+// Leading. When a peer gets a pulse from the leader that it follows in the same term, it makes a promise: for 0.8
+// election timeouts it will neither vote nor stand for election (Consensus::abstain). The peer is then "bound". The
+// leader counts the promise from when it sent that pulse, which is earlier. The lease ends as soon as fewer than a
+// majority, including the leader, are bound; the leader binds itself before it relies on the lease. A new leader needs
+// the votes of a majority, and any two majorities share a peer, so there is no new leader before the lease ends. A new
+// process waits until all promises that its predecessor may have made have ended. A leader that hands over leadership
+// gives up its lease first.
 //
-// Writing. Two peers must never write to different primaries. Another node is promoted only by a leader who has led
-// without a gap since `led_since`, for whom each peer either complies with the hold that was agreed before, or cannot
-// write any more. A peer may write until kWriteLeaseUs after
-//  a) it sent a pulse which reached a leader during his lease, and said that it goes by everything agreed up to then,
-//  and
-//     complies with a hold if there is one (`granted`); or
-//  b) a moment at which it was certain that nobody led at all: itself and others, each bound by no promise at that same
-//     moment, are so many that the rest is no majority; and it goes by everything that any of these knows to be agreed.
-//     For a single peer, and for one of two, that is whenever it is not bound itself.
-// Who leads knows when he last granted anything to whom. Grants of a leader before him came to an end with the lease of
-// that one, before `led_since`. And b) cannot have been true since `led_since`: at each moment since then a majority
-// was bound to him. So kWriteEndUs after the later of the two nobody writes who does not comply. The difference to
-// kWriteLeaseUs is for the rates of clocks, and for a statement that was sent in the last moment. What comes after the
-// promotion is safe, too: he has waited until a majority knew of the hold, and so among those of b) there is one who
-// does. Who votes may change meanwhile, and a peer that is cut off does not hear of it. So before voters change, the
-// new set of them is agreed upon (`planned`), and a majority of the present voters knows of it: then among any peers
-// that could rule out a majority of the former voters there is one who knows, and b) must be true for all sets that any
-// of them knows of.
+// Writing. Two peers must never write to different primaries. A node is promoted only by a leader that has led without
+// a gap since `led_since`, and only when each peer either complies with the previously agreed hold on writes or can no
+// longer write. A peer may write until kWriteLeaseUs after
+// a) it sent a pulse that reached a leader during the leader's lease, and that showed that the peer had applied
+//    everything agreed until then and complied with the hold, if any (`granted`); or
+// b) a moment at which there was certainly no leader: the peer and others were all unbound at that moment, and the
+//    remaining peers are no majority. The peer must also have applied everything that any of these unbound peers knows
+//    to be agreed. For a single peer, and for one of two, this is true whenever the peer itself is unbound.
+// The leader knows when it last gave each peer a grant. An earlier leader gave no grants after its lease ended, which
+// was before `led_since`. Case b) cannot have occurred since `led_since`, because a majority was always bound to the
+// leader. So kWriteEndUs after the later of the last grant and `led_since`, a peer that does not comply cannot write.
+// The margin over kWriteLeaseUs covers clock rates, and a statement sent at the last moment. The time after the
+// promotion is safe too: the leader has waited until a majority knew of the hold, so at least one of the unbound peers
+// in b) knows of it. The voters may change meanwhile, unknown to an isolated peer. So before the voters change, the new
+// set is agreed (`planned`), and a majority of the current voters must know it. Then any group of peers that could rule
+// out a majority of the old voters includes a peer that knows the new set, and b) must hold for every set that any peer
+// of the group knows.
 //
-// The address. The kernel takes it away at most 2.6 s after it was last set, which happened during a lease: it is asked
-// for 2 s, rounds that up by as much as 0.25 s, and its timers of that length may be 0.26 s late (CONFIG_HZ=250). Each
-// lease before this one had ended when a majority of the peers was bound to nobody else any more, which they tell the
-// new leader. The new leader need not wait for the leader of the term just before, if that peer has said since the
-// election that it has no address. It is known to be the leader of that term only from a pulse in which it said so
-// itself. "No address" is said only when the kernel has none and the supervisor is not about to set it.
+// The virtual address. It is set only during a lease, and the kernel removes it at most 2.6 s after it was last set:
+// the requested lifetime is 2 s, the kernel rounds that up by up to 0.25 s, and such timers may be 0.26 s late
+// (CONFIG_HZ=250). All earlier leases had ended once a majority of the peers was no longer bound to another leader; the
+// peers report that time to the new leader. The new leader need not wait for the leader of the directly preceding term,
+// if that peer has reported since the election that it has no address. A peer counts as the leader of that term only if
+// its own pulse said so. A peer reports "no address" only when the kernel has none and the supervisor is not about to
+// set it.
 #pragma once
 
 #include "shm/watchdog_layout.h"
@@ -58,46 +58,47 @@ inline constexpr int64_t kWriteLeaseUs = 2'000'000;
 inline constexpr int64_t kWriteEndUs = 2'300'000;
 inline constexpr int64_t kAddressEndUs = 2'700'000;
 
-// For how long a peer promises something to a leader.
+// Returns the duration of a peer's promise to a leader.
 constexpr int64_t promise_length_us(int64_t election_timeout_us) { return election_timeout_us / 5 * 4; }
-// As the leader counts it.
+// Returns the part of a promised duration that the receiver relies on, allowing for different clock rates.
 constexpr int64_t trusted_us(int64_t promised_us) { return promised_us - promised_us / 16; }
 
-// `bound_until`: of each peer, as it was promised to this one, and of this one itself. 0 = there is no majority for it.
+// Returns the end of the leader's lease, or 0 if no majority has made a promise. `bound_until` holds the end of each
+// peer's promise to the leader `self`, including the leader's own.
 int64_t leads_until(Voters voters, int self, const PerPeer<int64_t> &bound_until);
 
-// When a peer was certainly bound by no promise, and what it knew then.
+// A period in which a peer was certainly bound by no promise, and what the peer knew then.
 struct Freedom {
     int64_t from_us = 0;
-    int64_t until_us = -1; // before from_us: never
+    int64_t until_us = -1; // if before from_us, there is no such period
     Voters voters = 0;
     Voters planned = 0;
-    uint64_t revision = 0; // of the agreed state; of this one itself: that it goes by, and complies with
+    uint64_t revision = 0; // of the agreed state; for this pgbalancer, the revision it has applied and complies with
 };
-// The latest moment at which nobody else can have led; 0 = not known, kForEver = nobody else votes.
+// Returns the latest time at which no other peer can have been the leader: 0 if unknown, kForEver if no other votes.
 int64_t nobody_led_at(int self, const PerPeer<Freedom> &peers);
 
-// `granted`: the latest stamp of this peer's to which a leader has said yes; 0 = none has.
+// Returns the end of this peer's right to write. `granted_us` is its latest time stamp that a leader granted, or 0.
 constexpr int64_t writes_until(int64_t granted_us, int64_t nobody_led_us) {
     const int64_t from = granted_us > nobody_led_us ? granted_us : nobody_led_us;
     return from == kForEver ? kForEver : from > 0 ? from + kWriteLeaseUs : 0;
 }
 
-// For who leads: from then on a peer that he has granted nothing since `granted_us` does not write.
+// For the leader: returns the time after which a peer cannot write, if its last grant was given at `granted_us`.
 constexpr int64_t writes_end(int64_t granted_us, int64_t led_since_us) {
     return (granted_us > led_since_us ? granted_us : led_since_us) + kWriteEndUs;
 }
 
-// What a new leader knows of the one before.
+// What a new leader knows about the previous leader.
 struct FormerLead {
-    uint64_t term = 0; // 0 = nothing
+    uint64_t term = 0; // 0 if no previous leader is known
     int64_t heard_of_us = 0;
-    bool has_address = true; // false: that one has said since the election that it has none
+    bool has_address = true; // false if the previous leader has reported since the election that it has no address
 };
-// When the last lease of anybody else ended, for who was elected at `elected_us`. `released`: when the last promise of
-// each peer to anybody else did, as far as it has said so; else kForEver.
+// For a leader elected at `elected_us`: returns when the last lease of any other leader ended. `released` holds when
+// each peer's last promise to another leader ended, or kForEver if the peer has not reported that.
 int64_t others_lead_ended(Voters voters, int64_t elected_us, const PerPeer<int64_t> &released);
-// When the address can be on no other machine, for who was elected in `term`.
+// For a leader elected in `term`: returns the time after which no other machine can have the virtual address.
 int64_t address_free(uint64_t term, int64_t others_ended_us, const FormerLead &former);
 
 } // namespace pgbalancer

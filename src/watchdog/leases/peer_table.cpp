@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Nobody promises for longer, nor is believed to have.
+// No peer makes a longer promise. A longer reported promise is cut to this length.
 constexpr int64_t kLongestPromiseUs = 60'000'000;
 constexpr uint64_t kRandomPart = (uint64_t{1} << 40) - 1;
 
@@ -105,7 +105,7 @@ Freedom PeerTable::freedom_of(int number) const {
     if (answered == 0 || peer.said.free_us < 0) {
         return {};
     }
-    // It was free since `free_us` before it spoke, which was between the two.
+    // The peer had been unbound for `free_us` when it sent the pulse, at some time between `answered` and `heard_us`.
     return {.from_us = peer.heard_us - trusted_us(std::min(peer.said.free_us, peer.heard_us)),
             .until_us = answered,
             .voters = peer.said.voters,

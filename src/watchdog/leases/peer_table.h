@@ -1,6 +1,6 @@
-// peer_table.h: what this pgbalancer knows of the others, from what they last said. In the watchdog process.
+// peer_table.h: what this pgbalancer knows about its peers, from their last pulses. Runs in the watchdog process.
 //
-// Times are microseconds of CLOCK_MONOTONIC; `now` is given by the caller.
+// Times are microseconds of CLOCK_MONOTONIC; the caller supplies the current time.
 #pragma once
 
 #include "config/config.h"
@@ -10,9 +10,9 @@
 
 namespace pgbalancer {
 
-// An identity belongs to one number: the peer's plus one, and above it a random part, which a peer draws anew when it
-// has lost its directory.
-constexpr int peer_of(uint64_t member) { // -1: of nobody
+// Returns the peer number in a member identity. The lowest byte is that number plus one. The higher bits are random,
+// and a peer chooses new ones when it has lost its directory.
+constexpr int peer_of(uint64_t member) { // -1 if the identity belongs to no peer
     const int number = static_cast<int>(member % 256) - 1;
     return number < static_cast<int>(kPeerPlaces) ? number : -1;
 }
@@ -23,16 +23,16 @@ struct PeerRecord {
     bool configured = false;
     PeerConfig config;
     bool connected = false;
-    Pulse said;                 // last
-    int64_t heard_us = 0;       // when that came; 0 = nothing has come since the start
-    int64_t alive_since_us = 0; // without a gap; 0 = it is not alive
-    int64_t clock_ahead_us = 0; // its time of day before ours, at least; negative: behind
-    int64_t bound_until_us = 0; // as promised to this one in `bound_term`
+    Pulse said;                 // the peer's last pulse
+    int64_t heard_us = 0;       // when that pulse arrived; 0 if none has arrived since the start
+    int64_t alive_since_us = 0; // alive without a gap since this time; 0 if the peer is not alive
+    int64_t clock_ahead_us = 0; // the peer's wall clock is at least this far ahead of ours; negative if it is behind
+    int64_t bound_until_us = 0; // end of the peer's promise to this pgbalancer in `bound_term`
     uint64_t bound_term = 0;
-    int64_t released_us = 0; // when its last promise to anybody else ended, as of `bound_term`
+    int64_t released_us = 0; // end of the peer's last promise to another leader, as reported in `bound_term`
 };
 
-// How far another clock is ahead for certain: it was read as `theirs` at some time within the last `round_trip_us`.
+// Returns how far a peer's clock is certainly ahead. It showed `theirs` at some time within the last `round_trip_us`.
 int64_t clock_ahead(int64_t theirs, int64_t ours, int64_t round_trip_us);
 
 class PeerTable {
@@ -48,18 +48,18 @@ class PeerTable {
 
     void on_connected(int number) { at(number).connected = true; }
     void on_lost(int number) { at(number).connected = false; }
-    // False: it is of an earlier process there, or of one that does not speak to this process yet.
+    // Records a peer's pulse. A promise in the pulse counts only if the pulse echoes a time stamp of this process.
     void on_pulse(int number, Pulse pulse, int64_t now_us, int64_t wall_us);
 
-    // Heard of within the last one and a half election time-outs.
+    // Returns true if the peer has sent a pulse within the last 1.5 election timeouts.
     bool is_alive(int number, int64_t now_us) const;
-    Voters alive(int64_t now_us) const; // this one, too
-    // True: some peer has fallen silent since the last call.
+    Voters alive(int64_t now_us) const; // includes this pgbalancer
+    // Returns true if a peer has stopped being alive since the last call.
     bool note_silence(int64_t now_us);
 
-    // A stamp of this process that the peer has answered; 0 = none.
+    // Returns the time stamp of this process that the peer's last pulse echoed, or 0 if there is none.
     int64_t answered_us(int number) const;
-    // What another says of itself, as certain by this one's clock.
+    // Returns the period, by the local clock, in which the peer was certainly unbound according to its last pulse.
     Freedom freedom_of(int number) const;
 
   private:

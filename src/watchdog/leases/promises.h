@@ -1,5 +1,5 @@
-// promises.h: for how long this pgbalancer is bound to a leader, and was to others (lease_policy.h). In the watchdog
-// process.
+// promises.h: until when this pgbalancer's promises bind it to the current leader and to earlier leaders
+// (lease_policy.h). Runs in the watchdog process.
 #pragma once
 
 #include <algorithm>
@@ -9,10 +9,10 @@ namespace pgbalancer {
 
 class Promises {
   public:
-    // `bound_until_us`: by what a process before this one may have promised.
+    // `bound_until_us` is the end of any promise that the previous process may have made.
     explicit Promises(int64_t bound_until_us) : others_until_us_(bound_until_us) {}
 
-    // To this leader, perhaps itself: nothing for another one before that time.
+    // Records a promise to `leader`, which may be this pgbalancer, to support no other leader before `until_us`.
     void make(uint64_t leader, int64_t until_us) {
         if (leader != leader_) {
             others_until_us_ = bound_until_us();
@@ -23,7 +23,7 @@ class Promises {
     }
 
     int64_t bound_until_us() const { return std::max(until_us_, others_until_us_); }
-    // The end of the last promise to anybody but this leader.
+    // Returns the end of the last promise to any leader other than `leader`.
     int64_t others_until_us(uint64_t leader) const { return leader == leader_ ? others_until_us_ : bound_until_us(); }
 
   private:

@@ -6,7 +6,7 @@ namespace pgbalancer {
 
 namespace {
 
-// One list for both ways, so that none can be forgotten in one of them.
+// One list of fields serves both writing and reading, so that neither can miss a field.
 template <class Each> void for_each_field(Each each, auto &pulse) {
     each("version", pulse.version);
     each("cluster", pulse.cluster);

@@ -1,11 +1,11 @@
-// pulse.h: what one pgbalancer tells another all the time, and at once when it has changed. Pure.
+// pulse.h: the status message that a pgbalancer sends to each peer periodically, and at once after a change. Pure.
 //
-// A pulse says everything anew, so that one that is lost does no harm. What is promised or granted in it counts from a
-// time stamp of the receiver, the one in the latest pulse that the sender had from him: however long a message was on
-// its way, nobody takes it for younger than it is, and no two clocks are compared.
+// Every pulse repeats the whole status, so a lost pulse does no harm. A promise or grant in a pulse counts from a time
+// stamp of the receiver: the stamp of the latest pulse that the sender got from the receiver. So a delayed message is
+// never taken for newer than it is, and no two clocks are compared.
 //
-// During an upgrade versions differ. A field keeps its meaning for ever; one that is added has a value for "not said",
-// with which everything is as safe as without it; and what would not be takes another kPeerProtocol.
+// Versions differ during an upgrade, so a field never changes its meaning. A new field needs a value for "not sent"
+// that is as safe as not having the field. Any other change needs a new kPeerProtocol.
 #pragma once
 
 #include "watchdog/leases/lease_policy.h"
@@ -19,51 +19,49 @@
 namespace pgbalancer {
 
 struct Pulse {
-    // Who speaks.
+    // The sender.
     std::string version;  // of the program
-    std::string cluster;  // that the sender belongs to; empty = none yet
-    uint64_t member = 0;  // the sender's identity there
-    uint64_t process = 0; // another one after each start: stamps of the process before it mean nothing any more
+    std::string cluster;  // the cluster that the sender belongs to; empty if none yet
+    uint64_t member = 0;  // the sender's identity in that cluster
+    uint64_t process = 0; // changes at each start, which invalidates the time stamps of the previous process
     int64_t sent_us = 0;  // by the sender's clock
-    int64_t wall_us = 0;  // the time of day there; 0 = it does not say
+    int64_t wall_us = 0;  // the sender's wall clock; 0 if not sent
 
-    // What it answers.
+    // The pulse that this pulse answers.
     uint64_t to_process = 0;
     int64_t echo_us = 0; // sent_us of the last pulse from the receiver; 0 = there was none
 
-    // Who leads, for the sender.
+    // Leadership, as the sender sees it.
     bool leads = false;
     uint64_t term = 0;
     uint64_t leader = 0;     // identity; 0 = none
-    int64_t promise_us = 0;  // to the receiver, who leads: since his echoed pulse came the sender votes for nobody else
-                             // for so long
-    int64_t released_us = 0; // so long ago its last promise to anybody else ended; negative: it has not
-    int64_t free_us = -1;    // for so long the sender has been bound by no such promise; negative = it is bound
-    Voters voters = 0;       // who votes, as far as the sender knows; 0 = it does not know
-    Voters planned = 0;      // and who will soon
-    int64_t granted_us = 0;  // a stamp of the receiver's: he may write for kWriteLeaseUs from then on; 0 = he was not
-                             // granted anything
+    int64_t promise_us = 0;  // to the receiver as leader: how long the sender abstains after the echoed pulse arrived
+    int64_t released_us = 0; // time since the sender's last promise to another leader ended; negative if it still holds
+    int64_t free_us = -1;    // how long the sender has been bound by no promise; negative if it is bound
+    Voters voters = 0;       // the voters, as far as the sender knows; 0 if unknown
+    Voters planned = 0;      // the voters after the planned change of members
+    int64_t granted_us = 0;  // the receiver may write for kWriteLeaseUs from this time stamp of its own; 0 = no grant
 
-    // What is acknowledged to clients; see silence.h.
+    // Acknowledgement of writes to clients; see silence.h.
     bool speaks = false;
-    int64_t silence_us = 0; // promised to the receiver, as promise_us is
-    Voters unable = 0;      // these peers cannot write, as who leads knows
+    int64_t silence_us = 0; // duration of the silence promised to the receiver; counted like promise_us
+    Voters unable = 0;      // the peers that cannot write, according to the leader
 
     // The agreed state.
-    bool founded = false;  // the cluster has begun its work
-    uint64_t revision = 0; // as known to the sender
-    uint64_t in_force = 0; // that its instance goes by
-    uint64_t complied = 0; // of the latest whose hold all its workers comply with
+    bool founded = false;  // the cluster is operating: a majority of the configured peers has joined
+    uint64_t revision = 0; // the latest revision known to the sender
+    uint64_t in_force = 0; // the revision that the sender's instance has applied
+    uint64_t complied = 0; // the latest revision whose hold all of the sender's workers comply with
     std::string gap = {};  // see PeerView
 
     // The machine.
     bool witness = false;
-    bool address = false;           // it has the virtual address, or may have it
-    bool unfit = false;             // it should not lead while another can
-    bool no_disk = false;           // it cannot write to its work_dir
-    bool leaving = false;           // it wants to stop in good order
-    int founder = -1;               // who is to found a cluster, if the sender is asked
-    std::array<uint64_t, 2> lost{}; // nodes that its health process finds lost, and those it looks at
+    bool address = false;           // the sender has, or may have, the virtual address
+    bool unfit = false;             // the sender should not lead if another peer can
+    bool no_disk = false;           // the sender cannot write to its work_dir
+    bool leaving = false;           // the sender wants to shut down cleanly
+    int founder = -1;               // the peer that the sender wants to found a cluster; -1 = none
+    std::array<uint64_t, 2> lost{}; // nodes that the sender's health process finds lost; `known`: nodes it checks
     std::array<uint64_t, 2> known{};
 
     bool operator==(const Pulse &) const = default;

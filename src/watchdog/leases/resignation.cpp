@@ -9,7 +9,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int64_t kAddressPatienceUs = 500'000;
-// An operation that does not end may be the reason for the request.
+// A requested handover waits at most this long for an operation: a stuck operation may be the reason for the request.
 constexpr int64_t kOperationPatienceUs = 30'000'000;
 constexpr int64_t kLongestCalmUs = 3'600'000'000;
 
@@ -57,7 +57,7 @@ void Resignation::turn(Consensus &engine, const View &view, const std::function<
         }
         wanted_ = now;
         const bool due = now.peer >= 0 && view.now_us - since_us_ >= patience_us(now.reason, view.confirm_us, calm_us_);
-        // Whoever acts on the lease finishes first, but for who has to go.
+        // A running operation finishes first, unless the leader is shutting down.
         const bool waits = (view.operation && now.reason != ResignReason::leaving) ||
                            (view.recovery && now.reason == ResignReason::priority);
         if (!due || waits) {
@@ -68,7 +68,7 @@ void Resignation::turn(Consensus &engine, const View &view, const std::function<
         }
         resign(now, view);
     }
-    // What was begun on the lease before may take until its end.
+    // An operation that was started under the lease may continue until the lease ends.
     const bool released = !view.address_here || view.now_us - resigned_us_ >= kAddressPatienceUs;
     if (asked_ || !released || (view.operation && view.now_us < lease_until_us_)) {
         return;

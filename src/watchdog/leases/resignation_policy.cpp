@@ -5,9 +5,9 @@ namespace pgbalancer {
 namespace {
 
 constexpr int64_t kUnfitUs = 200'000;
-constexpr int64_t kBlindUs = 1'000'000; // its own health may only be slower than others
+constexpr int64_t kBlindUs = 1'000'000; // the leader's health check may just be slower than those of its peers
 
-// The best of those that `qualifies` lets through; -1 = there is none.
+// Returns the able peer with the highest priority that `qualifies` accepts, or -1 if there is none.
 template <class Qualifies> int best_of(int self, const PerPeer<LeadContender> &peers, Qualifies qualifies) {
     int best = -1;
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {

@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// What is older by more is not old: the machine has been started anew, and its clock with it.
+// If a time stamp goes back by more than this, the pulse is not late: the peer's machine and its clock have restarted.
 constexpr int64_t kLongestWayUs = 10'000'000;
 
 constexpr int64_t kAloneUs = 1'000'000;
@@ -17,13 +17,13 @@ constexpr int64_t kAloneUs = 1'000'000;
 bool Silence::hear(int number, const Said &said, bool leads, int64_t now_us) {
     Peer &peer = at(number);
     if (said.sent_us < peer.sent_us && peer.sent_us - said.sent_us < kLongestWayUs) {
-        return false; // it was overtaken
+        return false; // a newer pulse has already arrived
     }
     const bool gap = peer.until_us() <= now_us;
     const bool promises = said.silence_us > 0 && said.answered_us > 0;
     peer.sent_us = said.sent_us;
     peer.heard_us = now_us;
-    peer.unable_until_us = leads ? peer.unable_until_us : 0; // it speaks for itself
+    peer.unable_until_us = leads ? peer.unable_until_us : 0; // the peer's own pulse overrides the leader's report
     peer.promised_until_us = promises ? said.answered_us + trusted_us(said.silence_us) : 0;
     if (gap && peer.promised_until_us > now_us) {
         peer.since_us = now_us;
@@ -72,7 +72,7 @@ void Silence::turn(const Need &need, int64_t now_us) {
     const bool could_write = wrote_until_us_ > now_us;
     wrote_until_us_ = need.writes_until_us;
     if (!could_write && need.writes_until_us > now_us) {
-        // Others may have heard until now that it cannot.
+        // Until now, the leader may have told the other peers that this pgbalancer cannot write.
         for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
             if ((need.others & voter(i)) != 0) {
                 at(i).ours_until_us = std::max(at(i).ours_until_us, now_us + need.promise_us + need.promise_us / 16);
@@ -82,7 +82,7 @@ void Silence::turn(const Need &need, int64_t now_us) {
         since_us_ = now_us;
     }
     speaks_until_us_ = std::max(speaks_until_us_, need.speaks_until_us);
-    if (need.others == 0) { // nobody need know
+    if (need.others == 0) { // there is no peer to inform
         silent_ = false;
         since_us_ = now_us;
         speaks_until_us_ = std::min(now_us + kAloneUs, need.writes_until_us);

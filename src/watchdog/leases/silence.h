@@ -1,22 +1,21 @@
-// silence.h: read_your_writes = global over several pgbalancers. A read must show what any of them had acknowledged
-// before it came. Pure.
+// silence.h: implements read_your_writes = global across several pgbalancers. A read must see every write that any
+// pgbalancer acknowledged before the read arrived. Pure.
 //
-// Nobody can be asked for every read. So each instance promises the others silence, with each pulse and for as long as
-// it promises a leader anything: it acknowledges no change unless they know that it does. While all others are silent,
-// a standby may be read that shows everything from before they were.
+// Asking the peers for every read would be too slow. So with each pulse an instance promises its peers "silence", for
+// as long as a promise to a leader lasts: it acknowledges no write without informing them first. While all peers are
+// silent, a read may use a standby that has replayed everything from before the silence began.
 //
-// Who has something to acknowledge takes his promise back, and waits until each of the others has answered a pulse
-// without it, or its time is over. From then on he speaks, and all others count every moment as written, until he has
-// had nothing to say for a while and promises silence anew. So only the first commit after a pause waits, for one round
-// trip, and it was announced when its transaction first changed something.
+// An instance that has a write to acknowledge withdraws its promise. It waits until each peer has answered a pulse
+// without the promise, or the promise has expired. From then on the instance "speaks": its peers assume a write at
+// every moment, until it has been idle for a while and promises silence again. So only the first commit after a pause
+// waits, for one round trip, and that round trip starts when the transaction first changes something.
 //
-// A peer that cannot write has nothing to acknowledge. Who leads knows that of it, and passes it on with his pulses;
-// that counts for as long as a promise, and only if it was said after the last that was heard of the peer itself. A
-// peer that may write again after it could not, or has just been started, behaves as if it had promised everybody
-// silence at that moment.
+// A peer that cannot write has nothing to acknowledge. The leader knows these peers and lists them in its pulses. That
+// report is valid as long as a promise, and only if it is newer than the last pulse from the peer itself. A peer that
+// has just started or regained the right to write behaves as if it had just promised silence to all peers.
 //
-// What worker processes do with it is in child/announcement.h. Times are microseconds of CLOCK_MONOTONIC; a promise
-// counts from a stamp of who receives it, as everything in a pulse.
+// The workers' part is in child/base/announcement.h. Times are microseconds of CLOCK_MONOTONIC. Like everything in a
+// pulse, a promise counts from a time stamp of its receiver.
 #pragma once
 
 #include "watchdog/leases/lease_policy.h"
@@ -25,42 +24,42 @@ namespace pgbalancer {
 
 class Silence {
   public:
-    // For so long after the last time that a worker had something to acknowledge this instance goes on speaking.
+    // This instance promises no silence for this long after a worker last had a write to acknowledge.
     static constexpr int64_t kPauseUs = 100'000;
-    // So long workers may go by what they were told.
+    // How long a permission to acknowledge writes stays valid for the workers.
     static constexpr int64_t kSpeechUs = 60'000;
 
     struct Said {
-        int64_t sent_us = 0; // as in the pulse, as the next one
+        int64_t sent_us = 0; // this field and the next are copied from the Pulse
         int64_t silence_us = 0;
-        int64_t answered_us = 0; // the stamp of ours that it answers; 0 = none
+        int64_t answered_us = 0; // our time stamp that the pulse echoes; 0 = none
     };
-    // What a pulse said. `leads`: this one does, and knows by itself who cannot write. True: the pulse is to be
-    // answered at once.
+    // Records a peer's pulse. `leads` is true if this pgbalancer is the leader, and so knows itself which peers cannot
+    // write. Returns true if the pulse must be answered at once.
     bool hear(int peer, const Said &said, bool leads, int64_t now_us);
-    // These peers cannot write: as a leader said, in answer to that stamp.
+    // Records the leader's report that these peers cannot write. The leader's pulse echoed our stamp `answered_us`.
     void hear_of(Voters peers, int64_t answered_us, int64_t promise_us, int64_t now_us);
-    // The same by the account of this one, which leads.
+    // Like hear_of(), for when this pgbalancer is the leader and knows these peers itself.
     void know_of(Voters peers, int64_t promise_us, int64_t now_us);
 
     struct Need {
-        Voters others = 0;     // who serves clients besides this one, or may
-        bool global = false;   // read_your_writes: without it nothing is promised
+        Voters others = 0;     // the other peers that serve clients, or may do so
+        bool global = false;   // read_your_writes is global; otherwise no silence is promised
         int64_t wanted_us = 0; // when a worker last had something to acknowledge
         int64_t writes_until_us = 0;
-        int64_t promise_us = 0;         // how long promises are
-        int64_t speaks_until_us = 0;    // as workers were told, perhaps by the process before this one
-        PerPeer<int64_t> answered_us{}; // by each peer, of our stamps
+        int64_t promise_us = 0;         // the duration of a promise
+        int64_t speaks_until_us = 0;    // as published to the workers, perhaps by the previous process
+        PerPeer<int64_t> answered_us{}; // our latest time stamp that each peer has echoed
     };
-    // Before pulses are sent.
+    // Call before pulses are sent.
     void turn(const Need &need, int64_t now_us);
-    // With the pulse to that peer that is sent now; 0 = nothing.
+    // Returns and records the duration of silence to promise in the pulse now sent to `peer`; 0 means no promise.
     int64_t promise_to(int peer, int64_t now_us);
 
     bool speaks() const { return !silent_; }
-    // Until then workers may acknowledge changes.
+    // Workers may acknowledge writes until this time.
     int64_t speaks_until_us() const { return speaks_until_us_; }
-    // From when on, and until when, none of the others has acknowledged anything.
+    // The period in which no other peer has acknowledged a write.
     struct Quiet {
         int64_t since_us = 0;
         int64_t until_us = kForEver;
@@ -69,13 +68,13 @@ class Silence {
 
   private:
     struct Peer {
-        int64_t promised_until_us = 0; // by it
-        int64_t unable_until_us = 0;   // it cannot write
-        int64_t since_us = 0;          // one of the two was true without a gap
+        int64_t promised_until_us = 0; // end of the peer's promise of silence
+        int64_t unable_until_us = 0;   // the peer cannot write until this time
+        int64_t since_us = 0;          // since this time, the peer has always been silent or unable to write
         int64_t heard_us = 0;
         int64_t sent_us = 0; // the stamp of its latest pulse
         bool speaks = false;
-        int64_t ours_until_us = 0; // what this one has promised to it
+        int64_t ours_until_us = 0; // end of this pgbalancer's promise to the peer
 
         int64_t until_us() const { return promised_until_us > unable_until_us ? promised_until_us : unable_until_us; }
     };
@@ -86,9 +85,9 @@ class Silence {
     bool silent_ = false;
     int64_t promise_us_ = 0;
     Voters others_ = 0;
-    int64_t since_us_ = 0; // it speaks, or wants to: the first pulse without a promise has this stamp
+    int64_t since_us_ = 0; // time stamp of the first pulse without a promise of silence
     int64_t speaks_until_us_ = 0;
-    int64_t wrote_until_us_ = 0; // as of the last turn
+    int64_t wrote_until_us_ = 0; // end of the right to write, as of the last turn
 };
 
 } // namespace pgbalancer

@@ -8,11 +8,11 @@ namespace pgbalancer {
 
 namespace {
 
-// Who was not taken in for so long, and hears of no leader, begins anew.
+// A joining peer starts over if it has not been admitted within this time and sees no leader.
 constexpr int64_t kJoinPatienceUs = 5'000'000;
 constexpr int64_t kChoiceUs = 1'000'000;
 constexpr int64_t kDiskRetryUs = 10'000'000;
-// For so long the other of two has said that its directory is empty.
+// In a cluster of two, a peer continues alone after the other has reported an empty directory for this long.
 constexpr int64_t kSurvivorUs = 2'000'000;
 
 std::string new_cluster() {
@@ -29,7 +29,7 @@ Enrolment::Enrolment(const Parts &parts, const std::optional<MemberRecord> &reco
 
 void Enrolment::turn(int64_t now_us) {
     if (failed_us_ != 0) {
-        // What is wrong on the disk may be corrected by and by.
+        // Restart from time to time, because the disk problem may have been fixed.
         if (now_us - failed_us_ >= kDiskRetryUs) {
             parts_.outside.end(Surroundings::End::anew);
         }
@@ -70,7 +70,7 @@ void Enrolment::form(int64_t now_us) {
                     " belongs to a watchdog cluster that has no leader at the moment";
         return;
     }
-    // A voice that went from one to another could found two clusters.
+    // Keep the choice for a while: a vote that moved quickly between peers could found two clusters.
     if (founder_ < 0 || !peers.is_alive(founder_, now_us) || now_us - chosen_us_ >= kChoiceUs) {
         founder_ = choose_founder(peers.configured(), founders);
         chosen_us_ = now_us;
@@ -91,12 +91,12 @@ void Enrolment::form(int64_t now_us) {
 
 void Enrolment::resume(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
-    // The process before may have promised a leader not to vote, and does not remember it.
+    // The previous process may have promised a leader not to vote, and such promises are not saved.
     if (now_us < unbound_from_us_) {
         obstacle_ = "this pgbalancer has just started";
         return;
     }
-    // A leader takes it back. It may have begun to, and need its vote now.
+    // After a clean shutdown, a leader must readmit this peer. The leader may have begun to, and need its vote now.
     bool wanted = false;
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
         const Pulse &said = peers[i].said;
@@ -143,7 +143,7 @@ void Enrolment::fail(const Error &why, int64_t now_us) {
     failed_us_ = now_us;
 }
 
-// Clusters that do not know each other.
+// Handles peers that belong to another cluster, or to none.
 void Enrolment::look_for_others(int64_t now_us) {
     const PeerTable &peers = parts_.peers;
     const Voters voters = voters_among(engine_->members());
@@ -155,7 +155,7 @@ void Enrolment::look_for_others(int64_t now_us) {
             continue;
         }
         if (peer.said.cluster.empty()) {
-            // It cannot vote any more as who it was, and has agreed on nothing without this one.
+            // The peer has lost its identity and cannot vote. With two voters, it cannot have committed anything alone.
             if (voters == (voter(i) | voter(peers.self())) && !led && !record_.left &&
                 now_us - std::max(peer.alive_since_us, engine_since_us_) >= kSurvivorUs) {
                 log_at(LogLevel::notice,

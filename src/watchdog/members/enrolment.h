@@ -1,10 +1,10 @@
-// enrolment.h: how this pgbalancer comes to belong to a cluster, and begins its consensus engine. In the watchdog
-// process.
+// enrolment.h: makes this pgbalancer found, join or rejoin a cluster, and starts its consensus engine. Runs in the
+// watchdog process.
 //
-// Its directory says which cluster that is. If it is empty, the peer joins the cluster of a leader it hears; if
-// nobody knows of one, a majority of the configured peers agrees on who founds it. A cluster begins its work (`founded`
-// in the agreed state) when a majority of the configured peers votes in it: each peer belongs to one cluster, so there
-// are never two that work. One that has not begun is given up where it meets a better one.
+// The watchdog directory records the cluster. If the directory is empty, this pgbalancer joins the cluster of a leader
+// that it reaches. If no peer knows a cluster, a majority of the configured peers chooses a founder. A cluster starts
+// operating (`founded` in the agreed state) when a majority of the configured peers votes in it. Each peer belongs to
+// one cluster, so two clusters never operate at once. A cluster that is not yet operating gives way to a better one.
 #pragma once
 
 #include "common/log.h"
@@ -26,31 +26,31 @@ class Enrolment {
         const PeerTable &peers;
         const Accord &accord;
     };
-    // `promise_us`: of the longest promise that this process will make.
+    // `promise_us` is the duration of the longest promise that this process will make.
     Enrolment(const Parts &parts, const std::optional<MemberRecord> &record, int64_t promise_us);
 
     void turn(int64_t now_us);
 
-    Consensus *engine() const { return engine_.get(); } // null: it has not begun
-    // Nothing of an earlier process binds this one from then on.
+    Consensus *engine() const { return engine_.get(); } // null until the engine has been opened
+    // Returns the time at which all promises of an earlier process have ended.
     int64_t unbound_from_us() const { return unbound_from_us_; }
     const std::string &cluster() const { return record_.cluster; }
     uint64_t member() const { return engine_ ? record_.member : 0; }
     bool has_left() const { return record_.left; }
-    // There is something to go on with.
+    // Returns true if this pgbalancer has state with which it could continue alone; see outlive().
     bool can_outlive() const { return engine_ || record_.left; }
-    int founder() const { return founder_; } // that this one wants; -1 = none
-    // For people: why it does not take part yet; empty: it does.
+    int founder() const { return founder_; } // the peer that this pgbalancer wants as founder; -1 = none
+    // Returns a message that explains why this pgbalancer does not take part yet, or an empty string if it does.
     const std::string &obstacle() const { return obstacle_; }
 
     // The engine could not be started on this disk; obstacle() says why.
     bool has_failed() const { return failed_us_ != 0; }
 
-    // This one does not vote any more, and ends.
+    // Records on disk that this pgbalancer no longer votes and is shutting down.
     void note_left();
-    // It votes: the leader has said so.
+    // Records on disk that this pgbalancer votes again, as reported by the leader.
     void note_back();
-    // The other voters are gone for ever: the process begins anew, and goes on without them.
+    // Restarts the process to continue without the other voters, which are lost permanently.
     void outlive();
 
   private:
@@ -68,7 +68,7 @@ class Enrolment {
     int64_t promise_us_;
     std::unique_ptr<Consensus> engine_;
     int64_t engine_since_us_ = 0;
-    int64_t failed_us_ = 0; // 0 = it has not
+    int64_t failed_us_ = 0; // 0 if starting the engine has not failed
     int founder_ = -1;
     int64_t chosen_us_ = 0;
     std::string obstacle_;

@@ -105,7 +105,7 @@ bool OldLogWatch::found() const {
 bool can_join_anew(int self, Voters voters, Voters current) {
     const Voters others = voters & ~voter(self);
     const int ready = std::popcount(others & current);
-    // One of two goes on alone when the other has an empty directory, see Enrolment.
+    // In a cluster of two, a peer continues alone when the other has an empty directory; see Enrolment.
     return ready >= majority_of(voters) || (std::popcount(others) == 1 && ready == 1);
 }
 

@@ -1,4 +1,4 @@
-// member_policy.h: who founds a cluster, and which member comes, goes or is replaced next. Pure.
+// member_policy.h: decides which peer founds a cluster, and which member is added, removed or replaced next. Pure.
 #pragma once
 
 #include "watchdog/engine/consensus.h"
@@ -9,70 +9,70 @@
 
 namespace pgbalancer {
 
-// ---- The first formation ----
+// ---- Founding a cluster ----
 
-// A peer that is there and belongs to no cluster yet.
+// A peer that is reachable and belongs to no cluster yet.
 struct Founder {
     bool there = false;
     int priority = 1;
-    int chosen = -1; // whom it wants to found one
+    int chosen = -1; // the peer that this peer wants as founder
 };
-// Whom this one wants: the highest priority, then the lowest number; -1 as long as those that are there are no majority
-// of the configured ones. Whoever is chosen by such a majority founds the cluster.
+// Returns the preferred founder: highest priority, then lowest number. Returns -1 while the reachable peers are no
+// majority of the configured peers. The peer that such a majority chooses founds the cluster.
 int choose_founder(Voters configured, const PerPeer<Founder> &peers);
 bool is_chosen(int self, Voters configured, const PerPeer<Founder> &peers);
 
-// Two clusters of one, each founded while the other was out of sight: whether this one gives way.
+// Two peers that could not reach each other may each have founded a cluster. gives_way() decides if `own` is given up.
 struct Founding {
-    bool founded = false; // works already
+    bool founded = false; // the cluster is already operating
     Voters voters = 0;
     int priority = 1;
     int number = -1;
 };
 bool gives_way(const Founding &own, const Founding &other);
 
-// ---- Later ----
+// ---- Changes of members ----
 
-// As the leader knows the peers.
+// The leader's view of a peer.
 struct Presence {
-    bool there = false;     // it belongs to this cluster, and was heard of just now
-    uint64_t member = 0;    // its identity; 0 = not known
-    bool leaving = false;   // it wants to stop in good order
-    bool dismissed = false; // an operator has said that it will not come back
+    bool there = false;     // the peer belongs to this cluster, and has sent a pulse recently
+    uint64_t member = 0;    // the peer's identity; 0 if unknown
+    bool leaving = false;   // the peer wants to shut down cleanly
+    bool dismissed = false; // an operator has declared that the peer will not return
 };
 
 enum class MemberStep : uint8_t { none, add, retire, remove };
 struct MemberChange {
     MemberStep step = MemberStep::none;
     uint64_t member = 0;
-    Voters voters = 0; // afterwards
+    Voters voters = 0; // the voters after the change
 };
-// One at a time. Who has lost his directory comes back with another identity; the one before can vote no more and goes
-// first. Who stops in good order must not leave the others without a majority: together with him they still are one,
-// and first let go of those that are lost. These are taken in again when they are back.
+// Returns the next change; members change one at a time. A peer that lost its directory returns with a new identity,
+// and its old identity, which cannot vote, is removed first. A clean shutdown must not leave the others without a
+// majority, so lost members are removed while the leaving peer still votes. They are added again when they return.
 MemberChange next_change(int self, std::span<const Consensus::Member> members, const PerPeer<Presence> &peers);
 
 Voters voters_among(std::span<const Consensus::Member> members);
 
 // ---- A directory that was restored from an older copy ----
 
-// A leader relies on what a member has acknowledged. A member that has lost such entries never catches up with that
-// leader. It may have lost votes as well, so it must not vote, and joins anew under another identity.
+// Detects that this member's log is an old copy. A leader relies on the entries that a member has acknowledged, so a
+// member that lost them never catches up. It may have lost votes too, so it must not vote, and joins as a new member.
 class OldLogWatch {
   public:
-    // With Consensus::useless_appends(), at every turn.
+    // Call at every turn with Consensus::useless_appends().
     void look(uint64_t useless, int64_t now_us);
-    // Such messages have come for longer than a leader needs to find the end of a log that is merely behind.
+    // Returns true if useless appends have lasted longer than a leader needs to find the end of a log that just lags.
     bool found() const;
 
   private:
     uint64_t useless_ = 0;
     int64_t counted_us_ = 0;
-    int periods_ = 0; // with more of them; a burst after a pause is one
+    int periods_ = 0; // periods with new useless appends; a burst after a pause counts as one
 };
 
-// Whether the others can replace this member's identity without its vote. `voters`: as the leader knows them.
-// `current`: the other peers that are alive and know all that the leader knows, the leader among them.
+// Returns true if the others can replace this member's identity without its vote. `voters` is the leader's view.
+// `current` holds the other peers that are alive and as up to date as the leader, including the leader.
 bool can_join_anew(int self, Voters voters, Voters current);
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// member_record.h: what a pgbalancer remembers of its place in the cluster: work_dir/watchdog/member. Pure.
+// member_record.h: this pgbalancer's cluster membership, as saved in work_dir/watchdog/member. Pure.
 #pragma once
 
 #include <cstdint>
@@ -9,15 +9,15 @@
 namespace pgbalancer {
 
 struct MemberRecord {
-    std::string cluster;    // empty: none yet
-    uint64_t member = 0;    // this one's identity there
-    bool left = false;      // stopped in good order, and does not vote before the others have it back
-    bool outlives = false;  // the others will never come back: to be carried out at the next start
-    int64_t promise_us = 0; // no promise to a leader was for longer
+    std::string cluster;    // empty if this pgbalancer belongs to no cluster yet
+    uint64_t member = 0;    // this pgbalancer's identity in the cluster
+    bool left = false;      // this pgbalancer shut down cleanly, and does not vote until it is readmitted
+    bool outlives = false;  // the other members will never return: continue without them at the next start
+    int64_t promise_us = 0; // the longest duration of any promise made to a leader
 
     bool operator==(const MemberRecord &) const = default;
     std::string text() const;
-    // Nothing: it is damaged, or of a release that has changed its meaning.
+    // Returns nullopt if the text is damaged, or comes from a release with an incompatible format.
     static std::optional<MemberRecord> from_text(std::string_view text);
 };
 

@@ -51,7 +51,7 @@ void PeerRequests::answer(const PeerAnswerBody &answer, std::string_view text) {
     PeerMessageWriter writer(kAnswer);
     writer.put("ticket", answer.ticket);
     put_answer(writer, answer.answer);
-    send_(answer.peer, with_text(writer, text)); // who is gone asks again, or has been told that we are
+    send_(answer.peer, with_text(writer, text)); // a disconnected peer asks again, or has noticed the loss
 }
 
 void PeerRequests::cancel(const DistantCancelBody &request) {
@@ -91,7 +91,7 @@ bool PeerRequests::on_message(int peer, const PeerMessageReader &message) {
         return true;
     }
     if (message.kind() == kCancel) {
-        // One that the supervisor does not take now is lost, as a cancel request may be.
+        // If the supervisor cannot take the request now, it is dropped: cancel requests are best effort.
         (void)outside_.tell_body(ControlType::distant_cancel,
                                  DistantCancelBody{.key_pid = message.number<uint32_t>("pid"),
                                                    .key_secret = message.number<uint32_t>("secret")});

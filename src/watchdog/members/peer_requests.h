@@ -1,7 +1,7 @@
-// peer_requests.h: requests on their way from one instance's supervisor to that of the leader, and the answers back;
-// cancel requests on their way to whoever has the session. In the watchdog process.
+// peer_requests.h: forwards requests from this instance's supervisor to the leader's supervisor, and the answers back.
+// Also sends cancel requests to all peers, one of which has the session. Runs in the watchdog process.
 //
-// Each gets an answer: the leader's, or within seconds one that says why there is none.
+// Every request gets an answer: the leader's or, within seconds, an error that says why there is none.
 #pragma once
 
 #include "watchdog/agreed/peer_message.h"
@@ -18,24 +18,24 @@ class PeerRequests {
   public:
     static constexpr size_t kMostWaiting = 256;
     static constexpr size_t kMostTextBytes = 1 << 20;
-    static constexpr int64_t kPatienceUs = 2'500'000; // for a leader to be there
+    static constexpr int64_t kPatienceUs = 2'500'000; // how long a request waits for a reachable leader
 
     using Send = std::function<bool(int peer, std::string_view message)>;
 
     PeerRequests(Surroundings &outside, Send send) : outside_(outside), send_(std::move(send)) {}
 
-    // Of the own supervisor.
+    // Messages from the local supervisor.
     void ask(const PeerRequestBody &request, std::string_view text);
     void answer(const PeerAnswerBody &answer, std::string_view text);
     void cancel(const DistantCancelBody &request);
 
-    // False: it is none of these messages.
+    // Returns false if the message is not a request, an answer or a cancel request.
     bool on_message(int peer, const PeerMessageReader &message);
     void on_lost(int peer);
 
-    // `leader`: its number, -1 = nobody leads, which is what `why_none` explains.
+    // `leader` is the leader's number, or -1 if there is no leader; `why_none` then gives the reason.
     void turn(int leader, int self, std::string_view why_none);
-    // Answers for the own supervisor, which each turn() hands over; for who may have no other.
+    // Sends pending answers to the local supervisor. turn() does this too; call it directly if no turn may follow.
     void deliver();
 
   private:
@@ -44,7 +44,7 @@ class PeerRequests {
         RequestBody request;
         std::string text;
         int64_t since_us;
-        int asked = -1; // -1: nobody yet
+        int asked = -1; // the peer that the request was forwarded to; -1 if not forwarded yet
     };
 
     void pass_on(Waiting &waiting, int leader, int self);
@@ -53,7 +53,7 @@ class PeerRequests {
     Surroundings &outside_;
     Send send_;
     std::deque<Waiting> waiting_;
-    std::deque<std::pair<PeerAnswerBody, std::string>> answers_; // that the supervisor has not taken yet
+    std::deque<std::pair<PeerAnswerBody, std::string>> answers_; // not yet accepted by the supervisor
 };
 
 } // namespace pgbalancer

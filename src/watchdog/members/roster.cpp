@@ -29,7 +29,7 @@ void Roster::turn(Consensus &engine, const std::string &cluster, int64_t now_us)
     const std::vector<Consensus::Member> members = engine.members();
     const PerPeer<Presence> peers = presences(cluster, now_us);
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
-        dismissed_ &= peers[static_cast<size_t>(i)].there ? ~voter(i) : ~Voters{0}; // it has come back after all
+        dismissed_ &= peers[static_cast<size_t>(i)].there ? ~voter(i) : ~Voters{0}; // a dismissed peer has returned
     }
     if (accord_.number("founded") == 0 && std::popcount(voters_among(members)) >= majority_of(peers_.configured())) {
         propose(engine, "founded", 1, now_us);
@@ -70,7 +70,7 @@ PerPeer<Presence> Roster::presences(const std::string &cluster, int64_t now_us) 
     return presences;
 }
 
-// A majority of those who vote now knows who will.
+// Returns true if a majority of the current voters knows the planned set of voters.
 bool Roster::is_announced(std::span<const Consensus::Member> members, const PerPeer<Presence> &peers) const {
     const uint64_t revision = accord_.revision_of("voters");
     int informed = 0;

@@ -1,8 +1,8 @@
-// roster.h: the leader's part in who belongs to the cluster: takes in who comes, lets go who leaves, and begins the
-// cluster's work. In the watchdog process.
+// roster.h: the leader's management of members: admits new peers, retires leaving peers, and marks the cluster as
+// founded. Runs in the watchdog process.
 //
-// Before voters change, those who vote now are told who will (`voters` in the agreed state), and a majority of them has
-// heard it: lease_policy.h says why.
+// Before the voters change, the new set is published (`voters` in the agreed state), and a majority of the current
+// voters must have received it. lease_policy.h explains why.
 #pragma once
 
 #include "watchdog/agreed/accord.h"
@@ -15,7 +15,7 @@ class Roster {
   public:
     Roster(const PeerTable &peers, const Accord &accord) : peers_(peers), accord_(accord) {}
 
-    // While this one leads and knows everything that was agreed before.
+    // Call at every turn while this pgbalancer leads and has applied all earlier commands.
     void turn(Consensus &engine, const std::string &cluster, int64_t now_us);
     void dismiss(int peer) { dismissed_ |= voter(peer); }
     bool is_busy() const { return busy_; }

@@ -1,5 +1,5 @@
-// surroundings.h: what the watchdog's decisions need of the world: a clock, a disk, the engine, the supervisor. The
-// process has the real ones (watchdog.cpp); a test has its own, and its own time.
+// surroundings.h: the watchdog's interface to the clock, the disk, the engine and the supervisor. The process
+// implements it in watchdog.cpp; tests use their own implementation with simulated time.
 #pragma once
 
 #include "common/result.h"
@@ -20,26 +20,26 @@ class Surroundings {
     virtual int64_t now_us() const = 0; // CLOCK_MONOTONIC
     virtual int64_t wall_us() const = 0;
 
-    // Once in the life of the process. Not started yet.
+    // Called once per process. The returned engine is not started yet.
     virtual Result<std::unique_ptr<Consensus>> open_engine(uint64_t member, Consensus::Observer &observer) = 0;
 
     virtual Status remember(const MemberRecord &record) = 0;
-    // The agreed state as known now, for who starts while he reaches nobody.
+    // Saves the current agreed state, for use after a restart in which no peer can be reached.
     virtual Status remember_agreed(std::string_view text) = 0;
 
-    // To the supervisor; false: it does not read now.
+    // Sends a message to the supervisor. Returns false if the supervisor cannot take it now.
     virtual bool tell(ControlType type, std::span<const std::byte> body, std::optional<std::string_view> text) = 0;
     template <class Body>
     bool tell_body(ControlType type, const Body &body, std::optional<std::string_view> text = std::nullopt) {
         return tell(type, std::as_bytes(std::span(&body, 1)), text);
     }
 
-    // The process ends after this turn, in good order or to begin anew. With `forget` nothing is left on the disk of
-    // the cluster that it belonged to.
+    // end() makes the process exit after this turn, cleanly (`ordered`) or to be restarted (`anew`). `forget` also
+    // deletes all saved state of the cluster.
     enum class End : uint8_t { ordered, anew, forget };
     virtual void end(End how) = 0;
 
-    // Workers may acknowledge changes now, and some may wait for it.
+    // Wakes the workers, which may be waiting for permission to acknowledge writes.
     virtual void ring() {}
 
   protected:

@@ -1,4 +1,4 @@
-// greeting_policy.h: whom a peer takes for what he says of himself in his first frame. Pure.
+// greeting_policy.h: decides whether to accept a caller, based on the claims in its first frame (Hello). Pure.
 #pragma once
 
 #include "config/config.h"
@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 const PeerConfig *find_peer(const std::vector<PeerConfig> &peers, int number);
 
-// Why he is refused, as he and the log are told; empty: he is welcome, if he can prove it.
+// Returns the reason for a refusal, for the caller and the log. If it is empty, the caller must still prove its claims.
 std::string judge_hello(const Hello &hello, int self, const std::vector<PeerConfig> &peers);
 
 } // namespace pgbalancer

@@ -1,6 +1,6 @@
-// kept_out.h: which pgbalancers are kept out, or keep this one out, and why: what is refused again and again. Pure.
+// kept_out.h: tracks repeatedly refused connections between this pgbalancer and its peers, with the reasons. Pure.
 //
-// One that is refused once or twice has only just started, say, before the others have noticed that it had ended.
+// One or two refusals are ignored: a peer may have restarted before the others noticed that it had stopped.
 #pragma once
 
 #include <cstdint>
@@ -13,12 +13,12 @@ namespace pgbalancer {
 class KeptOut {
   public:
     static constexpr int64_t kPassingUs = 2'000'000;
-    // Whoever is refused tries again before that.
+    // A refusal is forgotten after this time. A refused peer retries sooner.
     static constexpr int64_t kOverUs = 5'000'000;
-    static constexpr size_t kMost = 4; // at a time
+    static constexpr size_t kMost = 4; // different refusals tracked at a time
 
     void note(std::string_view refusal, int64_t now_us);
-    // All that last; empty: there is none.
+    // Returns all persistent refusals, or an empty string if there are none.
     std::string text(int64_t now_us) const;
 
   private:

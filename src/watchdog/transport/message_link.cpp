@@ -22,7 +22,7 @@ bool MessageLink::send(std::string_view message) {
 void MessageLink::on_bytes(std::string_view text) {
     frames_.add(text);
     std::string_view frame;
-    while (link_) { // the owner may let go of it at any message
+    while (link_) { // the owner may close the link at any message
         const FrameReader::Found found = frames_.next(most_bytes_, frame);
         if (found == FrameReader::Found::too_long) {
             link_.reset();

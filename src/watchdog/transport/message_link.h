@@ -11,18 +11,18 @@ class MessageLink final : private TlsLink::Owner {
     class Owner {
       public:
         virtual void on_frame(const MessageLink &link, std::string_view message) = 0;
-        virtual void on_broken(const MessageLink &link, const std::string &why) = 0; // nothing follows
+        virtual void on_broken(const MessageLink &link, const std::string &why) = 0; // no further call follows
 
       protected:
         ~Owner() = default;
     };
 
-    // `process`: of the peer; 0 = it did not say.
+    // `process` identifies the peer's process; 0 if the peer did not send it.
     MessageLink(int peer, uint64_t process, TlsLinkPtr link, size_t most_bytes, Owner &owner);
 
-    // With what has come before there was an owner: he may be called at once.
+    // `early` is the data that arrived before this object existed. The owner may be called at once.
     void start(std::string_view early) { on_bytes(early); }
-    // False: the peer has not read for long.
+    // Returns false if the link is closed, the message is too long, or the peer has too much unread data.
     bool send(std::string_view message);
 
     int peer() const { return peer_; }
@@ -39,7 +39,7 @@ class MessageLink final : private TlsLink::Owner {
     uv_loop_t *loop_;
     int peer_;
     uint64_t process_;
-    TlsLinkPtr link_; // null: it is over
+    TlsLinkPtr link_; // null once the link is closed
     size_t most_bytes_;
     Owner &owner_;
     FrameReader frames_;

@@ -57,7 +57,7 @@ void PeerCall::on_bytes(std::string_view bytes) {
     }
 }
 
-// Whoever does not know the key says so by an alert. One that only goes away is about to stop, say.
+// A peer that does not know the key sends a TLS alert. A peer that just closes the connection may be shutting down.
 void PeerCall::on_end(const Error &why) {
     if (++ways_tried_ < credentials_.ways()) {
         contact_.way = (contact_.way + 1) % credentials_.ways();
@@ -65,7 +65,7 @@ void PeerCall::on_end(const Error &why) {
         dial();
         return;
     }
-    const bool refused = why.message.find("alert") != std::string::npos; // as OpenSSL names them
+    const bool refused = why.message.find("alert") != std::string::npos; // as in OpenSSL's alert messages
     fail((refused ? credentials_.refused_text() : "the peer closed the connection during the handshake") +
              (why.message.empty() ? "" : " (" + why.message + ")"),
          refused);

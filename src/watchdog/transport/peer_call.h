@@ -1,4 +1,4 @@
-// peer_call.h: a connection that this peer opens to another: dialled, encrypted, both sides sure of each other.
+// peer_call.h: an outgoing connection to a peer: connects, sets up TLS, and authenticates both sides.
 #pragma once
 
 #include "watchdog/transport/peer_credentials.h"
@@ -10,29 +10,30 @@
 
 namespace pgbalancer {
 
-// A peer as the others reach it.
+// How to reach a peer.
 struct PeerContact {
     PeerConfig config;
     PeerHost host;
-    size_t way = 0; // that it took last, see PeerCredentials
+    size_t way = 0; // the index of the key that was used last; see PeerCredentials::ways()
 
     explicit PeerContact(const PeerConfig &peer) : config(peer), host{peer.hostname, peer.wd_port, {}} {}
 };
 
-// What follows is the other side's reason.
+// This prefix is followed by the peer's reason.
 inline constexpr std::string_view kItRefuses = "the peer refused the connection: ";
 
 class PeerCall final : private TlsLink::Owner {
   public:
     struct Outcome {
-        TlsLinkPtr link;      // null: there is none
-        std::string early;    // what has come behind the welcome
-        std::string problem;  // why there is none
-        bool refused = false; // by who answered, or by us when he did
+        TlsLinkPtr link;      // null if the call failed
+        std::string early;    // data that arrived after the Welcome
+        std::string problem;  // why the call failed
+        bool refused = false; // the peer was reached, but one side refused the other
     };
     using Done = std::function<void(Outcome)>;
 
-    // `done` is called once, from the loop, and may destroy the call. The rest must outlive it.
+    // `done` is called once, from the loop, and may destroy the call. `loop`, `credentials` and `contact` must outlive
+    // the call.
     PeerCall(uv_loop_t *loop, const PeerCredentials &credentials, PeerContact &contact, Hello hello,
              const PeerPatience &patience, Done done);
 

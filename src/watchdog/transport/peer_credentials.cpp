@@ -13,7 +13,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr char kCipher[] = "TLS_AES_128_GCM_SHA256"; // its digest is that of the keys
+constexpr char kCipher[] = "TLS_AES_128_GCM_SHA256"; // its digest must match the digest of the keys
 constexpr unsigned char kCipherCode[] = {0x13, 0x01};
 constexpr unsigned char kSessionContext[] = "pgbalancer";
 constexpr long kMostCertificateBytes = 16384;
@@ -22,7 +22,7 @@ Error credentials_error(const std::string &what) {
     return Error{.message = what + " (" + tls_problem() + ")", .sqlstate = {}};
 }
 
-// A key as TLS has them from outside: a session that never was.
+// OpenSSL takes an external pre-shared key in the form of an artificial session.
 std::unique_ptr<SSL_SESSION, FreeSsl> key_session(SSL *ssl, const Key &secret) {
     std::unique_ptr<SSL_SESSION, FreeSsl> session(SSL_SESSION_new());
     if (!session || SSL_SESSION_set1_master_key(session.get(), secret.bytes.data(), secret.bytes.size()) != 1 ||
@@ -34,7 +34,7 @@ std::unique_ptr<SSL_SESSION, FreeSsl> key_session(SSL *ssl, const Key &secret) {
     return session;
 }
 
-// The caller's side: which key he uses. 0 ends the handshake.
+// OpenSSL callback on the calling side: supplies the key to use. Returning 0 aborts the handshake.
 int offer_key(SSL *ssl, const EVP_MD *, const unsigned char **id, size_t *size, SSL_SESSION **session) noexcept {
     const auto *introduction = static_cast<const TlsIntroduction *>(SSL_get_app_data(ssl));
     if (!introduction->name) {
@@ -47,7 +47,7 @@ int offer_key(SSL *ssl, const EVP_MD *, const unsigned char **id, size_t *size, 
     return *session != nullptr ? 1 : 0;
 }
 
-// The other side: the key by the caller's name for it. None is found: certificates may do.
+// OpenSSL callback on the answering side: finds the key that the caller named. Without it, certificates may still work.
 int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **session) noexcept {
     auto *introduction = static_cast<TlsIntroduction *>(SSL_get_app_data(ssl));
     const auto name = PeerKeyName::from_text({reinterpret_cast<const char *>(id), size});
@@ -67,7 +67,7 @@ int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **sessi
     return *session != nullptr ? 1 : 0;
 }
 
-// OpenSSL would wait for somebody to write into a FIFO.
+// Requires a readable regular file, because OpenSSL would block on a FIFO.
 Status check_readable(const std::string &parameter, const std::string &path) {
     if (path.empty()) {
         return Error{.message = "wd_ssl needs " + parameter, .sqlstate = {}};
@@ -103,7 +103,7 @@ Status load_certificates(SSL_CTX *context, const Config &config) {
 }
 
 bool certificate_names(X509 *certificate, const std::string &host) {
-    const int address = X509_check_ip_asc(certificate, host.c_str(), 0); // -2: it is none
+    const int address = X509_check_ip_asc(certificate, host.c_str(), 0); // -2 if `host` is not an IP address
     return address == 1 || (address == -2 && X509_check_host(certificate, host.data(), host.size(),
                                                              X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS, nullptr) == 1);
 }
@@ -136,11 +136,11 @@ Status PeerCredentials::make_context(const Config &config) {
     SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_max_cert_list(context, kMostCertificateBytes);
-    // A key is a session to OpenSSL, which uses one only in the context that it was made for.
+    // OpenSSL treats a key as a session, and uses a session only in the context that it was made for.
     SSL_CTX_set_session_id_context(context, kSessionContext, sizeof kSessionContext);
     SSL_CTX_set_psk_use_session_callback(context, offer_key);
     SSL_CTX_set_psk_find_session_callback(context, find_key);
-    // Without a key in common both sides have to show certificates; with no wd_ssl none is good enough.
+    // Without a shared key, both sides must present certificates. Without wd_ssl, no certificate is accepted.
     SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
     has_certificates_ = config.wd_ssl;
     return config.wd_ssl ? load_certificates(context, config) : Ok{};
@@ -188,7 +188,7 @@ Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer)
     if (!name || !keys_.has(name->key)) {
         return Error{.message = "the peer has a different wd_authkey", .sqlstate = {}};
     }
-    // Whom it wants is looked at when it can be told that it is wrong: see judge_hello().
+    // judge_hello() checks earlier which peer the caller wants, because it can explain that mistake to the caller.
     const bool answers = SSL_is_server(session.raw()) == 1;
     const int other = answers ? name->from : name->to;
     if (other != peer.id || (answers ? name->to : name->from) != self_) {
@@ -197,7 +197,7 @@ Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer)
     return Ok{};
 }
 
-// The chain is looked at again: when the connection was made, other authorities may have been trusted.
+// Verifies the chain again, because the trusted authorities may have changed since the connection was made.
 Status PeerCredentials::check_certificate(const TlsSession &session, const PeerConfig &peer) const {
     X509 *certificate = SSL_get0_peer_certificate(session.raw());
     if (certificate == nullptr) {

@@ -1,9 +1,9 @@
-// peer_credentials.h: what this peer proves itself with, and what it takes from others: wd_authkey, the former
-// one, and with wd_ssl certificates.
+// peer_credentials.h: the credentials that this peer presents and accepts: wd_authkey, wd_former_authkey and, with
+// wd_ssl, certificates.
 //
-// Whoever has any of them is a peer. So they are changed on one machine after the other: first those to come are added
-// everywhere, then those of before are taken away. A certificate has to name the peer's host as libpq's verify-full
-// wants it, and be good for both sides of a connection if it says what it is good for.
+// Any one of these credentials authenticates a peer. So they can be changed one machine at a time: first add the new
+// ones everywhere, then remove the old ones. A certificate must name the peer's host, as for libpq's verify-full. If it
+// restricts its usage, it must allow both client and server authentication.
 #pragma once
 
 #include "config/config.h"
@@ -19,17 +19,17 @@ class PeerCredentials {
     PeerCredentials(const PeerCredentials &) = delete;
     PeerCredentials &operator=(const PeerCredentials &) = delete;
 
-    // A caller that is refused tries the next way, and after the last the first.
+    // The number of keys to try, at least 1. A refused caller tries the next key, and after the last key the first.
     size_t ways() const { return keys_.count() == 0 ? 1 : keys_.count(); }
-    // These must have ended their handshake, or be gone, before this is.
+    // The returned sessions must finish their handshake, or be destroyed, before this object is destroyed.
     TlsSession call(int peer, size_t way) const;
     TlsSession answer() const;
 
-    // Of a peer that has ended the handshake: it does not say why.
+    // Returns the message to log when a peer aborts the handshake; the peer itself gives no reason.
     std::string refused_text() const;
 
-    // Whether the other side of an open connection is this peer. Also asked of connections that others have made:
-    // whether these would still do.
+    // Checks that the other side of an open connection is `peer`. Also used after a reload, to check connections that
+    // were made with earlier credentials.
     Status check(const TlsSession &session, const PeerConfig &peer) const;
 
   private:

@@ -11,11 +11,11 @@ namespace {
 
 constexpr size_t kMostAddresses = 8;
 
-// A lost packet is repeated after so long, and again, while a lease of half a second runs out. By itself the kernel
-// would wait for 200 ms, then 400 ms, and so on.
+// The retransmission timeout. It allows several retries within a lease of half a second. By default the kernel would
+// wait 200 ms, then 400 ms, and so on.
 constexpr int kRepeatUs = 20'000;
 constexpr int kRtoMinUs = 45; // TCP_RTO_MIN_US, since Linux 6.15
-// With others, as bbr, the kernel never finds that little is under way, and waits for twice as long each time.
+// With other algorithms, such as bbr, the kernel never treats the stream as thin, and doubles each retransmit delay.
 constexpr std::string_view kCongestionControl = "reno";
 
 bool read_numeric(const PeerHost &host, sockaddr_storage &address) {
@@ -25,7 +25,7 @@ bool read_numeric(const PeerHost &host, sockaddr_storage &address) {
 
 } // namespace
 
-// A lost first packet would be repeated by the kernel after a second; another call is sooner.
+// The connect timeout is short: the kernel resends a lost first packet only after a second, so a new attempt is faster.
 PeerPatience PeerPatience::within(std::chrono::milliseconds election_timeout) {
     PeerPatience patience;
     patience.address =
@@ -39,7 +39,7 @@ void set_peer_socket_options(int fd, const PeerPatience &patience) {
     const int seconds = 1;
     const int probes = 3;
     const auto silence = static_cast<unsigned>(patience.silence.count());
-    // What a kernel does not know only makes losses known later.
+    // Errors are ignored: if the kernel lacks an option, losses are only detected later.
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     setsockopt(fd, IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, &on, sizeof on);
     setsockopt(fd, IPPROTO_TCP, kRtoMinUs, &kRepeatUs, sizeof kRepeatUs);
@@ -53,7 +53,7 @@ void set_peer_socket_options(int fd, const PeerPatience &patience) {
 
 struct PeerDial::Lookup {
     uv_getaddrinfo_t request{};
-    PeerDial *dial = nullptr; // null: nobody waits any more
+    PeerDial *dial = nullptr; // null if the PeerDial has been destroyed
 };
 
 PeerDial::PeerDial(uv_loop_t *loop, PeerHost &host, const PeerPatience &patience, Done done)
@@ -102,7 +102,7 @@ void PeerDial::look_up() {
 
 void PeerDial::on_found(int status, const addrinfo *found) {
     if (next_ > 0) {
-        return; // too late, those known before are being tried
+        return; // too late: the previously known addresses are already being tried
     }
     if (status == 0) {
         host_.known.clear();
@@ -142,7 +142,7 @@ void PeerDial::try_next() {
                                     }
                                 });
         if (status == 0) {
-            (void)request.release(); // it belongs to its callback now
+            (void)request.release(); // the callback frees the request
             timer_.arm<&PeerDial::on_time_out>(loop_, patience_.address, this);
             return;
         }

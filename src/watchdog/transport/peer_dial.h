@@ -1,7 +1,6 @@
-// peer_dial.h: a TCP connection to a host, whose name is looked up anew, without blocking.
+// peer_dial.h: opens a TCP connection to a host without blocking. The host name is resolved for each connection.
 //
-// Its addresses are tried one after the other. A lookup that fails, or hangs, is no obstacle
-// if an earlier one has succeeded: the addresses of then are tried.
+// The addresses are tried in order. If the lookup fails or hangs, the addresses of the last successful lookup are used.
 #pragma once
 
 #include "watchdog/transport/uv_handles.h"
@@ -13,17 +12,17 @@
 
 namespace pgbalancer {
 
-// How long peers wait for each other.
+// Timeouts for connections between peers.
 struct PeerPatience {
     std::chrono::milliseconds lookup{500};
-    std::chrono::milliseconds address{500};   // until it has accepted a connection
-    std::chrono::milliseconds greeting{2000}; // from then on: the handshake, and the first frame of either side
-    std::chrono::milliseconds silence{900};   // what was sent is not acknowledged
+    std::chrono::milliseconds address{500};   // for one address to accept the connection
+    std::chrono::milliseconds greeting{2000}; // then, for the TLS handshake and the first frame of each side
+    std::chrono::milliseconds silence{900};   // for TCP to acknowledge sent data
 
     static PeerPatience within(std::chrono::milliseconds election_timeout);
 };
 
-// Of sockets between peers: what is sent goes at once, and a connection that is dead is given up.
+// Configures a socket between peers to send data at once, and to detect a dead connection quickly.
 void set_peer_socket_options(int fd, const PeerPatience &patience);
 
 struct PeerHost {
@@ -34,10 +33,10 @@ struct PeerHost {
 
 class PeerDial {
   public:
-    // Called once, from the loop; the dial may be destroyed there. `why`: there is no connection.
+    // Called once, from the loop, and may destroy the PeerDial. If `socket` is null, `why` gives the reason.
     using Done = std::function<void(UvHandle<uv_tcp_t> socket, const std::string &why)>;
 
-    // `host` must outlive it.
+    // `host` must outlive this object.
     PeerDial(uv_loop_t *loop, PeerHost &host, const PeerPatience &patience, Done done);
     ~PeerDial();
     PeerDial(const PeerDial &) = delete;
@@ -56,7 +55,7 @@ class PeerDial {
     PeerHost &host_;
     PeerPatience patience_;
     Done done_;
-    Lookup *lookup_ = nullptr; // under way; belongs to itself
+    Lookup *lookup_ = nullptr; // the lookup in progress; its callback frees it
     std::vector<sockaddr_storage> addresses_;
     size_t next_ = 0;
     std::string why_;

@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int kMostAcceptsPerTurn = 8; // others have their turn in between
+constexpr int kMostAcceptsPerTurn = 8; // lets other events run in between
 
 } // namespace
 
@@ -46,7 +46,7 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
         door.remove(*this);
         door.owner_.on_visitor(std::move(visitor));
     }
-    // He is told, and has until his time is over to read it.
+    // Sends the reason to the caller, which has until the greeting timeout to read it.
     void refuse(const std::string &why) {
         std::string frame;
         append_frame(frame, Welcome{.refusal = why}.text());
@@ -60,7 +60,7 @@ class PeerDoor::Stranger final : private TlsLink::Owner {
         leave(!problem.empty() || why.message.empty() ? problem : "the handshake failed: " + why.message);
     }
     void on_time_out() { leave("the caller did not identify itself in time"); }
-    // `why`: empty if he has gone by himself, as who only looks whether the port is open.
+    // Drops the caller. `why` is empty if the caller closed the connection itself, as a port check does.
     void leave(const std::string &why) {
         PeerDoor &door = door_;
         const std::string address = address_;
@@ -117,7 +117,7 @@ void PeerDoor::accept_some(int listener) {
         UniqueFd fd(accept4(listener, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC));
         if (!fd) {
             if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
-                polls_.clear(); // it would be ready all the time
+                polls_.clear(); // the listener would stay readable, and the loop would spin
                 pause_.arm<&PeerDoor::listen>(loop_, std::chrono::milliseconds(100), this);
             }
             return;

@@ -1,7 +1,7 @@
-// peer_door.h: the port where other peers call: who comes in has proved who he is.
+// peer_door.h: accepts connections from other peers, and passes them on once the caller is authenticated.
 //
-// Until then he is a stranger. There are few of them at a time; for another one the oldest goes of those whose address
-// has most.
+// A caller that is not yet authenticated is a Stranger. When there are too many, the oldest Stranger from the address
+// with the most Strangers is dropped.
 #pragma once
 
 #include "watchdog/transport/peer_credentials.h"
@@ -21,28 +21,28 @@ class PeerDoor {
 
     struct Visitor {
         Hello hello;
-        TlsLinkPtr link;   // answer him with a Welcome
-        std::string early; // what has come behind his hello
+        TlsLinkPtr link;   // the owner must send a Welcome on this link
+        std::string early; // data that arrived after the Hello
     };
     class Owner {
       public:
-        // Why he must not come in, with this hello and over this link; empty: he may.
+        // Returns why the caller with this Hello and link is refused, or an empty string to accept it.
         virtual std::string judge(const Hello &hello, const TlsLink &link) = 0;
         virtual void on_visitor(Visitor visitor) = 0;
-        // `is_peer`: he speaks as pgbalancers do. Others find open ports, too.
+        // `is_peer` is true if the caller behaves like a pgbalancer. Other programs also connect to open ports.
         virtual void on_refused(const std::string &address, const std::string &why, bool is_peer) = 0;
 
       protected:
         ~Owner() = default;
     };
 
-    // `listeners` belong to the caller, and must outlive it as the rest.
+    // The descriptors in `listeners` are not taken over. They, `loop` and `owner` must outlive this object.
     PeerDoor(uv_loop_t *loop, const std::vector<int> &listeners, Owner &owner);
     ~PeerDoor();
     PeerDoor(const PeerDoor &) = delete;
     PeerDoor &operator=(const PeerDoor &) = delete;
 
-    // From now on; who was shaking hands with former ones has to come again.
+    // Uses these credentials from now on. Callers that are still in the handshake are dropped and must reconnect.
     void use(const PeerCredentials &credentials, const PeerPatience &patience);
 
   private:
@@ -59,7 +59,7 @@ class PeerDoor {
     Owner &owner_;
     std::vector<int> listeners_;
     std::vector<UvHandle<uv_poll_t>> polls_;
-    UvTimer pause_;                                  // without descriptors
+    UvTimer pause_;                                  // resumes listening after descriptors or memory ran out
     std::list<std::unique_ptr<Stranger>> strangers_; // the oldest first
 };
 

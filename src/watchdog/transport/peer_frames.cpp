@@ -12,14 +12,14 @@ namespace {
 
 constexpr size_t kLengthBytes = 4;
 constexpr std::string_view kProduct = "pgbalancer";
-constexpr int kMostMemberNumbers = 255; // what an identity has room for
+constexpr int kMostMemberNumbers = 255; // the number must fit into one byte of an identity
 constexpr uint64_t kMostIncarnations = uint64_t{1} << 48;
 
 std::string frame_line(std::string_view name, std::string_view value) {
     return std::string(name) + " " + std::string(value) + "\n";
 }
 
-// Takes the first line off; nothing: it is none of ours.
+// Removes the first line and returns its protocol version, or nullopt if the line is not a pgbalancer greeting.
 std::optional<uint16_t> take_protocol(std::string_view &text) {
     std::string_view line = take_until(text, '\n');
     return take_until(line, ' ') == kProduct ? parse_number<uint16_t>(line) : std::nullopt;

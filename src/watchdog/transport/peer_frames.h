@@ -1,11 +1,10 @@
-// peer_frames.h: what goes over a connection between peers, once it is encrypted: frames, each of four bytes of length
-// (big-endian) and so many bytes. Pure.
+// peer_frames.h: the framing inside an encrypted connection between peers. A frame is a four-byte length (big-endian)
+// followed by that many bytes. Pure.
 //
-// The caller's first frame is a Hello, the other side's a Welcome. On a connection for messages each further frame is
-// a message; on one for the consensus engine the engine's own bytes follow.
+// The caller's first frame is a Hello, and the other side answers with a Welcome. On a connection for messages, each
+// further frame is a message. On a connection for the consensus engine, the engine's raw bytes follow.
 //
-// Both are lines, the first of which is "pgbalancer PROTOCOL", and the others "NAME VALUE"; names that a reader does
-// not know he passes over.
+// Hello and Welcome consist of lines: first "pgbalancer PROTOCOL", then "NAME VALUE". A reader ignores unknown names.
 #pragma once
 
 #include "common/result.h"
@@ -18,27 +17,27 @@
 
 namespace pgbalancer {
 
-// Another one means: the two cannot work together. Everything that a later release adds and an earlier one may ignore
-// leaves it as it is.
+// Peers with different protocol versions cannot work together. An addition that older releases may ignore does not
+// change the version.
 inline constexpr uint16_t kPeerProtocol = 1;
 inline constexpr size_t kMostHelloBytes = 1024;
 
 void append_frame(std::string &out, std::string_view payload);
 
-// Takes the stream in any pieces. Memory is spent on what has come, never on what a length announces.
+// Splits a stream, received in any pieces, into frames. Allocates for received bytes, never for an announced length.
 class FrameReader {
   public:
     enum class Found : uint8_t { nothing, frame, too_long };
 
     void add(std::string_view bytes);
-    // The next whole frame, of at most so many bytes. `frame` is valid until the next call.
+    // Finds the next complete frame of at most `most` bytes. `frame` is valid until the next call.
     Found next(size_t most, std::string_view &frame);
-    // What came behind the last frame, when no more are expected.
+    // Returns the bytes after the last frame. Use it when no more frames are expected.
     std::string take_rest();
 
   private:
     std::string bytes_;
-    size_t done_ = 0; // bytes that were given out
+    size_t done_ = 0; // bytes already returned as frames
 };
 
 struct Hello {
@@ -48,25 +47,25 @@ struct Hello {
     Purpose purpose = Purpose::messages;
     int from = -1;
     int to = -1;
-    uint64_t process = 0;     // another one after each start
-    std::string from_address; // the engine's, and whom it wants there
+    uint64_t process = 0;     // changes at each start of the process
+    std::string from_address; // the address of the calling engine; to_address is the engine that it wants
     std::string to_address;
 
     std::string text() const;
-    // Of another protocol only that is read.
+    // If the protocol version differs, only `protocol` is read.
     static std::optional<Hello> from_text(std::string_view text);
 };
 
 struct Welcome {
     uint16_t protocol = kPeerProtocol;
-    std::string refusal; // why not; empty: welcome
+    std::string refusal; // the reason for a refusal; empty if the caller is accepted
 
     std::string text() const;
     static std::optional<Welcome> from_text(std::string_view text);
 };
 
-// Where the engine finds a member: "NUMBER/INCARNATION", and behind another slash whatever tells the members of one
-// cluster from those of another. Its identity follows from that.
+// A member's address for the engine: "NUMBER/INCARNATION", optionally followed by a slash and a text that distinguishes
+// clusters. The member's identity is computed from the address.
 struct MemberAddress {
     int number = -1;
     uint64_t incarnation = 0;

@@ -1,10 +1,10 @@
-// peer_keys.h: wd_authkey as the keys that peers prove themselves with. Pure.
+// peer_keys.h: derives from wd_authkey the keys with which peers authenticate. Pure.
 //
-// Each pair of peers has a key for each direction (HKDF, RFC 5869), and the name that a caller gives it says whose it
-// is: so whoever answers knows both which of his keys is meant and which numbers are spoken for. A guess at wd_authkey
-// costs thousands of digests, as people take words for it.
+// Each pair of peers has a key for each direction (HKDF, RFC 5869). The caller sends the key's name, from which the
+// answering peer learns which key is meant and which two peer numbers it is for. Each guess at wd_authkey costs
+// thousands of digests, because people choose ordinary words for it.
 //
-// There may be several: any of them is taken, and a caller tries one after the other.
+// Several keys may be configured. Any of them is accepted, and a caller tries them in turn.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -17,9 +17,9 @@
 
 namespace pgbalancer {
 
-// A caller's word for the key he uses: "pgbalancer/1 KEY FROM TO".
+// The name that a caller sends for its key: "pgbalancer/1 KEY FROM TO".
 struct PeerKeyName {
-    std::string key; // tells keys apart, and nothing of them
+    std::string key; // identifies the key without revealing it
     int from = -1;
     int to = -1;
 
@@ -29,12 +29,12 @@ struct PeerKeyName {
 
 class PeerKeys {
   public:
-    // Empty texts are none.
+    // Empty texts are skipped.
     PeerKeys(std::initializer_list<std::string_view> texts);
 
     size_t count() const { return keys_.size(); }
     PeerKeyName name(size_t place, int from, int to) const { return {keys_[place].name, from, to}; }
-    // Nothing: there is no such key here (any more).
+    // Returns nullopt if no such key is configured.
     std::optional<Key> secret(const PeerKeyName &name) const;
     bool has(std::string_view key) const { return find(key) != nullptr; }
 

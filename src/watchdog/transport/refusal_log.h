@@ -1,6 +1,6 @@
-// refusal_log.h: what is refused over and over is said once, and after a while how often it has happened since.
+// refusal_log.h: logs a repeated refusal once, and later logs how often it has occurred since.
 //
-// Bounded: of many different ones at a time only the first are told apart.
+// Memory is bounded: beyond kMostKinds different refusals, the rest are counted together.
 #pragma once
 
 #include <cstdint>
@@ -14,17 +14,17 @@ class RefusalLog {
     static constexpr uint64_t kIntervalMs = 600000;
     static constexpr size_t kMostKinds = 64;
 
-    // Something to be said now; empty: nothing.
+    // Records a refusal. Returns the text to log now, or an empty string if the refusal is only counted.
     std::string note(uint64_t now_ms, const std::string &whom, const std::string &why);
-    // From time to time: what was counted, if it is due.
+    // Call periodically. Returns a line with a count that is due for logging, or an empty string.
     std::string due(uint64_t now_ms);
-    // All is well with him: whatever comes next is news.
+    // Call after a successful connection to `whom`, so that its next refusal is logged again.
     void forget(const std::string &whom);
 
   private:
     struct Kind {
         uint64_t said_ms = 0;
-        uint64_t since = 0; // how often it has happened
+        uint64_t since = 0; // occurrences since said_ms
     };
     std::map<std::string, Kind, std::less<>> kinds_; // by "WHOM: WHY"
 };

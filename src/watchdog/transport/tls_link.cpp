@@ -18,7 +18,7 @@ struct LinkWrite {
     std::string bytes;
 };
 
-// Who closes a connection that he has not read to its end resets it.
+// A reset counts as a normal close, because closing a connection with unread data resets it.
 Error network_error(int status) {
     const bool closed = status == UV_EOF || status == UV_ECONNRESET || status == UV_EPIPE;
     return Error{.message = closed ? "" : uv_strerror(status), .sqlstate = {}};
@@ -42,7 +42,7 @@ TlsLink::TlsLink(UvHandle<uv_tcp_t> socket, TlsSession session, Owner &owner)
     socket_->data = this;
 }
 
-void TlsLink::start() { resume(); } // the caller speaks first
+void TlsLink::start() { resume(); } // on the calling side, this sends the first handshake message
 
 void TlsLink::pause() {
     paused_ = true;
@@ -69,7 +69,7 @@ void TlsLink::resume() {
             }
             free(bytes->base);
         });
-    deliver(); // what was decrypted, or not yet, when it paused
+    deliver(); // data that was already received when the link was paused
 }
 
 void TlsLink::on_read(ssize_t size, const char *bytes) {
@@ -99,7 +99,7 @@ void TlsLink::deliver() {
             }
         }
         if (!got) {
-            flush(); // the alert that says why
+            flush(); // sends the TLS alert with the reason
             end(got.error());
             return;
         }
@@ -127,7 +127,7 @@ void TlsLink::flush() {
     if (open_ && waiting_bytes() > 0) {
         const std::string_view piece = std::string_view(text_).substr(sent_, kEncryptAtOnceBytes);
         if (!session_.write(piece)) {
-            return; // reading will tell why
+            return; // the next read reports the error
         }
         sent_ += piece.size();
     }
@@ -146,7 +146,7 @@ void TlsLink::flush() {
                             }
                         }) == 0;
     if (writing_) {
-        (void)write.release(); // it belongs to its callback now
+        (void)write.release(); // the callback frees the request
     }
 }
 

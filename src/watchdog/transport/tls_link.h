@@ -1,7 +1,7 @@
-// tls_link.h: a TCP connection to a peer, or to somebody who says so, through TLS.
+// tls_link.h: a TCP connection with TLS to a peer, or to a caller that claims to be a peer.
 //
-// What waits to be sent is encrypted a piece at a time, and nothing is read while the owner has paused it. Only
-// resume() calls the owner from within a call of his.
+// Pending output is encrypted a piece at a time. Nothing is read while the owner has paused the link. resume() is the
+// only function that calls the owner back before it returns.
 #pragma once
 
 #include "watchdog/transport/tls_session.h"
@@ -13,10 +13,10 @@ class TlsLink {
   public:
     class Owner {
       public:
-        virtual void on_open() = 0; // hands are shaken; whom with is for PeerCredentials to say
+        virtual void on_open() = 0; // the handshake is complete; PeerCredentials checks the identity
         virtual void on_bytes(std::string_view text) = 0;
-        virtual void on_room() {} // all that waited was handed to the network
-        // It is over; nothing follows. Without a message: the other side has closed it.
+        virtual void on_room() {} // all pending output was handed to the network
+        // The connection has ended; no further call follows. An empty message means that the other side closed it.
         virtual void on_end(const Error &why) = 0;
 
       protected:
@@ -33,7 +33,7 @@ class TlsLink {
     size_t waiting_bytes() const { return text_.size() - sent_; }
     void pause();
     void resume();
-    // Sends what waits and then closes; the owner hears no more.
+    // Sends the pending output and then closes the connection. The owner gets no further calls.
     void finish();
     void retire();
 
@@ -50,7 +50,7 @@ class TlsLink {
     void end(const Error &why);
 
     uv_loop_t *loop_;
-    UvHandle<uv_tcp_t> socket_; // null: closed
+    UvHandle<uv_tcp_t> socket_; // null once closed
     TlsSession session_;
     Owner *owner_;
     std::string address_;

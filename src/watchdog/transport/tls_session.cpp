@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// RFC 8446, 5.5: a key does for 24 million records, and connections last for months.
+// Renew the key after this many writes: it is safe for 24 million records (RFC 8446, 5.5), and connections last months.
 constexpr uint64_t kWritesPerKey = 1 << 20;
 
 } // namespace
@@ -20,7 +20,7 @@ TlsSession::TlsSession(std::unique_ptr<SSL, FreeSsl> ssl, std::unique_ptr<TlsInt
     if (in == nullptr || out == nullptr) {
         abort();
     }
-    BIO_set_mem_eof_return(in, -1); // empty means "later", not "the end"
+    BIO_set_mem_eof_return(in, -1); // an empty buffer means "retry later", not end-of-file
     SSL_set_bio(ssl_.get(), in, out);
     SSL_set_app_data(ssl_.get(), introduction_.get());
 }

@@ -1,7 +1,6 @@
-// tls_session.h: one TLS 1.3 connection without a socket: encrypted bytes in and out on one side, plain text on the
-// other.
+// tls_session.h: one TLS 1.3 connection without a socket. It converts between encrypted bytes and plain text.
 //
-// Made by PeerCredentials, which also judge whom it speaks with.
+// PeerCredentials creates the sessions, and checks the identity of the other side.
 #pragma once
 
 #include "common/result.h"
@@ -24,13 +23,13 @@ struct FreeSsl {
     void operator()(X509_STORE_CTX *context) const { X509_STORE_CTX_free(context); }
 };
 
-// What the handshake's callbacks know and find out.
+// Input and results of the handshake's callbacks.
 struct TlsIntroduction {
     const PeerKeys *keys = nullptr; // valid until the handshake is over
     int self = -1;
-    std::optional<PeerKeyName> name; // of the key in use: the caller's choice
+    std::optional<PeerKeyName> name; // the key in use, as chosen by the caller
     std::string name_text;           // as sent
-    std::string problem;             // why the caller's key was not taken
+    std::string problem;             // why the caller's key was rejected
 };
 
 class TlsSession {
@@ -40,20 +39,20 @@ class TlsSession {
     void will_call() { SSL_set_connect_state(ssl_.get()); }
     void will_answer() { SSL_set_accept_state(ssl_.get()); }
 
-    // What the network has brought. To be followed by read() until that has nothing more.
+    // Takes bytes from the network. Afterwards call read() until it returns 0.
     void receive(std::string_view bytes);
-    // How much plain text was written to `room`; 0: there is none now. Shakes hands on the way. Error: it is
-    // over; without a message: the other side has closed it.
+    // Advances the handshake, and returns the number of plain-text bytes written to `room`; 0 if none are available. An
+    // error ends the session. An empty error message means that the other side closed it.
     Result<size_t> read(std::span<char> room);
     bool is_open() const { return SSL_is_init_finished(ssl_.get()) == 1; }
-    // Once it is open.
+    // Call only after is_open() is true.
     Status write(std::string_view text);
-    // For the network.
+    // Returns the encrypted bytes to send over the network.
     std::string take_outgoing();
 
     const SSL *raw() const { return ssl_.get(); }
     const TlsIntroduction &introduction() const { return *introduction_; }
-    // By a key; otherwise by certificates.
+    // Returns true if a pre-shared key authenticated the session, and false if certificates did.
     bool by_key() const { return SSL_session_reused(ssl_.get()) == 1; }
 
   private:

@@ -1,8 +1,8 @@
-// uv_handles.h: libuv's handles with an owner.
+// uv_handles.h: owning pointers for libuv's handles.
 //
-// libuv goes on using a handle's memory for a while after it was closed. So a handle lives in memory of its own, which
-// goes when libuv has done with it; its `data` is null from the moment its owner lets go of it, and a callback that
-// finds it so has nobody to tell. The same with requests: they belong to themselves.
+// libuv uses a handle's memory for a while after the handle is closed. So each handle has its own allocation, which is
+// freed in the close callback. The handle's `data` becomes null when the owner releases it, and a callback that finds
+// null must not call the owner. Requests likewise have their own allocation, which their callback frees.
 #pragma once
 
 #include <chrono>
@@ -19,10 +19,11 @@ template <class T> struct CloseUv {
                  [](uv_handle_t *closed) { delete reinterpret_cast<T *>(closed); });
     }
 };
-// Of one that was initialised; until then it is a plain unique_ptr's.
+// Owns an initialised handle. Until initialisation, use a plain unique_ptr.
 template <class T> using UvHandle = std::unique_ptr<T, CloseUv<T>>;
 
-// Owner of what may be calling him: it falls silent (`retire()`) at once, and is deleted at the end of the loop's turn.
+// Deleter for an object that may be calling its owner right now. retire() stops the object's callbacks at once, and the
+// object is deleted at the end of the loop's turn.
 template <class T> struct RetireInLoop {
     void operator()(T *object) const {
         auto end_of_turn = std::make_unique<uv_timer_t>();
