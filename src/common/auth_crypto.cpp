@@ -49,7 +49,7 @@ Key sha256(std::string_view data) {
 }
 
 Key hmac_sha256(std::string_view key, std::initializer_list<std::string_view> parts) {
-    // Finding the algorithm would take longer than using it.
+    // Fetch the algorithm only once, because fetching it takes longer than computing an HMAC.
     static const MacContext plain = [] {
         const Mac mac(EVP_MAC_fetch(nullptr, "HMAC", nullptr));
         require(mac != nullptr);
@@ -122,7 +122,7 @@ std::optional<std::string> base64_decode(std::string_view text) {
     // EVP_DecodeBlock counts the padding as bytes.
     const size_t padding = text.ends_with("==") ? 2 : text.ends_with('=') ? 1 : 0;
     out.resize(static_cast<size_t>(n) < padding ? 0 : static_cast<size_t>(n) - padding);
-    // It also skips blanks and ignores stray bits: only what encodes to the same text again is well formed.
+    // EVP_DecodeBlock also skips blanks and ignores stray bits, so accept only input that re-encodes to the same text.
     std::string again = base64_encode(out);
     const bool canonical = again == text;
     wipe(again.data(), again.size());

@@ -12,8 +12,8 @@ constexpr std::string_view kVerifierPrefix = "SCRAM-SHA-256$";
 
 bool lower_hex(std::string_view text) { return text.find_first_not_of("0123456789abcdef") == std::string_view::npos; }
 
-// "md5" and so many hexadecimal digits that nobody has chosen them: a hash, if with a slip of the pen, or something
-// behind it.
+// Returns true for "md5" followed by too many hexadecimal digits for a chosen password. Such a text is a hash, perhaps
+// with a typo or with trailing text.
 bool seems_md5(std::string_view text) {
     constexpr size_t kPrefix = 3;
     constexpr size_t kLeastDigits = 24;
@@ -21,7 +21,7 @@ bool seems_md5(std::string_view text) {
            lower_hex(lower_case(text.substr(kPrefix, kLeastDigits)));
 }
 
-// Takes what comes before `separator`; nothing if there is none.
+// Removes and returns the text before `separator`. Returns nullopt if there is no separator.
 std::optional<std::string_view> take(std::string_view &text, char separator) {
     const size_t at = text.find(separator);
     if (at == std::string_view::npos) {

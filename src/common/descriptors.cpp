@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// The kernel's own limit unless it was raised. A process may have none, and would be at it for minutes.
+// The kernel's default maximum. It bounds the loop below, which would take minutes in a process without a limit.
 constexpr rlim_t kMostDescriptors = 1 << 20;
 
 struct CloseDirectory {
@@ -37,7 +37,7 @@ void close_descriptors(int first, int last) {
     if (first > last || close_range(static_cast<unsigned>(first), static_cast<unsigned>(last), 0) == 0) {
         return;
     }
-    // The directory's own is among them, and closed already.
+    // The list includes the descriptor used to read the directory, which is already closed.
     const std::vector<int> open = open_descriptors();
     for (const int fd : open) {
         if (fd >= first && fd <= last) {

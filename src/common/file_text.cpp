@@ -53,7 +53,7 @@ Result<std::optional<std::string>> read_file_text(const std::string &path) {
 
 Status replace_file(const std::string &path, std::string_view text, mode_t mode) {
     const std::string fresh = path + ".new";
-    // Not one that somebody else has left there, with his rights.
+    // Do not reuse a leftover file, which may have another owner and other permissions.
     unlink(fresh.c_str());
     const UniqueFd fd(open(fresh.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode));
     if (!fd || !write_all(fd, text) || rename(fresh.c_str(), path.c_str()) != 0) {

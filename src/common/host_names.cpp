@@ -17,7 +17,7 @@ namespace {
 
 constexpr size_t kMostHostsBytes = 1024 * 1024;
 
-// What is before the next blank; takes it and the blanks around it away.
+// Removes the next word, and the blanks before it, from `line`. Returns the word.
 std::string_view take_word(std::string_view &line) {
     constexpr std::string_view kBlanks = " \t\r";
     line.remove_prefix(std::min(line.find_first_not_of(kBlanks), line.size()));
@@ -52,7 +52,7 @@ const std::string *HostNames::find(const PeerAddress &address) {
     Entry &entry = place->second;
     if (is_new || (!entry.asked && entry.until <= now)) {
         entry.asked = true;
-        look_up(entry); // which may be answered at once
+        look_up(entry); // may finish at once
     }
     return entry.asked ? nullptr : &entry.name;
 }

@@ -38,7 +38,7 @@ void use_descriptor(int fd) {
     sink.fd = fd;
 }
 
-// Standard error goes to its file as a whole: what libraries write there is wanted, too.
+// For standard_error, descriptor 2 itself is redirected, so that the output of libraries also reaches the file.
 bool use_file(LogDestination destination, const char *path) {
     UniqueFd fd(open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0640));
     if (!fd || (destination == LogDestination::standard_error && dup2(fd.get(), STDERR_FILENO) < 0)) {
@@ -120,7 +120,7 @@ void log_set_role(std::string_view role, int number) {
 
 int log_descriptor() { return sink.destination == LogDestination::syslog ? -1 : sink.fd; }
 
-// One message, one line: a peer's text must not be able to forge a second one, nor to command the reader's terminal.
+// Each message becomes one line: text from a peer must not forge a second line, or control the reader's terminal.
 void log_write(LogLevel level, const char *format, ...) {
     char message[4000];
     va_list args;
@@ -145,7 +145,7 @@ void log_write(LogLevel level, const char *format, ...) {
     used += copy_visible(text, std::span(line).subspan(used, sizeof line - used - 1));
     line[used++] = '\n';
     if (write(sink.fd, line, used) < 0) {
-        return; // nowhere left to say so
+        return; // a failure to log cannot be reported
     }
 }
 

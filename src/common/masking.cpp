@@ -23,7 +23,7 @@ bool has_url_with_password(std::string_view text) {
     return false;
 }
 
-// Where the first quote or dollar quote is; $1 is a parameter.
+// Returns the position of the first quote or dollar quote. A parameter such as $1 is not a quote.
 size_t first_quote(std::string_view sql) {
     size_t at = sql.find_first_of("'$");
     while (at < sql.size() - 1 && sql[at] == '$' && sql[at + 1] >= '0' && sql[at + 1] <= '9') {

@@ -43,7 +43,7 @@ evdns_base *NameLookup::current() {
     if (servers_.has_changed() || is_new) {
         evdns_base_clear_nameservers_and_suspend(dns_);
         evdns_base_search_clear(dns_);
-        // A file that is missing or names no server stands for one on this machine, as in resolv.conf(5).
+        // If the file is missing or names no server, the local name server is used, as in resolv.conf(5).
         evdns_base_resolv_conf_parse(dns_, DNS_OPTIONS_ALL & ~DNS_OPTION_HOSTSFILE, servers_.path);
         evdns_base_resume(dns_);
     }

@@ -14,7 +14,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Only to an address of its own can a machine bind a socket.
+// A socket can be bound only to a local address.
 template <class Address> bool can_bind(Address address, int family) {
     const UniqueFd fd(socket(family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
     return fd && bind(fd.get(), reinterpret_cast<const sockaddr *>(&address), sizeof address) == 0;

@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A packet has one byte, which says nothing; the descriptor comes beside it.
+// A packet has one dummy byte; the descriptor travels as ancillary data.
 struct Packet {
     char byte = 0;
     alignas(cmsghdr) char control[CMSG_SPACE(sizeof(int))] = {};
@@ -51,7 +51,7 @@ std::optional<UniqueFd> take_descriptor(int channel) {
         if (received <= 0) {
             return std::nullopt;
         }
-        // Without one there were too many open: its sender sees it closed.
+        // If the descriptor is missing, this process had too many open files. The kernel has then closed it.
         if (const cmsghdr *c = CMSG_FIRSTHDR(&packet.header); c != nullptr && c->cmsg_type == SCM_RIGHTS) {
             int fd = -1;
             memcpy(&fd, CMSG_DATA(c), sizeof fd);

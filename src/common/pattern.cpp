@@ -31,7 +31,7 @@ std::optional<std::string> compile_into(regex_t &regex, const std::string &expre
 
 Result<Pattern> Pattern::compile(const std::string &expression, Case how) {
     const int flags = REG_EXTENDED | REG_NOSUB | (how == Case::ignored ? REG_ICASE : 0);
-    // By itself first: a parenthesis too many must not find its partner in ours.
+    // Compile the expression alone first, so that an unbalanced parenthesis cannot pair with those added below.
     regex_t alone;
     if (const auto complaint = compile_into(alone, expression, flags)) {
         return Error{.message = *complaint, .sqlstate = {}};

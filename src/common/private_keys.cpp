@@ -20,7 +20,7 @@ constexpr size_t kMostKeyBytes = 1 << 20;
 
 struct GuardedKey {
     EditedFile file;
-    UniqueFd copy; // what private_key_name() names
+    UniqueFd copy; // the in-memory file whose path private_key_name() returns
     pid_t copied_by = 0;
 };
 
@@ -32,7 +32,7 @@ std::map<std::string, GuardedKey> &guarded_keys() {
 void keep(const std::string &path, EditedFile file) {
     GuardedKey &key = guarded_keys()[path];
     if (key.copied_by != getpid()) {
-        key.copy.release(); // the parent's, whose number is another file's by now
+        key.copy.release(); // the parent's descriptor; its number may now belong to another file
     }
     if (key.file.text.view() != file.text.view()) {
         key.copy.reset();
@@ -40,12 +40,12 @@ void keep(const std::string &path, EditedFile file) {
     key.file = std::move(file);
 }
 
-// Nothing else that is named as one is handed on.
+// Only real private keys are passed to other processes, not any file that the configuration names as a key.
 bool is_private_key(std::string_view text) {
     return text.find("PRIVATE KEY-----") != std::string_view::npos && text.find('\0') == std::string_view::npos;
 }
 
-// With the rights that libpq wants to see.
+// Returns an in-memory copy of a key, with the strict permissions that libpq requires.
 UniqueFd copy_of(std::string_view text) {
     UniqueFd fd(memfd_create("private key", MFD_CLOEXEC));
     const bool whole = fd && write(fd.get(), text.data(), text.size()) == static_cast<ssize_t>(text.size());
@@ -87,7 +87,7 @@ std::string private_key_name(const std::string &path) {
     return key.copy ? "/proc/self/fd/" + std::to_string(key.copy.get()) : path;
 }
 
-// Of each a line with its path, one with owner, mode and size, and its text.
+// Format of each key: a line with its path, a line with owner, mode and size, and then its text.
 std::string guarded_keys_text() {
     std::string text;
     for (const auto &[path, key] : guarded_keys()) {

@@ -15,7 +15,7 @@ namespace {
 
 UniqueFd new_socket() { return UniqueFd(socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0)); }
 
-// Calls bind() or connect(). A socket's name is short, a directory's need not be: so by way of a descriptor.
+// Calls bind() or connect(). A socket address must be short, so the directory is named through /proc/self/fd.
 bool call_with_address(int (*call)(int, const sockaddr *, socklen_t), const UniqueFd &fd, const std::string &path) {
     const size_t slash = path.rfind('/');
     const UniqueFd directory(open(path.substr(0, slash + 1).c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
@@ -36,7 +36,7 @@ Result<UniqueFd> listen_privately(const std::string &path, int most_waiting) {
         return system_error("could not remove", path);
     }
     UniqueFd fd = new_socket();
-    // Nobody else may connect at any moment: the file is made with the rights it is to have.
+    // Create the file with its final permissions, so that no other account can connect at any moment.
     const mode_t before = umask(0177);
     const bool bound = fd && call_with_address(bind, fd, path);
     const int error = errno;

@@ -20,11 +20,11 @@ void change(capng_act_t action, capng_type_t sets, std::initializer_list<unsigne
     }
 }
 
-// Whoever refuses that, a container's filter for one, leaves what there was. What needs a right says so when it is
-// missing.
+// If the change is refused, for example by a container's filter, the rights stay as they were. An operation that lacks
+// a right reports that itself.
 void apply(capng_select_t sets) { [[maybe_unused]] const int refused = capng_apply(sets); }
 
-// What is ambient goes with them.
+// Dropping a right also removes it from the ambient set.
 void give_up(std::initializer_list<unsigned> rights) {
     if (capng_get_caps_process() == 0) {
         change(CAPNG_DROP, kHandedDown, rights);
@@ -52,7 +52,7 @@ Status become_account(uid_t user, gid_t group, bool network) {
     if (capng_get_caps_process() != 0) {
         return system_error("could not read the capabilities of this process");
     }
-    // A container's root has not all of them.
+    // In a container, root may lack some capabilities.
     const bool reads = is_permitted(CAP_DAC_READ_SEARCH);
     const bool binds = is_permitted(CAP_NET_BIND_SERVICE);
     network = network && is_permitted(CAP_NET_ADMIN) && is_permitted(CAP_NET_RAW);
@@ -73,7 +73,7 @@ Status become_account(uid_t user, gid_t group, bool network) {
         change(CAPNG_ADD, CAPNG_AMBIENT, kNetwork);
         apply(CAPNG_SELECT_AMBIENT);
     }
-    // As with any process that this account starts: it leaves a core file when it crashes.
+    // Allow core files again, as for any process that this account starts.
     prctl(PR_SET_DUMPABLE, 1);
     return Ok{};
 }

@@ -10,9 +10,9 @@ namespace pgbalancer {
 
 namespace {
 
-// Stands where a placeholder was. No command contains this byte.
+// Marks the position of a placeholder. No command contains this byte.
 constexpr char kValueMark = '\0';
-// Ends a here-document whose own delimiter was quoted: nothing is expanded in such a document.
+// Replaces a quoted here-document delimiter, because the shell expands nothing in a document with a quoted delimiter.
 constexpr std::string_view kDocumentEnd = "PGBALANCER_END_OF_TEXT";
 
 bool is_among(char c, std::string_view characters) { return characters.find(c) != std::string_view::npos; }
@@ -29,7 +29,7 @@ std::string with_backslashes(std::string_view text, std::string_view special) {
 // Copies shell text, follows its quoting, and writes a reference for each mark.
 class ReferenceWriter {
   public:
-    // `marks`: the placeholder of each mark, in their order. They are taken from there.
+    // `marks` holds the placeholder for each mark, in order. The writer removes them as it uses them.
     ReferenceWriter(std::string_view text, std::deque<const Placeholder *> &marks) : rest_(text), marks_(marks) {}
 
     std::string as_commands() {
@@ -74,10 +74,10 @@ class ReferenceWriter {
         return "${" + placeholder.variable + "+\"$" + placeholder.variable + "\"}";
     }
 
-    // Up to the end of the text, or of the $(...) that has just begun.
+    // Copies commands up to the end of the text or, with `substituted`, to the end of the current $(...).
     void commands(bool substituted) {
         int parentheses = 0;
-        int cases = 0; // their patterns end with a parenthesis that nothing has opened
+        int cases = 0; // open case statements, whose patterns end with an unmatched parenthesis
         while (!rest_.empty()) {
             const bool begins_word = out_.empty() || ends_shell_word(out_.back());
             cases += at_word("case") && rest_.find("esac") != std::string_view::npos ? 1 : 0;
@@ -146,7 +146,7 @@ class ReferenceWriter {
         const bool before_mark = rest_.size() > 1 && rest_[1] == kValueMark;
         if (at(kValueMark)) {
             out_ += reference_to(take_mark());
-        } else if (before_mark && at('\\')) { // it must not escape the reference; in quotes it is a character
+        } else if (before_mark && at('\\')) { // a backslash must not escape the reference; in quotes it is literal
             next();
             out_ += quoted ? "\\\\" : "";
         } else if (before_mark && at('$')) {
@@ -166,7 +166,7 @@ class ReferenceWriter {
         }
     }
 
-    // Quotes are not allowed here, and nothing is split.
+    // Copies $((...)). Quotes are not allowed there, and the shell does not split words.
     void arithmetic() {
         for (int open = 2; open > 0 && !rest_.empty();) {
             open += at('(') ? 1 : at(')') ? -1 : 0;
@@ -178,7 +178,7 @@ class ReferenceWriter {
         }
     }
 
-    // The name cannot contain a reference. A number is harmless as text, so ${HOST_%d} works.
+    // Copies ${...}. The name cannot contain a reference. A number is safe to insert as text, so ${HOST_%d} works.
     void parameter(bool quoted) {
         const auto is_digit = [](char c) { return c >= '0' && c <= '9'; };
         while (!rest_.empty()) {
@@ -210,12 +210,12 @@ class ReferenceWriter {
         copy("`");
     }
 
-    // After <<. The document itself begins on the next line.
+    // Reads the delimiter after <<. The here-document itself begins on the next line.
     void begin_document() {
         HereDocument document{.delimiter = {}, .quoted = false, .strips_tabs = copy("-")};
         while (copy(" ") || copy("\t")) {
         }
-        char quote = ' '; // the one that is open
+        char quote = ' '; // the open quote character, or a space for none
         while (!rest_.empty() && !at(kValueMark) && (quote != ' ' || !ends_shell_word(rest_.front()))) {
             const char c = next();
             if (quote == ' ' ? is_among(c, "'\"\\") : c == quote) {

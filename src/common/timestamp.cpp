@@ -11,7 +11,7 @@ namespace {
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// What strptime() leaves open: fewer digits, blanks between them.
+// Checks the exact layout, because strptime() also accepts fewer digits and blanks between them.
 bool has_shape(std::string_view text, std::string_view shape) {
     if (text.size() < shape.size()) {
         return false;
@@ -77,7 +77,7 @@ Result<int64_t, TimestampFault> parse_timestamp(std::string_view text) {
     const long offset = parts.tm_gmtoff;
     const int day = parts.tm_mday;
     const time_t seconds = timegm(&parts);
-    if (parts.tm_mday != day) { // February 30
+    if (parts.tm_mday != day) { // a day that does not exist, such as February 30
         return TimestampFault::unreadable;
     }
     const int64_t time_us = (int64_t{seconds} - offset) * 1000000;

@@ -37,7 +37,7 @@ Bio reader_of(const EditedFile &file) {
     return Bio(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
 }
 
-// Its end, too, is an error to OpenSSL.
+// OpenSSL reports the end of a PEM file as an error; this function recognises that error.
 bool at_end() { return ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE; }
 
 struct Passphrase {
@@ -45,7 +45,7 @@ struct Passphrase {
     bool wanted = false;
 };
 
-// Without it OpenSSL would ask on the terminal.
+// OpenSSL's passphrase callback. Without a callback, OpenSSL would prompt on the terminal.
 int tell_passphrase(char *room, int size, int, void *given) noexcept {
     auto &passphrase = *static_cast<Passphrase *>(given);
     passphrase.wanted = true;
@@ -56,7 +56,7 @@ int tell_passphrase(char *room, int size, int, void *given) noexcept {
     return static_cast<int>(passphrase.text.size());
 }
 
-// check_ssl_key_file_permissions() of PostgreSQL.
+// The same checks as PostgreSQL's check_ssl_key_file_permissions().
 Status check_secrecy(const std::string &path, const EditedFile &file) {
     if (file.owner != 0 && file.owner != geteuid()) {
         return file_error(path, "private key file must be owned by the user that pgbalancer runs as, or root");
@@ -159,8 +159,8 @@ void add_to_store(SSL_CTX &context, X509_CRL *list) {
     X509_STORE_set_flags(store, X509_V_FLAG_CRL_CHECK | X509_V_FLAG_CRL_CHECK_ALL);
 }
 
-// Adds what was read; after an error, the objects of that kind that `former` has. `of_kind` is one of OpenSSL's
-// X509_OBJECT_get0_…. False: nothing was added.
+// Adds the objects in `read` to the context. If reading failed, adds the objects of that kind from `former` instead.
+// `of_kind` is one of OpenSSL's X509_OBJECT_get0_…. Returns false if nothing was added.
 template <class Handle, class OfKind>
 bool add_or_keep(SSL_CTX &context, const Result<std::vector<Handle>> &read, SSL_CTX *former, OfKind of_kind,
                  std::vector<std::string> &errors) {

@@ -12,20 +12,20 @@ namespace {
 
 constexpr uint32_t kNoCharacter = 0xfffd;
 
-// In UTF-8. All look like a space, or like nothing.
+// Unicode characters, in UTF-8, that look like a space or are invisible.
 constexpr std::string_view kBlanks[] = {
     "\xc2\xa0",     "\xe1\x9a\x80", "\xe2\x80\x80", "\xe2\x80\x81", "\xe2\x80\x82", "\xe2\x80\x83", "\xe2\x80\x84",
     "\xe2\x80\x85", "\xe2\x80\x86", "\xe2\x80\x87", "\xe2\x80\x88", "\xe2\x80\x89", "\xe2\x80\x8a", "\xe2\x80\x8b",
     "\xe2\x80\xaf", "\xe2\x81\x9f", "\xe2\x81\xa0", "\xe3\x80\x80", "\xef\xbb\xbf",
 };
 
-// Single and double ones, guillemets, primes, the accents that stand for quotes.
+// Typographic single and double quotes, guillemets, primes, and accents that are used as quotes.
 constexpr std::string_view kQuotes[] = {
     "\xe2\x80\x98", "\xe2\x80\x99", "\xe2\x80\x9a", "\xe2\x80\x9b", "\xe2\x80\x9c", "\xe2\x80\x9d", "\xe2\x80\x9e",
     "\xe2\x80\x9f", "\xe2\x80\xb9", "\xe2\x80\xba", "\xe2\x80\xb2", "\xc2\xab",     "\xc2\xbb",     "\xc2\xb4",
 };
 
-// The same in the encoding of Windows. No character of UTF-8 begins with one of these.
+// The same characters in Windows-1252. No UTF-8 character begins with one of these bytes.
 constexpr char kWindowsBlank = '\xa0';
 constexpr std::string_view kWindowsQuotes = "\x91\x92\x82\x93\x94\x84\x8b\x9b\xab\xbb\xb4";
 
@@ -86,7 +86,7 @@ SecretText from_utf16(std::string_view text, bool big_endian) {
     return result;
 }
 
-// Of ASCII in UTF-16, every other byte is zero.
+// Detects ASCII text in UTF-16, where every other byte is zero.
 bool has_zeros(std::string_view text, size_t first) {
     constexpr size_t kEnough = 8;
     if (text.size() < kEnough) {
@@ -143,7 +143,7 @@ std::string with_plain_spaces(std::string_view text, char quote) {
     std::string result;
     bool quoted = false;
     while (!text.empty()) {
-        if (quoted && text[0] == '\\' && text.size() > 1) { // whatever follows ends no quotes
+        if (quoted && text[0] == '\\' && text.size() > 1) { // an escaped character does not end the quotes
             result += take_bytes(text, 2);
             continue;
         }

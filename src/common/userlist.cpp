@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Takes a text in double quotes off the beginning.
+// Removes a double-quoted text from the start of `line`, and returns it without the quotes.
 std::optional<SecretText> take_quoted(std::string_view &line) {
     if (!line.starts_with('"')) {
         return std::nullopt;

@@ -4,7 +4,8 @@ namespace pgbalancer {
 
 namespace {
 
-// On 64-bit servers; a few bytes less elsewhere, which does no harm: no record ends within a header.
+// Header sizes on 64-bit servers. Elsewhere they are a few bytes smaller, which is harmless: no record ends in a
+// header.
 constexpr uint64_t kShortHeaderBytes = 24;
 constexpr uint64_t kLongHeaderBytes = 40;
 

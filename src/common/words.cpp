@@ -112,7 +112,7 @@ bool has_control_character(std::string_view text) { return std::ranges::any_of(t
 
 std::string shortened(std::string_view text, size_t most) {
     constexpr std::string_view kMore = "...";
-    constexpr size_t kLongestWord = 40; // a longer one is cut: nothing might be left otherwise
+    constexpr size_t kLongestWord = 40; // a longer word is cut, because otherwise nothing might remain
     if (text.size() <= most || most < kMore.size()) {
         return std::string(text.substr(0, most));
     }
@@ -121,7 +121,7 @@ std::string shortened(std::string_view text, size_t most) {
     if (space != std::string_view::npos && end - space <= kLongestWord) {
         end = space;
     }
-    while (end > 0 && (static_cast<unsigned char>(text[end]) & 0xc0) == 0x80) { // not within a character of UTF-8
+    while (end > 0 && (static_cast<unsigned char>(text[end]) & 0xc0) == 0x80) { // do not cut inside a UTF-8 character
         end--;
     }
     return std::string(text.substr(0, end)).append(kMore);

@@ -1,7 +1,7 @@
-// auth_address.h: where a client comes from, as authentication sees it. A value; any process.
+// auth_address.h: a client's address, as used for authentication. A value type for any process.
 //
-// An IPv4 address mapped into IPv6 (::ffff:a.b.c.d) is an IPv4 address here, so that no rule can be dodged by the kind
-// of socket.
+// An IPv4 address mapped into IPv6 (::ffff:a.b.c.d) counts as IPv4, so that a client cannot avoid a rule by using
+// another kind of socket.
 #pragma once
 
 #include <array>
@@ -18,9 +18,9 @@ struct PeerAddress {
     Family family = Family::local;
     std::array<unsigned char, 16> bytes{}; // network order; the first 4 for IPv4
 
-    // From accept(2) or getpeername(2). Nothing for another family or a short address.
+    // Takes an address from accept(2) or getpeername(2). Returns nullopt for another family or a truncated address.
     static std::optional<PeerAddress> from_sockaddr(const sockaddr *address, socklen_t size);
-    // A numeric address, nothing else: no names are resolved.
+    // Parses a numeric address. Host names are not resolved.
     static std::optional<PeerAddress> from_text(std::string_view text);
 
     bool is_local_socket() const { return family == Family::local; }
@@ -32,28 +32,28 @@ struct PeerAddress {
     bool operator==(const PeerAddress &) const = default;
 };
 
-// One end of a connection. Without a port: that is not known, or a Unix-domain socket's.
+// One end of a connection. The port is 0 if it is unknown, or for a Unix-domain socket.
 struct PeerSocket {
     PeerAddress address;
     uint16_t port = 0;
 
     // As PeerAddress::from_sockaddr().
     static std::optional<PeerSocket> from_sockaddr(const sockaddr *address, socklen_t size);
-    // Who is at the other end of this descriptor. Nothing: nobody any more.
+    // Returns the remote end of a socket, or nullopt if the socket is no longer connected.
     static std::optional<PeerSocket> of_peer(int socket);
 
     bool operator==(const PeerSocket &) const = default;
 };
 
-// The first `bits` of an address of this family.
+// Returns a netmask of this family with the first `bits` bits set.
 PeerAddress prefix_mask(PeerAddress::Family family, int bits);
 
-// Local addresses have none.
+// A range of IP addresses. No range contains a Unix-domain address.
 struct AddressRange {
     PeerAddress base;
     PeerAddress mask;
 
-    // "10.0.0.0/8", "::1": numeric, a prefix length or none.
+    // Parses a numeric address with an optional prefix length: "10.0.0.0/8", "::1".
     static std::optional<AddressRange> from_text(std::string_view text);
     bool contains(const PeerAddress &address) const;
 };

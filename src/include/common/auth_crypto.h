@@ -1,8 +1,8 @@
-// auth_crypto.h: OpenSSL's digests behind value types; the only file that names OpenSSL in authentication.
+// auth_crypto.h: OpenSSL's digests behind value types; the only authentication code that uses OpenSSL directly.
 //
-// Any process, single-threaded, no I/O. A failure inside OpenSSL means there is no memory or no SHA-256: the
-// process aborts and is replaced. MD5 may be absent by policy (FIPS), which is an ordinary answer. Memory that held
-// a secret is wiped when it is given back.
+// Any process, single-threaded, no I/O. A failure inside OpenSSL means that memory or SHA-256 is unavailable: the
+// process aborts and is replaced. MD5 may be disabled by policy (FIPS), which is not fatal. Memory that held a secret
+// is wiped when it is freed.
 #pragma once
 
 #include <array>
@@ -17,7 +17,7 @@
 
 namespace pgbalancer {
 
-// OPENSSL_cleanse: not removed by the optimiser.
+// Overwrites memory with OPENSSL_cleanse, which the optimiser cannot remove.
 void wipe(void *data, size_t size) noexcept;
 
 template <class T> struct WipingAllocator {
@@ -59,16 +59,16 @@ struct Key {
 
 Key operator^(const Key &a, const Key &b);
 
-// In time that depends on the sizes only; different sizes are different.
+// Compares in a time that depends only on the sizes. Returns false if the sizes differ.
 bool same_bytes(std::string_view a, std::string_view b);
 inline bool same_bytes(const Key &a, const Key &b) { return same_bytes(a.view(), b.view()); }
 
 Key sha256(std::string_view data);
-// Over the concatenation of the parts.
+// Computes the HMAC of the concatenated parts.
 Key hmac_sha256(std::string_view key, std::initializer_list<std::string_view> parts);
 Key pbkdf2_sha256(std::string_view password, std::string_view salt, int iterations);
 
-// 32 lower-case digits: MD5 over both parts. Nothing where OpenSSL's policy forbids MD5.
+// Returns the MD5 of both parts as 32 lower-case hex digits, or nullopt if OpenSSL's policy forbids MD5.
 std::optional<SecretText> md5_hex(std::string_view first, std::string_view second);
 
 // RFC 4648 with padding. Decoding is strict: no blanks, no missing padding, no stray bits.

@@ -1,9 +1,10 @@
-// auth_saslprep.h: SASLprep (RFC 4013), the one spelling of a password before SCRAM derives keys from it.
+// auth_saslprep.h: SASLprep (RFC 4013), which normalises a password before SCRAM derives keys from it.
 //
-// As PostgreSQL and libpq apply it, differences from the RFC included: ASCII is left alone; what may not occur is
-// looked for before normalising; a password in which it does occur, or that is not valid UTF-8, is left alone, too. So
-// is, here only, a non-ASCII password above 1024 bytes: normalising takes quadratic time. (libidn normalises by
-// Unicode 3.2; five ideographs and rare sequences of combining marks were corrected later.) Pure; any process.
+// This follows PostgreSQL and libpq, including their differences from the RFC. An ASCII password stays unchanged.
+// Prohibited characters are checked before normalising; a password that has any, or is not valid UTF-8, stays
+// unchanged. Unlike in PostgreSQL, so does a password above 1024 bytes, because normalising takes quadratic time.
+// (libidn uses Unicode 3.2; five ideographs and rare sequences of combining marks were corrected later.) Pure; any
+// process.
 #pragma once
 
 #include "common/auth_crypto.h"

@@ -1,5 +1,5 @@
-// bell.h: how one process wakes another one's event loop: an eventfd that both have, made before they were. What there
-// is to be done stands in shared memory. Nothing blocks; -1 is nobody's.
+// bell.h: a "bell" is an eventfd with which one process wakes the event loop of another. It is created before both are
+// forked. The work to do is described in shared memory. No call blocks; ringing a bell of -1 does nothing.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -16,7 +16,7 @@ inline void ring(int bell) {
     const uint64_t once = 1;
     (void)!::write(bell, &once, sizeof once);
 }
-// By whom it has woken: until then it goes on ringing.
+// The woken process calls this to reset the bell. Until then the bell stays readable.
 inline void answer_bell(int bell) {
     uint64_t times = 0;
     (void)!::read(bell, &times, sizeof times);

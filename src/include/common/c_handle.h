@@ -1,4 +1,4 @@
-// c_handle.h: sole owner of what a C library made and has a function to free.
+// c_handle.h: a unique_ptr for an object of a C library, freed with that library's function.
 #pragma once
 
 #include <memory>

@@ -5,8 +5,8 @@
 
 namespace pgbalancer {
 
-// "path: the certificate has expired on …", or that it is not valid yet. Empty if the file's first certificate is
-// valid, and if there is none: that is reported where the file is used.
+// Returns a message if the file's first certificate has expired or is not valid yet. Returns an empty string if it is
+// valid, or if the file has no certificate; the code that uses the file reports that.
 std::string certificate_date_problem(const std::string &path);
 
 } // namespace pgbalancer

@@ -26,7 +26,7 @@ inline int64_t wall_now_us() {
     return std::chrono::duration_cast<std::chrono::microseconds>(read_clock(CLOCK_REALTIME)).count();
 }
 
-// The same as of the kernel's last tick, 1 to 10 ms ago: a tenth of the price, for loops that ask all the time.
+// The same clocks as of the kernel's last tick, 1 to 10 ms ago. They cost a tenth as much, which suits hot loops.
 inline std::chrono::nanoseconds coarse_monotonic_now() { return read_clock(CLOCK_MONOTONIC_COARSE); }
 inline int64_t coarse_wall_now_us() {
     return std::chrono::duration_cast<std::chrono::microseconds>(read_clock(CLOCK_REALTIME_COARSE)).count();

@@ -1,4 +1,4 @@
-// edited_file.h: files that people write, read whole. Touches the disk; waits for nobody who might write into a FIFO.
+// edited_file.h: reads and replaces whole files that people edit. Touches the disk, but never blocks on a FIFO.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -11,17 +11,17 @@
 namespace pgbalancer {
 
 struct EditedFile {
-    SecretText text; // in UTF-8, with its lines ended by \n or \r\n; there may be passwords in it
+    SecretText text; // UTF-8, with lines ending in \n or \r\n; may contain passwords
     mode_t mode = 0; // permission bits
     uid_t owner = 0;
-    bool has_mark = false; // the text follows a byte-order mark
+    bool has_mark = false; // the file starts with a byte-order mark, which `text` omits
 };
 
-// Error: why, without the path.
+// The error message gives the reason, without the path.
 Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes);
 
-// Whole or not at all, for good when it returns. Owner and rights stay; a new file is for its owner alone. No link may
-// stand there.
+// Replaces the file atomically, after syncing the new content to disk. Owner and permissions are kept; a new file gets
+// mode 0600. `path` must not be a link.
 Status replace_edited_file(const std::string &path, std::string_view text);
 
 // Some editors begin UTF-8 with a byte-order mark, which is no part of the text.

@@ -1,9 +1,9 @@
-// event_loop.h: libevent behind owning types. The only file that names libevent's event functions
-// (its HTTP part has its own home).
+// event_loop.h: owning types for libevent. This is the only file that uses libevent's event functions (its HTTP
+// functions are wrapped elsewhere).
 //
-// A process makes its EventLoop after its fork and never hands it to a child. Callbacks are noexcept
-// member functions, bound at compile time: no allocation and no std::function. An event belongs to the
-// object that owns the descriptor and is declared after it, so that it goes first. Single-threaded.
+// A process creates its EventLoop after its fork and never hands it to a child. Callbacks are noexcept member
+// functions, bound at compile time: no allocation and no std::function. An event belongs to the object that owns the
+// descriptor, and is declared after the descriptor so that it is destroyed first. Single-threaded.
 #pragma once
 
 #include "common/log.h"
@@ -23,7 +23,8 @@ namespace pgbalancer {
 class EventLoop {
   public:
     EventLoop() {
-        // It would write to standard error. Of a child's own signals it takes the parent's for a mistake, for one.
+        // By default libevent writes to standard error, for example a false warning when a child process sets up its
+        // own signals after the parent did.
         event_set_log_callback([](int severity, const char *message) {
             log_at(severity == EVENT_LOG_ERR ? LogLevel::error : LogLevel::debug, "libevent: %s", message);
         });
@@ -31,7 +32,7 @@ class EventLoop {
         if (config == nullptr) {
             abort();
         }
-        // Nobody else touches this base, so no locks; the changelist saves epoll_ctl calls.
+        // Only one thread uses this base, so it needs no locks. The changelist saves epoll_ctl calls.
         event_config_set_flag(config, EVENT_BASE_FLAG_NOLOCK);
         event_config_set_flag(config, EVENT_BASE_FLAG_EPOLL_USE_CHANGELIST);
         event_config_set_flag(config, EVENT_BASE_FLAG_NO_CACHE_TIME);
@@ -45,7 +46,7 @@ class EventLoop {
     EventLoop(const EventLoop &) = delete;
     EventLoop &operator=(const EventLoop &) = delete;
 
-    // Waits for events once and runs their callbacks: one turn. False when nothing is registered or on failure.
+    // Runs one turn: waits for events and runs their callbacks. Returns false if no event is registered, or on failure.
     [[nodiscard]] bool turn() { return event_base_loop(base_, EVLOOP_ONCE) == 0; }
     event_base *raw() { return base_; }
 
@@ -122,8 +123,8 @@ class TimerEvent {
     bool used_ = false;
 };
 
-// Calls owner->*Method() at each interval, until disarmed. The kernel's timer: a loop that has no TimerEvent pending
-// need not ask for the time at each turn.
+// Calls owner->*Method() at each interval, until disarmed. Uses a timerfd, because a loop without a pending TimerEvent
+// does not need to read the clock at each turn.
 class IntervalEvent {
   public:
     IntervalEvent() = default;
@@ -131,7 +132,7 @@ class IntervalEvent {
     IntervalEvent(const IntervalEvent &) = delete;
     IntervalEvent &operator=(const IntervalEvent &) = delete;
 
-    // Below a second.
+    // `interval` must be shorter than a second.
     template <auto Method, class Owner> void arm(EventLoop &loop, std::chrono::nanoseconds interval, Owner *owner) {
         disarm();
         const timespec each{.tv_sec = 0, .tv_nsec = static_cast<long>(interval.count())};

@@ -1,5 +1,5 @@
-// file_text.h: small files of work_dir, read and replaced whole, so that no reader ever sees half of one. Touches the
-// disk.
+// file_text.h: reads and atomically replaces small files in work_dir, so that a reader never sees a partial file.
+// Touches the disk.
 #pragma once
 
 #include "common/result.h"
@@ -11,10 +11,10 @@
 
 namespace pgbalancer {
 
-// Nothing: there is no such file.
+// Returns nullopt if the file does not exist.
 Result<std::optional<std::string>> read_file_text(const std::string &path);
 
-// Outlives the process, whatever ends it; not a power failure right afterwards, for which nobody is made to wait.
+// The new content survives a crash of the process. It is not synced, to avoid waiting, so a power failure may lose it.
 Status replace_file(const std::string &path, std::string_view text, mode_t mode);
 
 } // namespace pgbalancer

@@ -1,8 +1,8 @@
 // heartbeat.h: how a child of the supervisor shows that it still works.
 //
-// Each child has a word in shared memory, and changes it at least once a second. The supervisor replaces a child whose
-// word stands still (main/process/child_watch.h). Like the log sink, the word belongs to the whole process. In a
-// process that has none, such as a command-line call or a test, all of this does nothing.
+// Each child has a counter word in shared memory, and changes it at least once a second. The supervisor replaces a
+// child whose word stops changing (main/process/child_watch.h). Like the log sink, the word is global to the process.
+// In a process without a word, such as a command-line call or a test, these functions do nothing.
 #pragma once
 
 #include "common/event_loop.h"
@@ -17,12 +17,12 @@ inline constexpr std::chrono::milliseconds kHeartbeatPeriod{1000};
 // This bit of the word is set during a BlockingCall; the bits above it count beats.
 inline constexpr uint32_t kHeartbeatBlocks = 1;
 
-// Right after the fork. Null: nobody watches this process.
+// Call right after the fork. `word` is null if the process is not monitored.
 void use_heartbeat(std::atomic<uint32_t> *word);
-// From a timer of the event loop, or from a loop that waits.
+// Call from a timer of the event loop, or from a loop that waits.
 void heartbeat();
 
-// Beats as long as the loop turns. For a process that has no timer of its own to do it.
+// Calls heartbeat() periodically while the event loop runs. For a process that has no suitable timer of its own.
 class HeartbeatTimer {
   public:
     explicit HeartbeatTimer(EventLoop &loop) {
@@ -34,7 +34,8 @@ class HeartbeatTimer {
     TimerEvent timer_;
 };
 
-// Lives during a call that may block for long and cannot beat, such as a name lookup. The supervisor waits longer then.
+// Create this object around a call that may block for long, such as a name lookup. While it exists, the supervisor
+// waits longer for a heartbeat.
 class BlockingCall {
   public:
     BlockingCall();

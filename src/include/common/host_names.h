@@ -1,8 +1,8 @@
-// host_names.h: what the host at an address is called, if it really is.
+// host_names.h: finds the verified host name of an address.
 //
-// As PostgreSQL finds it out for pg_hba.conf: the address is looked up in /etc/hosts, then in the DNS, and its name
-// must lead back to it, since anybody may give his address any name. Never blocks, but for reading /etc/hosts. Answers
-// are kept for kKeep.
+// This works like PostgreSQL's lookup for pg_hba.conf: the address is looked up in /etc/hosts, then in the DNS. The
+// name must resolve back to the address, because the owner of an address can give it any name. Never blocks, except to
+// read /etc/hosts. Answers are cached for kKeep.
 #pragma once
 
 #include "common/auth_address.h"
@@ -25,7 +25,7 @@ class HostNames {
   public:
     class Asker {
       public:
-        // Empty: it has none that leads back.
+        // `name` is empty if the address has no name that resolves back to it.
         virtual void on_host_name(const PeerAddress &address, const std::string &name) = 0;
 
       protected:
@@ -34,7 +34,7 @@ class HostNames {
 
     HostNames(EventLoop &loop, Asker &asker) : asker_(asker), lookup_(loop) {}
 
-    // Null: the asker will be told. Else valid until the next call.
+    // Returns the name, valid until the next call. Returns null if a lookup is pending; the Asker gets its result.
     const std::string *find(const PeerAddress &address);
 
   private:
@@ -44,7 +44,7 @@ class HostNames {
     struct Entry {
         HostNames *owner = nullptr;
         PeerAddress address;
-        std::string name = {}; // not yet confirmed while it is asked for
+        std::string name = {}; // unverified while `asked` is true
         bool asked = true;
         std::chrono::nanoseconds until{0};
     };
@@ -56,11 +56,11 @@ class HostNames {
     static void on_addresses(int result, addrinfo *list, void *entry) noexcept;
 
     Asker &asker_;
-    std::map<Key, Entry> entries_; // what is asked for stays where it is
-    NameLookup lookup_;            // forgets its questions before they are gone
+    std::map<Key, Entry> entries_; // entries must not move while their lookup is pending
+    NameLookup lookup_;            // declared last, so that it drops its queries before the entries are destroyed
 };
 
-// The first name that a file like /etc/hosts has for an address; empty: none.
+// Returns the first name for `address` in a text in the format of /etc/hosts, or an empty string if there is none.
 std::string name_in_hosts(std::string_view text, const PeerAddress &address);
 
 } // namespace pgbalancer

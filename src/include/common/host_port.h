@@ -14,7 +14,7 @@ inline std::string host_and_port(std::string_view host, unsigned port) {
     return (is_ipv6 ? "[" + name + "]" : name) + ":" + std::to_string(port);
 }
 
-// The host, without brackets; the port may be missing.
+// Returns the host part, without brackets. The port is optional.
 inline std::string_view host_of(std::string_view text) {
     if (text.starts_with('[')) {
         return text.substr(1, std::min(text.find(']'), text.size()) - 1);

@@ -12,13 +12,13 @@
 
 namespace pgbalancer {
 
-// In PostgreSQL's order for server logs. `log` is for what an option asks for: written unless only the fatal is wanted.
+// Ordered as for PostgreSQL's server log. `log` is for output that an option asks for; only level `fatal` hides it.
 enum class LogLevel : uint8_t { debug, info, notice, warning, error, log, fatal };
 enum class LogDestination : uint8_t { standard_error, file, syslog };
 
 struct LogOptions {
     LogDestination destination = LogDestination::standard_error;
-    std::string file; // with standard_error what that is redirected to, or empty: it stays what it is
+    std::string file; // the log file; with standard_error, the file to redirect it to, or empty for no redirection
     LogLevel level = LogLevel::notice;
     std::string syslog_ident = "pgbalancer";
     int syslog_facility = 3 << 3; // LOG_DAEMON
@@ -26,11 +26,10 @@ struct LogOptions {
 
 // Opens the destination. On failure the former destination stays in use and false is returned.
 [[nodiscard]] bool log_configure(const LogOptions &options);
-// From now on, in this process and its children, lines go to standard error whatever log_configure() is told about the
-// destination: a process in the foreground.
+// For running in the foreground: from now on, this process and its children log to standard error, whatever destination
+// log_configure() gets.
 void log_keep_standard_error();
-// Opens the log file, or the one standard error goes to, anew (after rotation). Keeps the old one when the new cannot
-// be opened.
+// Reopens the log file, or the file that standard error goes to, after rotation. Keeps the old file on failure.
 [[nodiscard]] bool log_reopen();
 // Role and number of this process as shown in each line, such as "worker" and 0; set after fork.
 void log_set_role(std::string_view role, int number = -1);
@@ -51,8 +50,8 @@ void log_write(LogLevel level, const char *format, ...) __attribute__((format(pr
         }                                                                                                              \
     } while (0)
 
-// A warning that repeats: `allow()` is true at most once per interval; `suppressed()` says how many
-// were swallowed since the last one allowed and starts again from zero.
+// Limits a repeating warning. `allow()` is true at most once per interval. `suppressed()` returns how many warnings
+// were dropped before the last allowed one.
 class LogThrottle {
   public:
     explicit LogThrottle(int64_t interval_ms) : interval_ms_(interval_ms) {}

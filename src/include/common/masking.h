@@ -1,4 +1,4 @@
-// masking.h: keeps passwords out of logs and answers where they may stand inside other text. Pure; any process.
+// masking.h: hides passwords that are embedded in other text, before it is logged or returned. Pure; any process.
 #pragma once
 
 #include <cstddef>
@@ -10,7 +10,7 @@ namespace pgbalancer {
 // Shown in place of a secret, whatever its length.
 inline constexpr std::string_view kMask = "********";
 
-// Whether the text gives a password as a connection string, a URL or a line of pg_hba.conf does.
+// Returns true if the text contains a password in the form used by connection strings, URLs or pg_hba.conf.
 bool holds_password(std::string_view text);
 
 // The first `most` bytes of an SQL text, for the log. A text that mentions a password, a secret or encryption is masked

@@ -1,7 +1,7 @@
-// name_lookup.h: libevent's resolver, going by /etc/hosts and /etc/resolv.conf as they are now.
+// name_lookup.h: libevent's resolver, kept up to date with /etc/hosts and /etc/resolv.conf.
 //
-// libevent reads them once. A machine may get its name servers long after this process was started, and others later
-// on.
+// libevent reads these files only once. But a machine may get its name servers long after this process has started, and
+// they may change later.
 #pragma once
 
 #include "common/event_loop.h"
@@ -16,12 +16,12 @@ namespace pgbalancer {
 class NameLookup {
   public:
     explicit NameLookup(EventLoop &loop) : loop_(loop) {}
-    ~NameLookup(); // questions under way are forgotten, without a word
+    ~NameLookup(); // drops pending queries without calling their callbacks
     NameLookup(const NameLookup &) = delete;
     NameLookup &operator=(const NameLookup &) = delete;
 
-    // To be asked for before each question: looks whether the files have changed, and costs two calls of stat(). What
-    // is under way is then asked again, of the new servers. Null: out of memory.
+    // Call before each query. Reloads the files if they have changed, which costs two stat() calls to check. Pending
+    // queries are then sent again to the new servers. Returns null if out of memory.
     evdns_base *current();
 
   private:
@@ -29,14 +29,14 @@ class NameLookup {
         const char *path;
         dev_t device = 0;
         ino_t inode = 0;
-        off_t size = -1; // there is none
+        off_t size = -1; // -1 if the file does not exist
         timespec modified{};
         timespec changed{};
         bool has_changed();
     };
 
     EventLoop &loop_;
-    evdns_base *dns_ = nullptr; // made for the first question
+    evdns_base *dns_ = nullptr; // created for the first query
     File hosts_{.path = "/etc/hosts"};
     File servers_{.path = "/etc/resolv.conf"};
 };

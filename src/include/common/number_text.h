@@ -1,4 +1,4 @@
-// number_text.h: texts that are a number and nothing else. Pure.
+// number_text.h: parses texts that consist of exactly one number. Pure.
 #pragma once
 
 #include <charconv>
@@ -8,7 +8,7 @@
 
 namespace pgbalancer {
 
-// As std::from_chars reads it: without blanks and plus signs. Nothing: it is none, or does not fit.
+// Like std::from_chars, accepts no blanks or plus sign. Returns nullopt if the text is no number, or out of range.
 template <class Number> std::optional<Number> parse_number(std::string_view text, int base = 10) {
     Number value{};
     const char *end = text.data() + text.size();
@@ -21,7 +21,7 @@ template <class Number> std::optional<Number> parse_number(std::string_view text
     return read.ec == std::errc{} && read.ptr == end ? std::optional(value) : std::nullopt;
 }
 
-// Of a value in a server's answer: 0 for NULL, which is empty there, too.
+// Parses a value from a server's result. Returns 0 for an invalid text, and for NULL, which arrives as an empty text.
 template <class Number> Number number_or_zero(std::string_view text, int base = 10) {
     return parse_number<Number>(text, base).value_or(0);
 }

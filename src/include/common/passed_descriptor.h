@@ -1,5 +1,5 @@
-// passed_descriptor.h: a file descriptor on its way to another process, by a Unix-domain socket with packets
-// (SOCK_SEQPACKET). Waits for nobody.
+// passed_descriptor.h: passes a file descriptor to another process over a Unix-domain socket (SOCK_SEQPACKET). Never
+// blocks.
 #pragma once
 
 #include "common/unique_fd.h"
@@ -8,9 +8,9 @@
 
 namespace pgbalancer {
 
-// `fd` stays the caller's. False: the other end has enough to do, or there is none.
+// The caller still owns `fd`. Returns false if the channel is full, or the other end is closed.
 [[nodiscard]] bool pass_descriptor(int channel, int fd);
-// Nothing: there is none now.
+// Returns nullopt if no descriptor is waiting.
 std::optional<UniqueFd> take_descriptor(int channel);
 
 } // namespace pgbalancer

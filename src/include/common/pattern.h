@@ -19,7 +19,7 @@ class Pattern {
     // The error's message says what is wrong with the expression.
     [[nodiscard]] static Result<Pattern> compile(const std::string &expression, Case how);
 
-    // `text` has no zero byte.
+    // `text` must not contain a zero byte.
     [[nodiscard]] bool matches(std::string_view text) const;
 
   private:

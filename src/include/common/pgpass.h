@@ -1,4 +1,4 @@
-// pgpass.h: recognises a line of libpq's password file, which is easily taken for a pool_passwd. Pure.
+// pgpass.h: recognises a line of libpq's password file, which users easily mistake for pool_passwd. Pure.
 #pragma once
 
 #include "common/number_text.h"

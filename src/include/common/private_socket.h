@@ -1,6 +1,6 @@
-// private_socket.h: a Unix-domain socket (SOCK_SEQPACKET) for the other processes of this account, and for root.
+// private_socket.h: a Unix-domain socket (SOCK_SEQPACKET) that only this account and root can use.
 //
-// However long its path is. Nothing here blocks.
+// The path may have any length. No function here blocks.
 #pragma once
 
 #include "common/result.h"
@@ -10,12 +10,13 @@
 
 namespace pgbalancer {
 
-// What is left of a former one is replaced.
+// Replaces a leftover socket file at `path`.
 Result<UniqueFd> listen_privately(const std::string &path, int most_waiting);
 Result<UniqueFd> connect_privately(const std::string &path);
-// Whether the other end is this account's, or root's.
+// Returns true if the process at the other end runs as this account or as root.
 bool is_our_own(int fd);
-// The next who waits at a listening one. Empty: there is nobody; `stranger` if somebody was sent away.
+// Accepts the next connection. The result is empty if none is waiting, or if another account connected; in the second
+// case `stranger` is set.
 UniqueFd accept_privately(int listener, bool &stranger);
 
 } // namespace pgbalancer

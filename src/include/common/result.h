@@ -1,8 +1,8 @@
 // result.h: an expected failure is a value.
 //
-// Result<T> holds either a T or an Error (Result<T, E>: or an E). Network, peer, configuration and file errors travel
-// this way; broken invariants do not (they abort the process, and the supervisor replaces it). No function that returns
-// a Result throws on purpose.
+// Result<T> holds either a T or an Error; Result<T, E> holds a T or an E. Network, peer, configuration and file errors
+// are returned this way. Broken invariants are not: they abort the process, and the supervisor replaces it. No function
+// that returns a Result throws on purpose.
 #pragma once
 
 #include <string>

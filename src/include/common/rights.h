@@ -1,7 +1,8 @@
-// rights.h: what only root may do, one by one (capabilities(7)).
+// rights.h: keeps and drops individual privileges of root (capabilities(7)).
 //
-// The supervisor sets the virtual address and tells the network of it (CAP_NET_ADMIN and CAP_NET_RAW). If it has given
-// up being root, it may still listen on any port and read private keys. Nobody who listens to strangers has any of it.
+// The supervisor sets the virtual address and announces it on the network (CAP_NET_ADMIN and CAP_NET_RAW). After it has
+// stopped being root, it may still listen on any port and read private keys. Processes that handle untrusted
+// connections have none of these rights.
 #pragma once
 
 #include "common/result.h"
@@ -11,16 +12,16 @@
 namespace pgbalancer {
 
 bool may_set_addresses();
-// Gives up both in this process, for itself and for the programs it starts (root's programs get them back).
+// Drops both network rights, for this process and the programs that it starts (programs run as root regain them).
 void give_up_network_rights();
-// What become_account() has left beside them. Who is root stays it.
+// Drops the other rights that become_account() kept: reading any file and binding any port. Does nothing for root.
 void give_up_file_rights();
 
-// From root to an account with its groups, for good. `network`: the rights over the network stay, also for programs
-// that are started.
+// Switches permanently from root to an account and its groups. With `network`, the network rights are kept, also for
+// programs that this process starts.
 Status become_account(uid_t user, gid_t group, bool network);
 
-// Reads what only root may, as long as it lives; without effect where that right is not there.
+// While this object exists, the process can read files that only root may read. Has no effect without that capability.
 class ReadingRight {
   public:
     ReadingRight();

@@ -19,7 +19,7 @@ struct ScramKeys {
 ScramKeys derive_scram_keys(std::string_view password, std::string_view salt, int iterations);
 
 ScramVerifier verifier_of(const ScramKeys &keys, std::string salt, int iterations);
-// With a salt of its own.
+// Returns a verifier with a new random salt.
 ScramVerifier new_verifier(std::string_view password);
 
 } // namespace pgbalancer

@@ -26,7 +26,7 @@ struct ShellCommand {
     std::vector<std::pair<std::string, std::string>> environment;
 };
 
-// Where placeholders begin with a percent sign, %% is a percent sign, and % before any other character stays.
+// If the placeholders begin with %, then %% gives a percent sign, and % before any unknown character is kept.
 ShellCommand with_values(std::string_view command, std::span<const Placeholder> placeholders);
 
 } // namespace pgbalancer

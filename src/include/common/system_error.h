@@ -1,4 +1,4 @@
-// system_error.h: what a failed system call says of itself. To be called before errno can change.
+// system_error.h: builds an Error from errno after a failed system call. Call it before errno can change.
 #pragma once
 
 #include "common/result.h"

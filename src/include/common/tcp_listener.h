@@ -16,9 +16,10 @@ struct TcpListener {
     std::string name; // "127.0.0.1:9999", "[::1]:9999"
 };
 
-// "*" is every address. One name may stand for several; those of a protocol that this machine lacks are passed over, as
-// long as one of them works, and any other failure counts. What `have` has already is passed over, too. `patience`: how
-// long to wait for a port that is taken; this blocks. `comes_later`: the machine need not have the address yet.
+// "*" means every address. A name may resolve to several addresses. Those of a protocol that this machine lacks are
+// skipped, as long as one address works; any other failure is an error. Addresses listed in `have` are skipped too.
+// `patience` is how long to block while the port is in use. With `comes_later`, the machine need not have the address
+// yet.
 Result<std::vector<TcpListener>> listen_tcp(uint16_t port, const std::string &address,
                                             std::chrono::milliseconds patience = {},
                                             const std::vector<std::string> &have = {}, bool comes_later = false);

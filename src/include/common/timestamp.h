@@ -10,15 +10,14 @@
 namespace pgbalancer {
 
 enum class TimestampFault : uint8_t { unreadable, no_zone };
-std::string explain(TimestampFault fault, std::string_view text); // for who wrote it
+std::string explain(TimestampFault fault, std::string_view text); // an error message for the user
 
-// "2026-12-24T03:00:00+01:00", also "20261224T030000+01:00", with a blank in place of the T, without seconds or with
-// fractions of them, which do not count, and with Z, UTC, GMT, +01 or +0100, perhaps behind a blank. In microseconds
-// since the Unix epoch.
-// Never 0, which stands for no time in many places.
+// Returns microseconds since the Unix epoch, but never 0, which means "no time" in many places. Accepts
+// "2026-12-24T03:00:00+01:00" and "20261224T030000+01:00". A blank may replace the T. Seconds are optional, and their
+// fractions are ignored. The zone may also be Z, UTC, GMT, +01 or +0100, optionally after a blank.
 Result<int64_t, TimestampFault> parse_timestamp(std::string_view text);
 
-// "2026-12-24T02:00:00Z", with so many digits of the second's fraction, 6 at most.
+// Formats a time as "2026-12-24T02:00:00Z", with `digits` digits (at most 6) for the fraction of a second.
 std::string utc_time(int64_t wall_us, unsigned digits = 0);
 
 } // namespace pgbalancer

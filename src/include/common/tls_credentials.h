@@ -1,8 +1,8 @@
-// tls_credentials.h: certificates and keys of who answers over TLS, and whose clients' certificates are believed.
+// tls_credentials.h: loads a TLS server's certificate and key, and the authorities trusted for client certificates.
 //
-// For OpenSSL's contexts, of which connections keep the one that they were made from: a new one may take its place at
-// any time. Files are PEM as people save them: with lines of any kind, a byte-order mark, other things in between. They
-// are read whole, so nobody waits for a FIFO. The message of a failure names the file. Touches the disk.
+// A connection keeps the OpenSSL context that it was made from, so a new context can replace the old at any time. Files
+// are PEM, and may have any line endings, a byte-order mark, and other text between the objects. They are read whole,
+// and a FIFO never blocks. An error message names the file. Touches the disk.
 #pragma once
 
 #include "common/c_handle.h"
@@ -17,7 +17,7 @@ namespace pgbalancer {
 
 using TlsContext = CHandle<SSL_CTX, SSL_CTX_free>;
 
-// What OpenSSL says of its last failure in this thread, in its words; forgets it.
+// Returns OpenSSL's message for its last error in this thread, and clears the error queue.
 std::string tls_problem();
 
 // For TLS 1.2 and later.
@@ -26,25 +26,25 @@ Result<TlsContext> make_tls_context();
 struct TlsIdentity {
     const std::string &certificate; // paths; the certificate's file may hold its chain, too
     const std::string &key;
-    std::string_view passphrase = {}; // of the key; empty: there is none
+    std::string_view passphrase = {}; // for the key; empty if there is none
     bool secret_key = false;          // refuse a key that others can read, as PostgreSQL does
 };
 Status use_identity(SSL_CTX &context, const TlsIdentity &identity);
 
-// The next two are for a reload, where one bad file must not keep the others from being taken over. If a file cannot be
-// used, they add the reason to `errors` and take that file's part from `former`, the context in force (null: none).
+// The next two functions are for a reload, where one bad file must not block the other files. If a file is unusable,
+// they add the reason to `errors` and take that part from `former`, the current context (which may be null).
+// Certificate and key count as one part. Returns false if `context` ends up without a certificate.
 
 // Certificate and key count as one. False: `context` has none.
 bool use_identity_or_former(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
                             std::vector<std::string> &errors);
 
-// Trusts the certificates that these authorities have signed, and that no list of `revoked` names (a path, or empty).
-// The caller decides what follows from a peer's certificate, by SSL_CTX_set_verify(). False: `context` has no
-// authority.
+// Trusts certificates that are signed by `authorities` and not listed in `revoked` (a path, or empty). The caller sets
+// the verification mode with SSL_CTX_set_verify(). Returns false if `context` ends up without an authority.
 bool trust_authorities(SSL_CTX &context, const std::string &authorities, const std::string &revoked, SSL_CTX *former,
                        std::vector<std::string> &errors);
 
-// Gives `context` the certificate, chain and key of `from`. False: `from` has none.
+// Copies the certificate, chain and key of `from` to `context`. Returns false if `from` has none.
 bool copy_identity(SSL_CTX &context, SSL_CTX &from);
 
 } // namespace pgbalancer

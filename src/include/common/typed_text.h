@@ -1,4 +1,4 @@
-// typed_text.h: what people type, paste and save without seeing it: blanks that are no spaces, quotes that are none,
+// typed_text.h: handles invisible problems in text that people type or paste: Unicode spaces, typographic quotes and
 // encodings. Pure.
 #pragma once
 
@@ -11,22 +11,22 @@
 
 namespace pgbalancer {
 
-// The text of a file in UTF-8, with lines that end in a newline, whatever the editor: UTF-16 is recognised by its mark
-// or its zero bytes, and carriage returns alone are line ends. Nothing: it is so already.
+// Converts a file's text to UTF-8 with newlines. UTF-16 is recognised by its byte-order mark or its zero bytes, and
+// lone carriage returns count as line ends. Returns nullopt if the text needs no conversion.
 std::optional<SecretText> as_utf8_lines(std::string_view text);
 
 bool is_utf8(std::string_view text);
 
-// No-break, thin, zero-width and other spaces of Unicode outside of quotes become plain ones.
+// Replaces no-break, thin, zero-width and other Unicode spaces with plain spaces, except inside quotes.
 std::string with_plain_spaces(std::string_view text, char quote);
 
-// Without the blanks of any kind that it begins and ends with.
+// Removes leading and trailing blanks, including Unicode spaces.
 std::string_view without_outer_blanks(std::string_view text);
 
-// Whether it is enclosed as text is in other languages: by " or `.
+// Returns true if the text is enclosed in " or `, as strings are in other languages.
 bool is_enclosed_otherwise(std::string_view text);
 
-// Whether it begins with a quotation mark that only word processors type.
+// Returns true if the text begins with a typographic quotation mark, as word processors insert.
 bool begins_with_typographic_quote(std::string_view text);
 
 } // namespace pgbalancer

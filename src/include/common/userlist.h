@@ -1,5 +1,5 @@
-// userlist.h: pgbouncer's userlist.txt: lines of "user" "secret", both in double quotes, which are doubled to be
-// themselves; ';' begins a comment. A secret is an md5 hash, a SCRAM-SHA-256 verifier or the password itself. Pure.
+// userlist.h: parses pgbouncer's userlist.txt. Each line is "user" "secret", where "" stands for a double quote; ';'
+// begins a comment. A secret is an md5 hash, a SCRAM-SHA-256 verifier or the password itself. Pure.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -12,15 +12,15 @@ namespace pgbalancer {
 
 struct UserlistEntry {
     std::string user;
-    SecretText secret; // in pool_passwd's notation; empty: the user has none
+    SecretText secret; // in pool_passwd's format; empty if the user has no password
 };
 
-// Nothing: the line is none of a userlist.
+// Returns nullopt if the line is not a userlist entry.
 std::optional<UserlistEntry> parse_userlist_line(std::string_view line);
 
-// Whether its first line that says something has an entry.
+// Returns true if the first line that is neither empty nor a comment is a userlist entry.
 bool is_userlist(std::string_view text);
-// Whether a line of one says nothing.
+// Returns true if the line is empty or a comment.
 bool is_userlist_comment(std::string_view line);
 
 } // namespace pgbalancer

@@ -11,9 +11,9 @@ struct WalGeometry {
     bool operator==(const WalGeometry &) const = default;
 };
 
-// The end of the WAL before `lsn`. The insert position steps over the header of a page that is still empty (access/
-// xlog_internal.h: XLogPageHeaderData, or XLogLongPageHeaderData at the start of a segment), after a log switch for
-// as long as nobody writes; what is replayed ends before that header.
+// Returns the end of the WAL records before `lsn`. The insert position skips the header of a page that is still empty
+// (access/xlog_internal.h: XLogPageHeaderData, or XLogLongPageHeaderData at the start of a segment). After a WAL switch
+// it stays there until the next write, while a standby's replay position ends before that header.
 uint64_t without_page_header(uint64_t lsn, const WalGeometry &wal);
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
-// writable_directory.h: whether this process may make files in a directory, by the account that it acts as: root may
-// have borrowed one. Access control lists count, which glibc's eaccess() does not know.
+// writable_directory.h: checks whether this process can create files in a directory. Uses the effective account, which
+// root may have switched temporarily. Honours access control lists, which glibc's eaccess() ignores.
 #pragma once
 
 #include <fcntl.h>
@@ -8,7 +8,7 @@
 
 namespace pgbalancer {
 
-// False: errno says why.
+// If the result is false, errno gives the reason.
 inline bool is_writable_directory(const std::string &path) {
     return faccessat(AT_FDCWD, path.c_str(), W_OK | X_OK, AT_EACCESS) == 0;
 }
