@@ -1,4 +1,4 @@
-// cluster_parameters.h: rows of the parameter table about health checks, and about what is done to servers.
+// cluster_parameters.h: rows of the parameter table about health checks, failover, switchover and recovery.
 #pragma once
 
 #include "config/parameter_row.h"

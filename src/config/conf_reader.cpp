@@ -18,7 +18,7 @@ bool is_name(std::string_view text) {
 
 bool is_octal_digit(char c) { return c >= '0' && c <= '7'; }
 
-// Reads one line. The first complaint ends it.
+// Reads one line, and stops at the first error.
 class LineReader {
   public:
     explicit LineReader(std::string_view line) : rest_(line) {}
@@ -28,7 +28,7 @@ class LineReader {
         return rest_.empty() || rest_[0] == '#';
     }
 
-    // What stands in the place of a name.
+    // Takes the token at the position of the name; it may not be a valid name.
     std::string_view name() { return take_until(" \t\r\f\v#'="); }
 
     std::string_view rest() const { return rest_; }
@@ -40,7 +40,7 @@ class LineReader {
         }
     }
 
-    // Nothing when a quote is not closed. `verbatim` becomes a quoted one's text, of which only '' is one quote.
+    // Returns nullopt if a quote is not closed. For a quoted value, `verbatim` gets the text with only '' unescaped.
     std::optional<std::string> value(std::optional<std::string> &verbatim) {
         if (rest_.starts_with('\'')) {
             rest_.remove_prefix(1);
@@ -118,7 +118,7 @@ void read_line(std::string_view line, int number, std::vector<Setting> &settings
         return;
     }
     const std::string_view name = reader.name();
-    if (!is_name(name)) { // what follows may be a secret
+    if (!is_name(name)) { // the rest of the line may be a secret, so it is not shown
         problems.error(number, "\"" + printable(name) + "\" is not a parameter name");
         return;
     }

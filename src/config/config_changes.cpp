@@ -1,4 +1,4 @@
-// What a reload changes: comparing and merging two configurations by the parameter table.
+// config_changes.cpp: compares and merges two configurations for a reload, using the parameter table.
 #include "config/config_loader.h"
 
 #include "config/parameter_lookup.h"
@@ -12,7 +12,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Where a node is makes it the node it is.
+// A node is identified by its number and its address.
 bool is_same_node(const BackendConfig &a, const BackendConfig &b) {
     return a.id == b.id && a.hostname == b.hostname && a.port == b.port;
 }
@@ -20,7 +20,7 @@ bool is_address(const Parameter &parameter) {
     return parameter.name == kBackendHostname || parameter.name == kBackendPort;
 }
 
-// As the supervisor has decided.
+// Puts the nodes at the indexes that the supervisor has assigned (`next.places`).
 std::vector<BackendConfig> follow_places(const Config &running, const Config &next) {
     std::vector<BackendConfig> places = running.backends;
     places.resize(next.places.size());
@@ -35,8 +35,8 @@ std::vector<BackendConfig> follow_places(const Config &running, const Config &ne
     return places;
 }
 
-// Nodes that are gone keep their places while somebody may know them by these; new ones are given places that are
-// vacant, or behind all others.
+// Assigns an index to each node. A removed node keeps its index while any process may still use it. A new node takes a
+// vacant index, or is appended.
 std::vector<BackendConfig> place_backends(const Config &running, const Config &next) {
     if (!next.places.empty()) {
         return follow_places(running, next);
@@ -71,13 +71,14 @@ bool follows_common(const Parameter &parameter, const ConstPart &part) {
                                     parameter_text(*common, {.config = part.config}, Secrets::plain);
 }
 
-// Other pgbalancers come, go and move as they like; where this one is found is settled at its start.
+// Returns true for this pgbalancer's own peer parameters, which are fixed at the start, except wd_priorityN. Other
+// peers can be added, removed and moved by a reload.
 bool is_settled(const ParameterRef &ref, const Config &running) {
     return ref.parameter->numbered() == Numbered::peer && ref.number == running.pgbalancer_node_id &&
            ref.parameter->name != "wd_priority";
 }
 
-// Those of `next`, as they are in `running`; this one never goes.
+// Returns the peers of `next`, with their values from `running` where they exist there. This pgbalancer is always kept.
 std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
     std::vector<PeerConfig> peers = next.peers;
     for (const PeerConfig &known : running.peers) {
@@ -91,7 +92,7 @@ std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
     return peers;
 }
 
-// A node or a pgbalancer that comes or goes.
+// Returns the host name of an added or removed node or peer, or an empty string if `part` is absent.
 std::string hostname_in(const std::optional<ConstPart> &part) {
     return !part ? std::string() : part->backend != nullptr ? part->backend->hostname : part->peer->hostname;
 }
@@ -113,7 +114,7 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
             }
             continue;
         }
-        // What only follows the parameter for all is told with that one.
+        // A value that is inherited from the global parameter is reported only for that parameter.
         if (follows_common(parameter, *from) && follows_common(parameter, *to)) {
             continue;
         }

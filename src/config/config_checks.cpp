@@ -84,7 +84,7 @@ class ConsistencyCheck : SettingCheck {
         }
     }
 
-    // Nodes may turn up that the configuration does not have yet.
+    // With discovery, nodes may appear that are not in the configuration yet.
     bool discovers() const { return !config_.backend_discovery.empty(); }
 
     void check_discovery() const {
@@ -145,7 +145,8 @@ class ConsistencyCheck : SettingCheck {
     }
 
     void check_listeners() const {
-        if (config_.listen_addresses.empty() && config_.unix_socket_directories.empty()) { // neither is by default
+        // Neither is empty by default.
+        if (config_.listen_addresses.empty() && config_.unix_socket_directories.empty()) {
             problems_.error(line_of("unix_socket_directories"),
                             "no client can connect: listen_addresses and unix_socket_directories are both empty");
         }
@@ -235,7 +236,7 @@ class ConsistencyCheck : SettingCheck {
         }
     }
 
-    // Of a node's parameter, or the one without its number that it follows.
+    // Returns the line of a node's parameter, or else the line of the global parameter that the node inherits.
     int line_for(std::string_view name, const BackendConfig &backend) const {
         const int own = line_of(name_of(name, backend));
         return own != 0 ? own : line_of(name);
@@ -249,7 +250,7 @@ class ConsistencyCheck : SettingCheck {
                             "node " + number +
                                 " cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set");
         }
-        // As libpq: anybody can get a certificate from a public authority, so only the name in it proves something.
+        // As in libpq: public authorities issue certificates to anyone, so only the name in it proves the identity.
         if (backend.ssl_ca_cert == kSystemAuthorities && backend.sslmode != SslMode::verify_full &&
             backend.sslmode != SslMode::disable) {
             problems_.error(line_for("backend_ssl_ca_cert", backend),
@@ -366,7 +367,7 @@ void check_readable(const std::string &file, std::string_view name, const Settin
     }
 }
 
-// The supervisor may read one that is for root alone.
+// Checks that a private key is readable. The supervisor can also read a key that only root may read.
 void check_key(const std::string &file, std::string_view name, const SettingPlaces &places, ProblemList &problems) {
     const auto place = places.find(name);
     if (const auto key = file.empty() ? Result(EditedFile{}) : read_private_key(file); !key) {

@@ -1,6 +1,6 @@
-// config_checks.h: what no single parameter can be wrong about: whether they fit together.
+// config_checks.h: checks that the parameters are consistent with each other.
 //
-// Run when every setting has been read.
+// These checks run after all settings have been read.
 #pragma once
 
 #include "config/problem_list.h"
@@ -11,21 +11,21 @@
 
 namespace pgbalancer {
 
-// Where a parameter was last set, by its full name. What is not in it has its default.
+// Where each parameter was last set, by its full name. A parameter without an entry has its default.
 struct SettingPlace {
     int line;
-    bool accepted; // false: its value was refused, so that the Config holds something else
+    bool accepted; // false if the value was refused, so the Config holds a different value
 };
 using SettingPlaces = std::map<std::string, SettingPlace, std::less<>>;
 
-// A key that others must not guess: a short one is an error, or a warning.
+// Checks the length of a secret key: a short key gives an error or a warning.
 void check_secret(std::string_view name, std::string_view secret, const SettingPlaces &places, ProblemList &problems);
 
-// Pure. `complete` is false when a part of the text could not be read: then nothing is said to be missing.
+// Pure. `complete` is false if part of the text was unreadable; then no parameter is reported as missing.
 void check_consistency(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems);
 
-// Whether this program can do all of it, the files of secrets and rules can be read, and the configuration itself is
-// not readable by everyone if it holds a password. Opens them; does not wait.
+// Checks that this build supports the configuration, that the files with secrets and rules are readable, and that a
+// configuration file with a password is not readable by all users. Opens the files, but never blocks on them.
 void check_files(const Config &config, const SettingPlaces &places, ProblemList &problems);
 
 } // namespace pgbalancer

@@ -36,7 +36,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr size_t kSpareBackends = 16;
-constexpr size_t kSpareMembers = 32; // nobody may be known yet
+constexpr size_t kSpareMembers = 32; // with discovery, no node may be known yet at the start
 
 bool says_where_it_runs(std::string_view parameter) { return parameter == "work_dir" || parameter == "pid_file_name"; }
 
@@ -85,12 +85,12 @@ class ConfigBuilder {
     ProblemList &problems() { return problems_; }
     const Config &config() const { return config_; }
 
-    // The main file first.
+    // Reads the main file. Call this before the other read functions.
     void read(std::string_view text) {
         if (is_too_large(text, problems_)) {
             return;
         }
-        if (is_pgbouncer_text(text)) { // not a line of which is read
+        if (is_pgbouncer_text(text)) { // skip the whole file
             problems_.headline(made_for(ForeignProgram::pgbouncer));
             return;
         }
@@ -105,7 +105,7 @@ class ConfigBuilder {
         complete_ = settings.complete;
     }
 
-    // After the main file, and over it. `unreadable`: what is wrong with others.
+    // Applies environment variables, which override the main file. `unreadable` lists the variables that had errors.
     void read_variables(const std::vector<ConfigVariable> &variables, std::vector<ConfigProblem> unreadable = {}) {
         SettingPlaces of_main = std::exchange(places_, {});
         has_errors_ = has_errors_ || !unreadable.empty();
@@ -140,10 +140,10 @@ class ConfigBuilder {
             for (const Setting &setting : read_conf(text, problems).list) {
                 apply(setting, problems);
             }
-            if (config_.work_dir != work_dir) { // it says where this very text is kept
+            if (config_.work_dir != work_dir) { // the overrides file itself is stored in work_dir
                 problems.error(0, "work_dir can only be changed in the configuration file");
             }
-            if (config_.pgbalancer_node_id != own_number) { // what is changed by request holds on all machines
+            if (config_.pgbalancer_node_id != own_number) { // run-time changes apply to all machines
                 problems.error(0, "pgbalancer_node_id can only be changed in the configuration file");
             }
             for (const auto &[name, place] : places_) {
@@ -154,7 +154,7 @@ class ConfigBuilder {
         take_problems(problems);
     }
 
-    // After what the files say of nodes.
+    // Adds the discovered nodes. Call after the nodes of the files have been read.
     void read_members(std::string_view text) {
         if (config_.backend_discovery.empty()) {
             return;
@@ -175,12 +175,13 @@ class ConfigBuilder {
         }
     }
 
-    // Which of the pgbalancers this is, unless the main file says it.
+    // Sets this pgbalancer's number, unless the main file has set it.
     void read_own_number(int number) {
         config_.pgbalancer_node_id = config_.pgbalancer_node_id < 0 ? number : config_.pgbalancer_node_id;
     }
 
-    // The same, from this machine. Returns what others are to be told of it.
+    // Determines this pgbalancer's number from this machine. Returns the number to pass to other processes, or -1 if
+    // they need none.
     int find_own_number() {
         if (!config_.use_watchdog) {
             return -1;
@@ -263,7 +264,7 @@ class ConfigBuilder {
         std::ranges::move(problems.take(), std::back_inserter(other_problems_));
     }
 
-    // Places are lines of the main file, for complaints about what does not fit together.
+    // Merges places_ into `of_main`. Only lines of the main file are used in messages, so other settings get line 0.
     void add_places_to(SettingPlaces of_main) {
         for (const auto &[name, place] : places_) {
             of_main.insert_or_assign(name, SettingPlace{.line = 0, .accepted = place.accepted});
@@ -313,14 +314,14 @@ class ConfigBuilder {
         return !complaint;
     }
 
-    // What is not said of one node, or of one pgbalancer, is as for all.
+    // A per-node or per-peer parameter that is not set inherits the value of the global parameter.
     void follow_common() {
         for (const ParameterRef &ref : parameters_of({&config_})) {
             const Parameter *common = common_parameter(*ref.parameter);
             if (common != nullptr && !places_.contains(ref.name())) {
                 const std::string text = parameter_text(*common, {.config = config_}, Secrets::plain);
                 if (assign_parameter(*ref.parameter, text, base_directory_, *find_part(config_, ref))) {
-                    abort(); // two rows that differ in what they take
+                    abort(); // the two rows accept different values: a defect of the table
                 }
             }
         }
@@ -357,7 +358,7 @@ class ConfigBuilder {
 
     BackendConfig &backend_with_id(int id) { return with_id(config_.backends, Numbered::node, id); }
 
-    // Made with the defaults when first mentioned.
+    // Returns the node or peer with this id. Creates it with default values when it is first mentioned.
     template <class One> One &with_id(std::vector<One> &all, Numbered kind, int id) {
         const auto place = std::ranges::lower_bound(all, id, {}, &One::id);
         if (place != all.end() && place->id == id) {
@@ -378,9 +379,9 @@ class ConfigBuilder {
     std::string base_directory_;
     SettingPlaces places_;
     bool complete_ = false;
-    bool tells_instance_ = true; // nothing that is wrong may have been meant to say where one runs
-    std::map<std::string, std::string, std::less<>> variables_; // by the parameters that they set
-    bool has_errors_ = false;                                   // elsewhere than in the main file
+    bool tells_instance_ = true; // no faulty setting may have been meant as work_dir or pid_file_name
+    std::map<std::string, std::string, std::less<>> variables_; // variable names, by the parameter that they set
+    bool has_errors_ = false;                                   // errors outside the main file
     std::vector<ConfigProblem> other_problems_;
 };
 

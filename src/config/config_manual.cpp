@@ -1,4 +1,4 @@
-// The sample file and the manual, both from the parameter table.
+// config_manual.cpp: generates the sample file and the manual from the parameter table.
 #include "config/config_loader.h"
 
 #include "config/conf_reader.h"
@@ -100,7 +100,7 @@ pgbalancer.conf \- configuration of pgbalancer
 .SH DESCRIPTION
 )";
 
-// Lines of at most 100 characters, each after `prefix`.
+// Prints the text in lines of at most 100 characters, each preceded by `prefix`.
 void print_wrapped(std::FILE *out, const char *prefix, std::string_view text) {
     constexpr size_t kWidth = 100;
     while (!text.empty()) {

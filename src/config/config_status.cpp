@@ -1,4 +1,4 @@
-// A configuration as names and values, for those who show it.
+// config_status.cpp: lists a configuration as names and values, for display.
 #include "config/config_loader.h"
 
 #include "config/parameter_lookup.h"

@@ -22,7 +22,7 @@ std::string ConfigText::joined() const {
     }
     text +=
         kBorder + (own_number < 0 ? std::string() : std::to_string(own_number)) + kBorder + variables + kBorder + keys;
-    // Without the parts that are not there.
+    // Omit empty parts at the end.
     while (!text.empty() && text.back() == kBorder) {
         text.pop_back();
     }

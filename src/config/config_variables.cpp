@@ -14,7 +14,7 @@ namespace {
 constexpr std::string_view kPrefix = "PGBALANCER_CONF_";
 constexpr std::string_view kFileSuffix = "_FILE";
 
-// Some parameters have names that end like that themselves.
+// Returns true if the _FILE suffix means "read from a file". Some parameter names themselves end in _FILE.
 bool names_file(std::string_view parameter) {
     return parameter.ends_with(kFileSuffix) && !find_parameter(parameter) &&
            find_parameter(parameter.substr(0, parameter.size() - kFileSuffix.size()));
@@ -26,7 +26,7 @@ ConfigVariable variable_of(std::string_view variable, std::string_view value) {
     return {.variable = std::string(variable), .parameter = std::string(parameter), .value = std::string(value)};
 }
 
-// What editors and `kubectl create secret` leave at the end of a file is no part of the value.
+// Reads a value from a file, without the trailing line ends that editors and `kubectl create secret` leave.
 Result<std::string> value_in(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
     if (!file) {

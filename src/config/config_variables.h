@@ -1,5 +1,5 @@
-// config_variables.h: parameters that the environment sets: PGBALANCER_CONF_PORT=9999. In a variable whose name ends in
-// _FILE there is the path of a file that holds the value.
+// config_variables.h: parameters set by environment variables, such as PGBALANCER_CONF_PORT=9999. A variable whose name
+// ends in _FILE gives the path of a file that holds the value.
 #pragma once
 
 #include "config/config_loader.h"
@@ -12,14 +12,14 @@ namespace pgbalancer {
 
 struct ConfigVariable {
     std::string variable;
-    std::string parameter; // as the variable spells it, in capitals; find_parameter() decides whether there is one
+    std::string parameter; // as spelled in the variable, in capitals; find_parameter() checks that it exists
     std::string value;
 };
 
-// Those of an environment (environ), in the order of their names. Reads the files that they name.
+// Returns the configuration variables of an environment (environ), sorted by name. Reads the files that they name.
 std::vector<ConfigVariable> find_config_variables(const char *const *environment, std::vector<ConfigProblem> &problems);
 
-// The text that processes hand to each other, and back.
+// These convert the variables to and from the text that processes pass to each other.
 std::string config_variables_text(const std::vector<ConfigVariable> &variables);
 std::vector<ConfigVariable> parse_config_variables(std::string_view text);
 

@@ -1,4 +1,4 @@
-// Lines of a configuration file, for those who change it.
+// configuration_line.cpp: builds the configuration line for a changed parameter.
 #include "config/config_loader.h"
 
 #include "common/words.h"

@@ -12,7 +12,7 @@ constexpr std::string_view kPatroni = "patroni:";
 
 Error complaint(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
 
-// Whether a request can be made from it shows when it is.
+// Checks only the basic form. Other faults of the URL appear when a request is made.
 Status check_url(std::string_view url) {
     const size_t scheme = url.starts_with("https://") ? 8 : url.starts_with("http://") ? 7 : 0;
     const std::string_view rest = url.substr(scheme);

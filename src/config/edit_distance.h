@@ -1,4 +1,4 @@
-// edit_distance.h: how many slips of the pen lie between two names. Pure.
+// edit_distance.h: counts the typing errors between two names. Pure.
 #pragma once
 
 #include <cstddef>
@@ -6,8 +6,8 @@
 
 namespace pgbalancer {
 
-// Insertions, deletions, replacements and swaps of neighbours (each counts 1) that turn `a` into `b`, without regard
-// to case (optimal string alignment). Takes |a| x |b| steps: bound what comes from outside.
+// Returns the number of insertions, deletions, replacements and swaps of neighbours that turn `a` into `b`, ignoring
+// case (optimal string alignment). Takes |a| x |b| steps, so limit the length of untrusted input.
 size_t edit_distance(std::string_view a, std::string_view b);
 
 } // namespace pgbalancer

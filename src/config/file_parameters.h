@@ -11,7 +11,7 @@ inline constexpr Word kLogDestinations[] = {
     {"syslog", value_of(LogDestination::syslog)},
 };
 
-// pgpool's and PostgreSQL's further levels are folded into ours.
+// The additional levels of pgpool and PostgreSQL are mapped to pgbalancer's levels.
 inline constexpr Word kLogLevels[] = {
     {"debug", value_of(LogLevel::debug)},   {"info", value_of(LogLevel::info)},
     {"notice", value_of(LogLevel::notice)}, {"warning", value_of(LogLevel::warning)},

@@ -23,7 +23,7 @@ class HabitCheck : SettingCheck {
     }
 
   private:
-    // That a line sets it to nothing.
+    // Returns true if the parameter is explicitly set to an empty value.
     bool is_emptied(std::string_view name, const std::string &value) const {
         const auto place = places_.find(name);
         return value.empty() && place != places_.end() && place->second.accepted;

@@ -1,5 +1,5 @@
-// habit_checks.h: parameters that pgpool-II has, too, with values that mean something else there. All are valid, so
-// these are warnings.
+// habit_checks.h: warns about values that mean something else in pgpool-II's parameter of the same name. All these
+// values are valid, so there are no errors.
 #pragma once
 
 #include "config/config_checks.h"

@@ -9,19 +9,19 @@ namespace {
 
 constexpr std::string_view kDigits = "0123456789";
 
-// What names are made of, and "*" for every address.
+// Returns true for the characters of host names, and for "*", which means every address.
 bool is_of_names(char c) {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' || c == '.' ||
            c == '_' || c == '*';
 }
 
-// With its interface behind a %, maybe.
+// The address may be followed by % and an interface name.
 bool is_ipv6_address(std::string_view host) {
     in6_addr address{};
     return inet_pton(AF_INET6, std::string(host.substr(0, host.find('%'))).c_str(), &address) == 1;
 }
 
-// Four numbers that are none: 10.0.0.300, or 010.0.0.1, which the system takes for 8.0.0.1.
+// Detects four numbers that are no valid address: 10.0.0.300, or 010.0.0.1, which the system reads as 8.0.0.1.
 bool is_wrong_ipv4(std::string_view host) {
     in_addr address{};
     return std::ranges::count(host, '.') == 3 && host.find_first_not_of("0123456789.") == std::string_view::npos &&

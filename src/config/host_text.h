@@ -1,4 +1,4 @@
-// host_text.h: host names and addresses, as they can be looked up. Pure.
+// host_text.h: checks the syntax of host names and addresses. Pure.
 #pragma once
 
 #include <optional>
@@ -7,7 +7,7 @@
 
 namespace pgbalancer {
 
-// What is wrong with it, to stand behind it in a sentence; nothing: it may be one.
+// Returns what is wrong with `host`, phrased to follow it in a sentence, or nullopt if it is valid.
 std::optional<std::string> host_complaint(std::string_view host);
 
 } // namespace pgbalancer

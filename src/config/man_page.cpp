@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A character as roff shows it.
+// Appends a character, escaped for roff.
 void append_character(std::string &out, char c) {
     switch (c) {
     case '\\': out += "\\e"; break;
@@ -29,7 +29,7 @@ std::string literal(std::string_view text) {
     return out;
 }
 
-// Text between two marks, of which the first has been taken; nothing if there is no second.
+// Takes the text up to the closing mark; the opening mark is already consumed. Returns an empty text if there is none.
 std::string_view marked(std::string_view &text, char mark) {
     const size_t end = text.find(mark);
     const std::string_view inside = end == std::string_view::npos ? std::string_view() : text.substr(0, end);
@@ -37,7 +37,7 @@ std::string_view marked(std::string_view &text, char mark) {
     return inside;
 }
 
-// Fonts for `code` and *emphasis*; a link is its text.
+// Converts `code` and *emphasis* to fonts, and replaces a link with its text.
 std::string running_text(std::string_view text) {
     std::string out = text.starts_with('.') ? "\\&" : "";
     while (!text.empty()) {

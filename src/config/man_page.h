@@ -6,9 +6,8 @@
 
 namespace pgbalancer {
 
-// Of Markdown what that manual uses: headings, paragraphs, tables of two columns, code blocks, lists, and `code`,
-// *emphasis* and links within a line. Whatever stands before the first line that is no heading and no emphasis is left
-// out.
+// Converts the Markdown that the manual uses: headings, paragraphs, two-column tables, code blocks, lists, and inline
+// `code`, *emphasis* and links. Headings and emphasised lines at the very start are left out.
 std::string man_page_text(std::string_view markdown);
 
 } // namespace pgbalancer

@@ -19,7 +19,7 @@ class Numbering {
         }
     }
 
-    // Those for whom `fits` finds a description that nobody has taken yet.
+    // Gives each unnumbered member the number of a configured node that `fits` it and is not taken yet.
     template <class Fits> void match(std::span<const BackendConfig> described, Fits fits) {
         for (DiscoveredNode &member : members_) {
             const auto found = std::ranges::find_if(described, [&](const BackendConfig &backend) {
@@ -39,7 +39,7 @@ class Numbering {
         }
     }
 
-    // The lowest that nobody has; if there is none, that of somebody who is gone.
+    // Gives each remaining member the lowest free number or, if none is free, the number of a member that is gone.
     void find_new() {
         for (DiscoveredNode &member : members_) {
             if (settled(member)) {
@@ -117,7 +117,7 @@ std::vector<DiscoveredNode> parse_members(std::string_view text) {
 
 std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, std::span<const DiscoveredNode> listed,
                                            bool complete) {
-    // Never all of them.
+    // An answer without any host never removes nodes.
     complete =
         complete && std::ranges::any_of(listed, [](const DiscoveredNode &member) { return !member.host.empty(); });
     for (DiscoveredNode &member : known) {

@@ -26,7 +26,7 @@ std::variant<bool, double, std::string> typed(std::string_view text) {
     }
     double number = 0;
     const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
-    // What would come back as another text is none: 15.10 is a version, 007 an agent.
+    // A value is a number only if it prints back unchanged, so 15.10 and 007 stay texts.
     const bool digits = error == std::errc{} && text.find_first_not_of("-.0123456789") == std::string_view::npos;
     return digits && decimal_text(number) == text ? std::variant<bool, double, std::string>(number) : std::string(text);
 }
@@ -48,7 +48,7 @@ Result<NodeTags, std::string> NodeTags::parse(std::string_view text) {
     }
     NodeTags tags;
     for (const std::string_view item : *items) {
-        // A colon is what YAML's mappings have.
+        // YAML mappings arrive with a colon as the separator.
         const size_t separator = std::min(item.find_first_of("=:"), item.size());
         NodeTag tag{.name = std::string(trimmed(item.substr(0, separator))), .value = true};
         if (separator < item.size()) {

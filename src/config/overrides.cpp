@@ -12,7 +12,7 @@ namespace {
 constexpr std::string_view kHeader =
     "# Written by pgbalancer: parameters changed by request. Do not edit while it runs.\n";
 
-// Calls take(name, line, whether there is more than the name) for every line that says something.
+// Calls take(name, line, has_value) for every line that is neither empty nor a comment.
 template <class Take> void for_each_line(std::string_view text, Take take) {
     while (!text.empty()) {
         const std::string_view line = trimmed(take_until(text, '\n'));

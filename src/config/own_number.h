@@ -1,4 +1,4 @@
-// own_number.h: which of the pgbalancers this machine is, so that one configuration file can serve all of them. Reads a
+// own_number.h: finds this machine's pgbalancer number, so that all machines can share one configuration file. Reads a
 // file, and asks the kernel for this machine's addresses.
 #pragma once
 
@@ -10,11 +10,11 @@
 
 namespace pgbalancer {
 
-// A file that has the number alone, beside the configuration file.
+// Returns the path of the file, beside the configuration file, that contains only the number.
 std::string own_number_path(const Config &config);
-// Nothing: there is no such file.
+// Returns nullopt if the file does not exist.
 Result<std::optional<int>> read_own_number(const std::string &path);
-// The only one whose host name is an address or the name of this machine; -1: there is none, or there are several.
+// Returns the id of the peer whose host name is this machine's address or name; -1 if none or several match.
 int recognise_own_number(const std::vector<PeerConfig> &peers);
 
 } // namespace pgbalancer

@@ -1,8 +1,8 @@
-// parameter.h: what one row of the parameter table is made of.
+// parameter.h: the types that make up one row of the parameter table.
 //
-// A Parameter names a setting and says which member of Config (or, if its name carries a number, of BackendConfig or
-// PeerConfig) it lands in, by a pointer to member inside its type. Everything that reads, prints, compares or copies
-// parameters works from these types (parameter_value.h), so a new parameter is one row and nothing else. All of it is
+// A Parameter names a setting. Its type holds a pointer to the member of Config that stores the value (or of
+// BackendConfig or PeerConfig, if the name ends in a number). All code that reads, prints, compares or copies
+// parameters works from these types (parameter_value.h), so a new parameter needs only a new row. All of it is
 // constexpr data; no process state.
 #pragma once
 
@@ -19,7 +19,7 @@
 
 namespace pgbalancer {
 
-// What a parameter is about: the Config itself, or the one in it that has the number in the parameter's name.
+// The object that holds a parameter: the Config itself, or the node or peer with the number in the parameter's name.
 struct Part {
     Config &config;
     BackendConfig *backend = nullptr;
@@ -31,7 +31,7 @@ struct ConstPart {
     const PeerConfig *peer = nullptr;
 };
 
-// Where a value lives in such a part.
+// The member of a Part that stores a value.
 template <class T> class Field {
   public:
     constexpr Field(T Config::*member) : whole_(member) {}       // NOLINT: implicit, so that rows stay short
@@ -98,7 +98,7 @@ enum class TextKind : uint8_t {
     path,        // a relative one starts from the configuration file's directory
     host,        // name, address, or (absolute path) directory of the server's Unix-domain socket
     machine,     // name or address
-    address,     // IPv4 or IPv6, in figures
+    address,     // a numeric IPv4 or IPv6 address
 };
 
 struct TextType {
@@ -171,7 +171,7 @@ using ParameterType =
 enum class Section : uint8_t {
     connections,
     pooling,
-    backends, // exactly the parameters that carry the number of a node
+    backends, // exactly the parameters that end in a node number
     load_balancing,
     timeouts,
     authentication,
@@ -180,32 +180,32 @@ enum class Section : uint8_t {
     health,
     failover,
     watchdog,
-    peers, // exactly those that carry the number of a pgbalancer
+    peers, // exactly the parameters that end in the number of a pgbalancer
     rest_api,
     files_and_log,
 };
 
-// What a change of a parameter takes.
+// What is needed to change a parameter.
 struct Change {
-    bool reloadable; // else a restart
-    // It gives more power than the REST API does otherwise, over this machine or the servers: whoever changes it there
-    // must have shown who he is.
+    bool reloadable; // if false, a change needs a restart
+    // The parameter gives more control over this machine or the servers than the rest of the REST API, so only an
+    // authenticated caller may change it there.
     bool guarded;
 };
 
-// Whose number the name of a parameter ends in.
+// Whether a parameter's name ends in the number of a node or of a peer.
 enum class Numbered : uint8_t { no, node, peer };
 
 struct Parameter {
     std::string_view name; // without the number
     Section section;
     ParameterType type;
-    std::string_view default_text; // as it could stand in the file, unquoted
+    std::string_view default_text; // as it would be written in the file, unquoted
     Change change;
     std::string_view help;      // one line
     std::string_view note = {}; // further sentences, may be empty
-    // Of a numbered one: the parameter whose value it has unless it is set. Empty: the one without number that has the
-    // same name, if there is one.
+    // For a numbered parameter: the global parameter whose value it inherits unless it is set. If empty, that is the
+    // unnumbered parameter with the same name, if any.
     std::string_view follows = {};
 
     constexpr Numbered numbered() const {

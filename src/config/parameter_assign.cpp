@@ -37,7 +37,7 @@ std::optional<int> parse_integer(std::string_view text, int base = 10) {
     if (error == std::errc::invalid_argument || end != end_of_text) {
         return std::nullopt;
     }
-    if (error == std::errc::result_out_of_range) { // still an integer: let the range check speak
+    if (error == std::errc::result_out_of_range) { // still an integer: the range check reports it
         return text.starts_with('-') ? std::numeric_limits<int>::min() : std::numeric_limits<int>::max();
     }
     return value;
@@ -288,7 +288,7 @@ struct Assign {
     }
 
     Complaint operator()(const BackendFlagsType &type) const {
-        BackendConfig flags; // what is not mentioned is as in a backend without flags
+        BackendConfig flags; // flags that are not mentioned keep their defaults
         std::string_view rest = text;
         std::vector<const FlagWord *> seen;
         for (bool more = !trimmed(text).empty(); more;) {
@@ -323,7 +323,7 @@ std::optional<std::string> assign_parameter(const Parameter &parameter, std::str
     if (has_forbidden_character(parameter, std::string(text))) {
         return "contains a control character";
     }
-    // In a text any blank may be meant; elsewhere it has come with what was copied from a web page.
+    // In a text value, a Unicode space may be intended. In other values it was pasted by accident, so replace it.
     const std::string plain =
         std::holds_alternative<TextType>(parameter.type) ? std::string(text) : with_plain_spaces(text, '"');
     return std::visit(Assign{parameter, plain, base_directory, part}, parameter.type);

@@ -10,8 +10,8 @@
 
 namespace pgbalancer {
 
-// Returns what is wrong with the text, to follow its quotation ("is not an integer"), and then leaves the parameter
-// as it was. Relative paths start from `base_directory`. `part` has the node or the peer that a numbered one is about.
+// On an error, leaves the parameter unchanged and returns a message to follow the quoted text ("is not an integer").
+// Relative paths start from `base_directory`. For a numbered parameter, `part` holds the node or peer.
 std::optional<std::string> assign_parameter(const Parameter &parameter, std::string_view text,
                                             const std::string &base_directory, const Part &part);
 

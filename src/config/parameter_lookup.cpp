@@ -35,13 +35,13 @@ const Parameter *find_row(std::string_view name, bool numbered) {
     return nullptr;
 }
 
-// With the number that was written, or an example of one.
+// Combines a row with the number that was written, or with 0 as an example.
 ParameterRef with_number(const Parameter &row, std::string_view digits) {
     const bool numbered = row.numbered() != Numbered::no;
     return {&row, numbered ? parse_number_of(row.numbered(), digits).value_or(0) : kNoNumber};
 }
 
-// What another program's parameter is called here; empty: nothing takes its values.
+// Returns pgbalancer's name for another program's parameter, or an empty string if no parameter takes its values.
 std::string name_here(const ForeignParameter &foreign, std::string_view name) {
     const bool has_row = foreign.here.empty() || find_row(foreign.here, false) != nullptr;
     const Parameter *numbered = has_row ? nullptr : find_row(foreign.here, true);
@@ -86,7 +86,7 @@ std::optional<FoundPart> part_of(AnyConfig &config, const ParameterRef &ref) {
 
 } // namespace
 
-// Near enough is what may be a slip of the pen. What is a name elsewhere is none.
+// A name counts as near if a typo could explain the difference. Another program's parameter is never taken for a typo.
 std::string nearest_name(std::string_view unknown) {
     if (const ForeignParameter *foreign = find_foreign_parameter(unknown)) {
         return name_here(*foreign, unknown);
@@ -95,7 +95,7 @@ std::string nearest_name(std::string_view unknown) {
     size_t best_distance = std::max<size_t>(1, std::min<size_t>(4, unknown.size() / 4)) + 1;
     std::string best;
     for (const Parameter &row : parameter_table()) {
-        if (digits.empty() && common_parameter(row) != nullptr) { // the one for all is meant
+        if (digits.empty() && common_parameter(row) != nullptr) { // without a number, the global parameter is meant
             continue;
         }
         const std::string_view name = row.numbered() != Numbered::no ? stem : unknown;
@@ -148,7 +148,7 @@ const Parameter *common_parameter(const Parameter &numbered) {
 
 std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs) {
     std::vector<ParameterRef> refs;
-    Numbered listed = Numbered::no; // the rows of a kind stand together
+    Numbered listed = Numbered::no; // the rows of one kind are adjacent
     for (const Parameter &row : parameter_table()) {
         const Numbered kind = row.numbered();
         if (kind == Numbered::no) {

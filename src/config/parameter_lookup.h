@@ -16,10 +16,10 @@ inline constexpr int kNoNumber = -1;
 
 // The highest number that nodes, or peers, can have.
 int highest_number(Numbered kind);
-// Decimal, from 0 to that, without leading zeros.
+// Parses a decimal number from 0 to highest_number(), without leading zeros.
 std::optional<int> parse_number_of(Numbered kind, std::string_view digits);
 
-// A row, and for a numbered parameter the node or the peer it is about.
+// A row of the table and, for a numbered parameter, the number of the node or peer.
 struct ParameterRef {
     const Parameter *parameter;
     int number = kNoNumber;
@@ -27,23 +27,23 @@ struct ParameterRef {
     std::string name() const;
 };
 
-// Finds a parameter by name, in upper or lower case. Nothing when there is none, or when a number is missing,
-// superfluous, out of range or written with leading zeros.
+// Finds a parameter by name, in upper or lower case. Returns nullopt if the name is unknown, or if its number is
+// missing, superfluous, out of range or written with leading zeros.
 std::optional<ParameterRef> find_parameter(std::string_view name);
 
-// The parameter for all that one of a single node or peer follows unless it is set; null for most.
+// Returns the global parameter that a per-node or per-peer parameter inherits unless it is set, or null if none.
 const Parameter *common_parameter(const Parameter &numbered);
 
-// Every parameter of these configurations together, in the order of the manual; those of nodes node by node, and so on.
+// Returns every parameter of these configurations, in the order of the manual. Numbered ones are grouped by number.
 std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs);
 
-// What an unknown name is called here, or was probably meant to be; empty: nothing takes its values, or is near.
+// Returns pgbalancer's name for a foreign parameter, or the likely name behind a typo; empty if there is neither.
 std::string nearest_name(std::string_view name);
 
-// Why an unknown name is unknown: "unknown parameter ...", with the name it has here, or why it has none.
+// Returns "unknown parameter ...", with a suggested name or the reason why pgbalancer has no such parameter.
 std::string unknown_parameter_message(std::string_view name);
 
-// What this parameter is about. Nothing: the configuration has no node, or no peer, with that number.
+// Returns the object that holds this parameter, or nullopt if the configuration has no node or peer with that number.
 std::optional<ConstPart> find_part(const Config &config, const ParameterRef &ref);
 std::optional<Part> find_part(Config &config, const ParameterRef &ref);
 

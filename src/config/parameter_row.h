@@ -1,4 +1,4 @@
-// parameter_row.h: what the rows of the parameter table are written with.
+// parameter_row.h: helpers for writing the rows of the parameter table.
 #pragma once
 
 #include "config/parameter.h"
@@ -13,7 +13,7 @@ namespace pgbalancer::parameters {
 using namespace std::chrono_literals;
 using enum Section;
 
-inline constexpr std::chrono::milliseconds kLongest = 720h; // libevent's and poll's intervals hold it on every platform
+inline constexpr std::chrono::milliseconds kLongest = 720h; // fits libevent's and poll's timeouts on every platform
 
 constexpr int value_of(auto enumerator) { return static_cast<int>(enumerator); }
 
@@ -39,7 +39,7 @@ constexpr DurationType milliseconds(std::chrono::milliseconds Config::*field, st
 
 inline constexpr Change kReload{.reloadable = true, .guarded = false};
 inline constexpr Change kRestart{.reloadable = false, .guarded = false};
-// What names a program, a file or a server, holds a credential, or says who gets in and how.
+// For parameters that name a program, a file or a server, hold a credential, or control who may log in and how.
 inline constexpr Change kGuardedReload{.reloadable = true, .guarded = true};
 inline constexpr Change kGuardedRestart{.reloadable = false, .guarded = true};
 

@@ -10,13 +10,13 @@
 
 namespace pgbalancer {
 
-// The parameter that makes a node exist.
+// Setting this parameter creates a node.
 inline constexpr std::string_view kBackendHostname = "backend_hostname";
 inline constexpr std::string_view kBackendPort = "backend_port";
-// And a pgbalancer.
+// Setting this parameter creates a peer.
 inline constexpr std::string_view kPeerHostname = "hostname";
 
-// In the order of the manual; the rows of a section stand together.
+// Returns all rows in the order of the manual; the rows of a section are adjacent.
 std::span<const Parameter> parameter_table();
 std::string_view section_title(Section section);
 

@@ -1,6 +1,6 @@
-// parameter_value.h: showing, comparing and copying the value of one parameter, by its type in the table.
+// parameter_value.h: shows, compares and copies the value of one parameter, by its type in the table.
 //
-// The parts have the node or the peer that a numbered one is about. Pure: no file is touched.
+// For a numbered parameter, the Part holds the node or peer. Pure: no file is touched.
 #pragma once
 
 #include "config/parameter.h"
@@ -10,8 +10,8 @@
 namespace pgbalancer {
 
 enum class Secrets : uint8_t {
-    masked,         // passwords, keys and commands
-    commands_plain, // passwords and keys only
+    masked,         // passwords, keys and commands are masked
+    commands_plain, // only passwords and keys are masked
     plain,
 };
 // The value as assign_parameter() reads it. A masked secret that is set is "********".
@@ -23,7 +23,7 @@ void copy_parameter(const Parameter &parameter, const ConstPart &from, const Par
 bool is_secret(const Parameter &parameter);
 // Whether the value is written in quotes in a configuration file.
 bool is_quoted(const Parameter &parameter);
-// Whether backslashes in those quotes are the value's own: regular expressions.
+// Returns true if backslashes in the quoted value are literal, as for regular expressions.
 bool keeps_backslashes(const Parameter &parameter);
 // For the manual: "integer", "duration in seconds"; and the permitted values: "1 .. 65535", "on, off", or empty.
 std::string type_text(const Parameter &parameter);

@@ -40,7 +40,7 @@ std::string ratio_text(double ratio) {
     return error == std::errc{} ? std::string(buffer, end) : std::string();
 }
 
-// Takes "(0.5)" off the end of a target. False: it is malformed.
+// Removes a ratio such as "(0.5)" from the end of a target. Returns false if the ratio is malformed.
 bool take_ratio(std::string_view &target, double &ratio) {
     const size_t open = target.find('(');
     if (open == std::string_view::npos) {

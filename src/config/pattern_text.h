@@ -1,6 +1,6 @@
 // pattern_text.h: lists of regular expressions as configuration text, with pgpool's separators. Pure.
 //
-// Backslashes stand in the file as in the expression: what postgresql.conf makes of them does not apply (conf_reader.h,
+// Backslashes are written in the file as in the expression; the escapes of postgresql.conf do not apply (conf_reader.h,
 // Setting::verbatim). \' is a quote.
 #pragma once
 
@@ -14,17 +14,17 @@
 
 namespace pgbalancer {
 
-// A value, or what is wrong with the text: the end of a sentence that begins with it.
+// A value, or an error message that is phrased to follow the text in a sentence.
 template <class T> using TextResult = std::variant<T, std::string>;
 
-// "a.*;b": query patterns. \; is a semicolon inside of one; items that are empty are left out.
+// Parses query patterns such as "a.*;b". \; is a semicolon inside a pattern. Empty items are skipped.
 [[nodiscard]] TextResult<std::vector<std::string>> parse_query_patterns(std::string_view text);
 std::string query_patterns_text(const std::vector<std::string> &patterns);
 
-// "get_.*, "f{1,2}"": names, as list_text.h writes lists.
+// Parses name patterns such as `get_.*, "f{1,2}"`, in the list syntax of list_text.h.
 [[nodiscard]] TextResult<std::vector<std::string>> parse_name_patterns(std::string_view text);
 
-// "app[0-9]:standby, batch:1(0.5)": a pattern, then primary, standby or a node's number, then perhaps a ratio.
+// Parses "app[0-9]:standby, batch:1(0.5)": a pattern, then primary, standby or a node number, then an optional ratio.
 [[nodiscard]] TextResult<std::vector<RedirectEntry>> parse_redirects(std::string_view text);
 std::string redirects_text(const std::vector<RedirectEntry> &entries);
 

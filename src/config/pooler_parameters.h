@@ -1,4 +1,4 @@
-// pooler_parameters.h: rows of the parameter table about clients and the connections that are lent to them.
+// pooler_parameters.h: rows of the parameter table about clients, nodes and pooled server connections.
 #pragma once
 
 #include "common/cpu_count.h"

@@ -13,8 +13,8 @@ struct Claim {
     std::string_view parameter;
     int port;
     std::vector<std::string> addresses;
-    int node = 0;  // it has the parameter's port + node
-    int peer = -1; // the parameter carries this number
+    int node = 0;  // the port is the parameter's value plus this node number
+    int peer = -1; // the peer number in the parameter's name; -1 = none
 
     std::string full_name() const { return std::string(parameter) + (peer < 0 ? "" : std::to_string(peer)); }
     std::string name() const {
@@ -29,7 +29,7 @@ bool is_numeric(std::string_view address) {
     return is_ipv6(address) || address.find_first_not_of("0123456789.") == std::string_view::npos;
 }
 
-// Whether one socket is sure to be in the other's way. Other names may resolve to anything.
+// Returns true if listening on `one` certainly conflicts with `other`. Other host names may resolve to anything.
 bool covers(std::string_view one, std::string_view other) {
     const bool loopback = one == "localhost" && (other == "127.0.0.1" || other == "::1");
     return one == "*" || same_word(one, other) || loopback ||
@@ -90,7 +90,7 @@ void check_ports(const Config &config, const SettingPlaces &places, ProblemList 
         const int line = std::max(mine.line, place_of(other->full_name()).line);
         const std::string what =
             other->name() + " and " + claim->name() + " are the same port, " + std::to_string(claim->port);
-        // A node that was found by itself must not make the whole configuration invalid.
+        // A discovered node must not make the whole configuration invalid.
         if (claim->node != 0 && !places.contains("backend_hostname" + std::to_string(claim->node))) {
             problems.warning(line, what);
         } else {

@@ -1,5 +1,5 @@
-// port_checks.h: whether what pgbalancer itself listens on has a port each. What others on the machine have is only
-// known when a port is opened.
+// port_checks.h: checks that pgbalancer's own listeners do not share a port. A conflict with another program appears
+// only when the port is opened.
 #pragma once
 
 #include "config/config_checks.h"

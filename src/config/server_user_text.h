@@ -1,4 +1,4 @@
-// server_user_text.h: the map of clients' users to those of their server connections as configuration text. Pure.
+// server_user_text.h: parses and prints server_user_map, which maps client users to server users. Pure.
 #pragma once
 
 #include "config/config.h"
@@ -10,7 +10,7 @@
 
 namespace pgbalancer {
 
-// "alice:reports, shop:all:shop_app, "a:b":"x, y"". `all`, unless quoted, is every database or user.
+// Parses `alice:reports, shop:all:shop_app, "a:b":"x, y"`. An unquoted `all` matches every database or user.
 [[nodiscard]] TextResult<std::vector<ServerUserEntry>> parse_server_users(std::string_view text);
 std::string server_users_text(const std::vector<ServerUserEntry> &entries);
 std::string server_user_text(const ServerUserEntry &entry);

@@ -1,4 +1,4 @@
-// setting_check.h: what every check of several settings together needs to know of them.
+// setting_check.h: the base class for checks that involve several settings.
 #pragma once
 
 #include "config/config_checks.h"
@@ -17,7 +17,7 @@ class SettingCheck {
         const auto found = places_.find(name);
         return found == places_.end() ? 0 : found->second.line;
     }
-    // Empty because nobody set it, as opposed to: because what was set could not be read.
+    // Returns true if the value is empty because it was not set, and not because its setting was unreadable.
     bool is_missing(std::string_view name, const std::string &value) const {
         const auto found = places_.find(name);
         return value.empty() && complete_ && (found == places_.end() || found->second.accepted);
@@ -25,7 +25,7 @@ class SettingCheck {
 
     const Config &config_;
     const SettingPlaces &places_;
-    const bool complete_; // false: a part of the text could not be read, so nothing is said to be missing
+    const bool complete_; // false if part of the text was unreadable; then nothing is reported as missing
     ProblemList &problems_;
 };
 

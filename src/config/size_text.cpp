@@ -13,7 +13,7 @@ std::optional<uint64_t> parse_bytes(std::string_view text) {
     const char *end_of_text = text.data() + text.size();
     const auto [end, error] = std::from_chars(text.data(), end_of_text, value);
     const char *end_of_number = end;
-    double part = 0; // behind a decimal point; the whole is exact without it
+    double part = 0; // the fraction; parsed separately so that the integer part stays exact
     if (error != std::errc::invalid_argument && text.substr(static_cast<size_t>(end - text.data())).starts_with('.')) {
         end_of_number = std::from_chars(end, end_of_text, part, std::chars_format::fixed).ptr;
     }

@@ -6,7 +6,7 @@
 
 namespace pgbalancer::parameters {
 
-// PostgreSQL's and pgpool-II's words for a switch, and pgbouncer's modes.
+// Accepts the boolean words of PostgreSQL and pgpool-II, and pgbouncer's modes.
 inline constexpr Word kClientEncryption[] = {
     {"off", value_of(ClientEncryption::off)},
     {"on", value_of(ClientEncryption::on)},

@@ -95,7 +95,7 @@ class WatchdogCheck : SettingCheck {
         }
     }
 
-    // A number that was copied along with the rest, say.
+    // Warns if this machine has another peer's address, for example because the number was copied from that machine.
     void check_own_address() const {
         const auto is_here = [](const PeerConfig &peer) {
             return is_own_address(peer.hostname) || is_own_name(peer.hostname);
@@ -109,7 +109,7 @@ class WatchdogCheck : SettingCheck {
         }
     }
 
-    // The same words, but another server on each machine.
+    // Warns about a node with a local address, which means a different server on each machine.
     void check_servers() const {
         if (std::ranges::all_of(config_.peers, names_own_machine, &PeerConfig::hostname)) {
             return;

@@ -1,4 +1,4 @@
-// watchdog_checks.h: whether what is said about several pgbalancers fits together. Pure.
+// watchdog_checks.h: checks that the watchdog parameters are consistent. Pure.
 #pragma once
 
 #include "config/config_checks.h"

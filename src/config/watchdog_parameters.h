@@ -1,4 +1,4 @@
-// watchdog_parameters.h: rows of the parameter table about several pgbalancers that agree.
+// watchdog_parameters.h: rows of the parameter table about the watchdog and its peers.
 #pragma once
 
 #include "config/parameter_row.h"

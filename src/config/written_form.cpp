@@ -8,7 +8,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Only such a one takes any text, so that nothing else would complain.
+// Only a text parameter accepts any value, so no other check would notice a mistake in it.
 const TextType *text_type(const Parameter &parameter) { return std::get_if<TextType>(&parameter.type); }
 
 bool takes_double_quotes(const Parameter &parameter) {
@@ -26,7 +26,7 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
     if (!is_utf8(value)) {
         return warning("the value is not valid UTF-8: save the file as UTF-8");
     }
-    // A password may have been chosen like that.
+    // A password may really contain such quotes, so a secret gets only a warning.
     if (setting.bare && is_enclosed_otherwise(value) && !takes_double_quotes(parameter)) {
         return FormProblem{"only single quotes can enclose a value; other quotes count as part of the value",
                            is_secret(parameter) ? ConfigSeverity::warning : ConfigSeverity::error};
@@ -44,7 +44,8 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
         return warning(
             "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
     }
-    const bool is_one_word = trimmed(value).find(' ') == std::string_view::npos; // not a command, say
+    // A command, for example, has several words.
+    const bool is_one_word = trimmed(value).find(' ') == std::string_view::npos;
     if (is_one_word && without_outer_blanks(value) != value) {
         return warning("the value begins or ends with a space, which counts as part of the value");
     }

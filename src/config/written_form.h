@@ -1,4 +1,4 @@
-// written_form.h: values that say something else than whoever wrote them meant. Pure.
+// written_form.h: detects values that are probably not written as their author meant them. Pure.
 #pragma once
 
 #include "config/config_loader.h"
@@ -11,11 +11,11 @@
 namespace pgbalancer {
 
 struct FormProblem {
-    std::string message; // without the value
+    std::string message; // does not contain the value
     ConfigSeverity severity;
 };
 
-// Nothing: the value is written as people mean it.
+// Returns nullopt if the value does not look like a mistake.
 std::optional<FormProblem> find_form_problem(const Setting &setting, const Parameter &parameter);
 
 } // namespace pgbalancer

@@ -31,7 +31,7 @@ class YamlEvent {
     }
     // A scalar without quotes, which may be one of YAML's ways to write null.
     bool is_plain() const { return event_.data.scalar.style == YAML_PLAIN_SCALAR_STYLE; }
-    // A scalar behind | or >.
+    // A block scalar, introduced by | or >.
     bool is_block() const {
         const yaml_scalar_style_t style = event_.data.scalar.style;
         return style == YAML_LITERAL_SCALAR_STYLE || style == YAML_FOLDED_SCALAR_STYLE;
@@ -52,7 +52,7 @@ class YamlEvent {
     yaml_event_t event_{};
 };
 
-// Reads a text that outlives it.
+// The text must outlive the parser.
 class YamlParser {
   public:
     explicit YamlParser(std::string_view text) : text_(text) {
@@ -72,13 +72,13 @@ class YamlParser {
         return yaml_parser_parse(&parser_, &event.event_) != 0;
     }
     const char *problem() const { return parser_.problem != nullptr ? parser_.problem : "out of memory"; }
-    // Bytes that are no text are found before there are lines.
+    // libyaml reports an encoding error by byte offset only, so the line is counted here.
     int problem_line() const {
         const auto before = text_.substr(0, std::min(parser_.problem_offset, text_.size()));
         return 1 +
                static_cast<int>(is_encoding_problem() ? std::ranges::count(before, '\n') : parser_.problem_mark.line);
     }
-    // What nobody sees in that line, or in the one before it; may be empty.
+    // Returns a hint about an invisible cause in the faulty line or the line before it, or an empty string.
     const char *hint() const {
         std::string_view rest = text_;
         for (int line = 2; line < problem_line(); line++) {

@@ -17,9 +17,9 @@ namespace {
 // A sequence of mappings in place of parameters that end in a number.
 struct Group {
     std::string_view key;
-    std::string_view one; // of them
+    std::string_view one; // names one entry in messages
     Numbered kind;
-    std::string_view prefix; // of names, but for those that are parameters as they are
+    std::string_view prefix; // added to a key, unless the key already is a parameter name
 };
 constexpr Group kGroups[] = {{"backends", "a backend", Numbered::node, "backend_"},
                              {"peers", "a peer", Numbered::peer, "wd_"}};
@@ -37,7 +37,7 @@ bool is_null(const YamlEvent &event) {
     return text.empty() || text == "~" || text == "null" || text == "Null" || text == "NULL"; // YAML 1.1, null type
 }
 
-// Twice what any parameter takes. libyaml's time grows with the square of the depth, so nothing deeper is even skipped.
+// Twice the depth that any parameter needs. Deeper input is not even skipped: libyaml's time is quadratic in the depth.
 constexpr int kMaxDepth = 8;
 
 int depth_change(yaml_event_type_t type) {
@@ -196,7 +196,7 @@ class YamlReader {
         read_mapping([&](std::string key, int) {
             std::string word;
             complete &= read_scalar(name, word);
-            if (word.find_first_of(",:\"") != std::string::npos) { // would be read as something else
+            if (word.find_first_of(",:\"") != std::string::npos) { // these characters would be read as list syntax
                 problems_.error(event_.line(), "\"" + printable(name) + "\" is not a mapping of names to words");
                 complete = false;
             }
@@ -229,7 +229,7 @@ class YamlReader {
         std::vector<Setting> members;
         std::optional<int> number = place;
         read_mapping([&](std::string key, int key_line) {
-            if (!key.empty() && key.back() >= '0' && key.back() <= '9') { // would be taken for another one's
+            if (!key.empty() && key.back() >= '0' && key.back() <= '9') { // the digits would merge with the appended id
                 problems_.error(key_line, "in " + std::string(group.key) + ", names must not end in a number");
                 skip_node();
             } else if (same_word(key, "id")) {

@@ -1,11 +1,10 @@
-// yaml_reader.h: the same parameters in YAML.
+// yaml_reader.h: reads a configuration in YAML.
 //
-// The document is one mapping of parameter names to values. Where the value is a list, a sequence may be written;
-// where it is a list of name:mode, a mapping. A sequence of mappings under `backends` is short for backend_*N: each
-// mapping is a backend, N is its `id` or else its place in the sequence, from 0; likewise `peers` for what carries the
-// number of a pgbalancer. Anchors, aliases and further
-// documents are refused. The first syntax error ends reading, and so does nesting deeper than any
-// parameter's. Pure.
+// The document is one mapping of parameter names to values. A list may be written as a sequence, and a list of
+// name:mode as a mapping. A sequence of mappings under `backends` is short for backend_*N: each mapping is a node, and
+// N is its `id` or else its position, from 0. `peers` works likewise for the parameters of pgbalancer N. Anchors,
+// aliases and further documents are refused. Reading stops at the first syntax error, or at nesting deeper than any
+// parameter needs. Pure.
 #pragma once
 
 #include "config/problem_list.h"

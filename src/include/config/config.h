@@ -1,10 +1,10 @@
-// config.h: the validated, immutable configuration everybody but src/config works with.
+// config.h: the validated, immutable configuration that all code outside src/config uses.
 //
-// A Config is a value: made by src/config from the text of pgbalancer.conf or pgbalancer.yaml, then
-// only read. A reload makes a new one; whoever holds the old one swaps it whole at a moment of its
-// own choosing (a worker: between two turns of its loop). Durations are std::chrono, sizes bytes.
-// Names, units, defaults and ranges are declared once, in the parameter table of src/config; the sample
-// file and doc/CONFIGURATION.md are generated from it.
+// A Config is a value: src/config builds it from the text of pgbalancer.conf or pgbalancer.yaml, and it is then only
+// read. A reload builds a new Config, and each process replaces its old Config whole at a moment of its own choice (a
+// worker between two turns of its loop). Durations are std::chrono, sizes are bytes. Names, units, defaults and ranges
+// are declared once, in the parameter table of src/config; the sample file and doc/CONFIGURATION.md are generated from
+// it.
 #pragma once
 
 #include "common/log.h"
@@ -20,8 +20,8 @@
 namespace pgbalancer {
 
 enum class PoolMode : uint8_t { transaction, session };
-// What reads outside the writing transaction still go to standbys once a session has written.
 enum class UseOfRing : uint8_t { automatic, off };
+// Which reads stay on the primary after a session has written.
 enum class DisableOnWrite : uint8_t { off, transaction, trans_transaction, always };
 enum class LoadBalancePolicy : uint8_t { random, least_connections };
 enum class ReadYourWrites : uint8_t { off, session, table, global };
@@ -31,47 +31,45 @@ struct RedirectEntry {
     std::string pattern; // POSIX extended regular expression, for the whole name
     Kind kind = Kind::primary;
     uint16_t node_id = 0; // N of backend_*N
-    double ratio = 1;     // of the choices that it decides
+    double ratio = 1;     // the share of reads that go to this target
     bool operator==(const RedirectEntry &) const = default;
 };
-// As whom clients are served at the servers.
+// One entry of server_user_map: the user as which a client's server connections log in.
 struct ServerUserEntry {
     std::string database; // empty = all
     std::string user;     // of the client; empty = all
     std::string server_user;
     bool operator==(const ServerUserEntry &) const = default;
 };
-// Which requests to the REST API are written to the log: all, with more about each (debug), all, refused ones, failed
-// ones.
+// Which REST API requests are logged: all with details (debug), all (info), refused or failed (warn), failed (error).
 enum class RequestLogLevel : uint8_t { debug, info, warn, error };
 enum class LocalChanges : uint8_t { anyone, owner };
-// Whether clients of the REST API need a certificate: nobody, who changes something, everybody.
+// Which REST API requests need a client certificate: none, those that make changes, or all.
 enum class VerifyClient : uint8_t { none, optional, required };
-// TLS towards clients: none, each decides, all need it, and a certificate, too.
+// TLS for clients: disabled, the client's choice, required, or required with a client certificate.
 enum class ClientEncryption : uint8_t { off, on, required, verified };
 enum class TlsVersion : uint8_t { v1_2, v1_3 };
 enum class ClientAuthMethod : uint8_t { scram_sha_256, md5, password, trust };
 
-// One backend_*N group. `id` is N; ids may have gaps.
 // How a connection to a server is encrypted; libpq's sslmode.
 enum class SslMode : uint8_t { disable, allow, prefer, require, verify_ca, verify_full };
 
+// One node: the backend_*N parameters. `id` is N; ids may have gaps.
 struct BackendConfig {
     int id = 0;
-    bool removed = false; // since the start: whoever knows the node by its place goes on finding it there
-    bool vacant = false;  // removed, and nobody has anything to do with it any more: its place may be another's
-    std::string hostname; // host name, address, or a directory: the server's Unix-domain socket is in it
+    bool removed = false; // removed since the start; the entry stays so that its index remains valid
+    bool vacant = false;  // removed and no longer in use, so another node may take this index
+    std::string hostname; // host name, address, or the directory of the server's Unix-domain socket
     uint16_t port = 5432;
     double weight = 1.0;
-    std::string replication_hostname; // for the other servers; empty: as hostname
-    int replication_port = 0;         // 0: as port
+    std::string replication_hostname; // the host at which other servers reach this node; empty = hostname
+    int replication_port = 0;         // 0 = port
     std::string application_name;     // backend_application_nameN, default "serverN"
     std::string data_directory;       // may be empty
     bool allow_to_failover = true;
     bool always_primary = false;
     NodeTags tags;
-    // As the parameters of the same name (backend_ssl…, health_check_…) that are for all nodes, unless set for this
-    // one.
+    // These default to the global parameters of the same name (backend_ssl…, health_check_…).
     SslMode sslmode = SslMode::allow;
     std::string ssl_ca_cert;
     std::string ssl_crl_file;
@@ -86,33 +84,33 @@ struct BackendConfig {
     std::string health_check_database = "postgres";
 };
 
-// As backend_ssl_ca_cert, in place of a path: the certificate authorities that the operating system trusts.
+// This value of backend_ssl_ca_cert selects the certificate authorities that the operating system trusts.
 inline constexpr const char *kSystemAuthorities = "system";
 
-inline constexpr int kMostNodes = 128; // numbers, from 0
+inline constexpr int kMostNodes = 128; // node numbers start at 0
 
-// A node that backend_discovery has told of, see members.h.
+// A node reported by backend_discovery; see members.h.
 struct DiscoveredNode {
-    int number = -1; // of its BackendConfig; -1 = it has none yet
+    int number = -1; // the id of its BackendConfig; -1 = none yet
     std::string name;
-    std::string host; // empty: it is none at present
+    std::string host; // empty if the node is currently not a member
     uint16_t port = 5432;
     std::string tags; // as NodeTags::text()
     bool operator==(const DiscoveredNode &) const = default;
 };
 
-// One pgbalancer of those that agree: hostnameN, wd_portN, pgbalancer_portN, wd_priorityN, wd_witnessN.
+// One pgbalancer of the watchdog cluster: hostnameN, wd_portN, pgbalancer_portN, wd_priorityN, wd_witnessN.
 struct PeerConfig {
     int id = 0;
     std::string hostname;
     uint16_t wd_port = 9000;
     uint16_t pgbalancer_port = 9999; // where it serves clients
-    int priority = 1;                // the higher, the sooner it leads
-    bool witness = false;            // it has a vote, and serves no clients
+    int priority = 1;                // a higher value is preferred as leader
+    bool witness = false;            // a witness votes, but serves no clients
     bool operator==(const PeerConfig &) const = default;
 };
 
-inline constexpr int kMostPeers = 16; // numbers, from 0
+inline constexpr int kMostPeers = 16; // peer numbers start at 0
 
 struct Config {
     std::string source_path; // absolute path of the file this was read from
@@ -124,7 +122,7 @@ struct Config {
     unsigned unix_socket_permissions = 0777;
     std::string unix_socket_group; // empty = unchanged
     int num_init_children = 0;     // workers; `auto` is already resolved to the number of cores
-    std::chrono::milliseconds child_response_timeout{10000}; // 0 = no child is replaced for its silence
+    std::chrono::milliseconds child_response_timeout{10000}; // 0 = an unresponsive child is never replaced
     UseOfRing io_uring = UseOfRing::automatic;
     int max_pool = 32;                   // server connections per worker, over all nodes together
     int max_client_conn = 10000;         // clients, over all workers
@@ -133,44 +131,44 @@ struct Config {
     bool application_name_add_host = false;
     int max_login_connections = 0; // 0 = max_client_conn
     int max_login_connections_per_address = 0;
-    std::vector<std::string> proxy_protocol_networks; // of proxies that say who their clients are
+    std::vector<std::string> proxy_protocol_networks; // proxies that send the client's address in a PROXY header
     PoolMode pool_mode = PoolMode::transaction;
     std::vector<std::pair<std::string, PoolMode>> database_pool_mode; // first match wins, exact names
-    std::vector<std::pair<std::string, PoolMode>> user_pool_mode;     // user beats database
+    std::vector<std::pair<std::string, PoolMode>> user_pool_mode;     // overrides database_pool_mode
 
-    // Backends. As loaded: ascending id. A reload leaves each in its place, so a place means the same node for as long
-    // as there is that node; another address makes another node of it.
+    // Backends, loaded in ascending id. A reload keeps each node at its index (its "place"), so an index means the same
+    // node for as long as that node exists. A node with a changed address counts as a new node.
     std::vector<BackendConfig> backends;
-    size_t backend_places = 0; // so many there can be without a restart, removed ones included
-    std::vector<int> places;   // as loaded: where the supervisor has put them, see config_text.h
+    size_t backend_places = 0; // the most entries possible without a restart, including removed nodes
+    std::vector<int> places;   // the node number at each index, as assigned by the supervisor; see config_text.h
 
     // Time-outs; 0 = never
     std::chrono::milliseconds connect_timeout{10000};        // to a server, login included
     std::chrono::milliseconds authentication_timeout{60000}; // of a client
     std::chrono::milliseconds query_wait_timeout{120000};    // waiting for a server connection
     std::chrono::milliseconds client_idle_limit{0};          // outside a transaction
-    std::chrono::milliseconds idle_transaction_timeout{0};   // inside one, deferred ones included
-    std::chrono::milliseconds connection_life_time{0};       // an idle server connection is closed after
-    std::chrono::milliseconds connection_max_age{0};         // any is, when nobody uses it
+    std::chrono::milliseconds idle_transaction_timeout{0};   // inside a transaction, also after a deferred BEGIN
+    std::chrono::milliseconds connection_life_time{0};       // idle time after which a server connection is closed
+    std::chrono::milliseconds connection_max_age{0};         // age after which an unused server connection is closed
 
     // Authentication
     bool enable_pool_hba = false;
     std::string pool_hba_file;   // absolute
-    std::string pool_ident_file; // absolute; empty = pool_ident.conf beside that
+    std::string pool_ident_file; // absolute; empty = pool_ident.conf beside pool_hba_file
     std::string pool_passwd;     // absolute; empty = none
-    std::string auth_user;       // asks servers for the passwords of those who are not in there; empty = nobody does
+    std::string auth_user;       // runs auth_query for users that are not in pool_passwd; empty = no lookup
     std::string auth_password;
     std::string auth_database = "postgres"; // empty = the client's
-    // $1: the user
+    // $1 is the user name.
     std::string auth_query =
         "SELECT rolname, CASE WHEN rolvaliduntil < pg_catalog.now() THEN NULL ELSE rolpassword END, "
         "rolcanlogin FROM pg_catalog.pg_authid WHERE rolname = $1";
-    std::chrono::milliseconds login_failure_delay{2000}; // at most; 0 = none
+    std::chrono::milliseconds login_failure_delay{2000}; // the maximum delay; 0 = none
     ClientAuthMethod client_auth_method = ClientAuthMethod::scram_sha_256;
     bool allow_trust_remote = false;
     std::vector<ServerUserEntry> server_user_map;    // first match wins
     std::string password_command;                    // for /bin/sh; see server/asked_password.h
-    std::vector<std::string> password_command_users; // at the servers; empty = all
+    std::vector<std::string> password_command_users; // server users; empty = all
     std::chrono::milliseconds password_command_lifetime{600000};
     SslMode backend_sslmode = SslMode::allow;
     std::string backend_ssl_ca_cert;
@@ -180,19 +178,19 @@ struct Config {
 
     // TLS towards clients
     ClientEncryption ssl = ClientEncryption::off;
-    std::string ssl_cert; // absolute, as all files
+    std::string ssl_cert; // absolute, like all file paths
     std::string ssl_key;
     std::string ssl_passphrase_command; // for /bin/sh
-    std::string ssl_passphrase;         // what that has said at the start; no parameter
+    std::string ssl_passphrase;         // output of ssl_passphrase_command at the start; not a parameter
     std::string ssl_ca_cert;            // empty = clients are not asked for certificates
     std::string ssl_crl_file;
     TlsVersion ssl_min_protocol_version = TlsVersion::v1_2;
-    std::string ssl_ciphers = "HIGH:!aNULL:!kRSA"; // this and the next two: empty = as the system has it
+    std::string ssl_ciphers = "HIGH:!aNULL:!kRSA"; // this and the next two: empty = the system's default
     std::string ssl_tls13_ciphers;
     std::string ssl_ecdh_curve = "X25519:prime256v1";
     std::string ssl_dh_params_file; // empty = none
     bool ssl_prefer_server_ciphers = true;
-    bool ssl_ktls = false; // by the kernel, where that can
+    bool ssl_ktls = false; // let the kernel encrypt, where possible
 
     // Load balancing
     bool load_balance_mode = true;
@@ -204,10 +202,10 @@ struct Config {
     std::vector<std::string> write_function_list;
     std::vector<std::string> primary_routing_query_pattern_list;  // likewise, for whole texts
     std::vector<RedirectEntry> user_redirect_preference_list;     // first match wins
-    std::vector<RedirectEntry> database_redirect_preference_list; // beats user
-    std::vector<RedirectEntry> app_name_redirect_preference_list; // beats database
-    uint64_t delay_threshold = 0;                                 // bytes; 0 = any
-    std::chrono::milliseconds delay_threshold_by_time{0};         // 0 = any
+    std::vector<RedirectEntry> database_redirect_preference_list; // overrides the user list
+    std::vector<RedirectEntry> app_name_redirect_preference_list; // overrides the database list
+    uint64_t delay_threshold = 0;                                 // bytes; 0 = no limit
+    std::chrono::milliseconds delay_threshold_by_time{0};         // 0 = no limit
     bool prefer_lower_delay_standby = false;
     bool log_per_node_statement = false;
     bool notice_per_node_statement = false;
@@ -215,10 +213,10 @@ struct Config {
     // Behaviour
     bool lazy_begin = true;
     bool sequence_pin = true;
-    std::vector<std::string> stateless_function_list; // as read_only_function_list
+    std::vector<std::string> stateless_function_list; // patterns, like read_only_function_list
     int prepared_statement_cache_size = 256;          // server-side prepared statements kept per server connection
     int statement_cache_size = 10000;                 // classified statements kept per worker
-    std::chrono::milliseconds relcache_expire{60000}; // catalog facts are read again after; 0 = on DDL only
+    std::chrono::milliseconds relcache_expire{60000}; // lifetime of cached catalog data; 0 = until DDL
 
     // Health
     std::chrono::milliseconds health_check_period{2000};
@@ -229,7 +227,7 @@ struct Config {
     std::string health_check_password;
     std::string health_check_database = "postgres";
     std::chrono::milliseconds sr_check_period{200}; // 0 = off
-    std::string sr_check_user;                      // empty = health_check_user, its password with it
+    std::string sr_check_user;                      // empty = health_check_user with its password
     std::string sr_check_password;
     std::string sr_check_database = "postgres";
 
@@ -240,11 +238,11 @@ struct Config {
     std::chrono::milliseconds failover_confirm_time{3000};
     std::chrono::milliseconds startup_grace{60000};
     std::chrono::milliseconds failover_hold_timeout{60000}; // waiting for a primary
-    int failover_hold_max_clients = 0;                      // that wait for one, over all workers; 0 = any
-    uint64_t failover_hold_max_size = 256 << 20;            // bytes they have sent meanwhile; 0 = any
-    uint64_t failover_require_lag_below = 0;                // bytes; 0 = any
+    int failover_hold_max_clients = 0;           // clients waiting for a primary, over all workers; 0 = no limit
+    uint64_t failover_hold_max_size = 256 << 20; // bytes that waiting clients have sent; 0 = no limit
+    uint64_t failover_require_lag_below = 0;     // bytes; 0 = no limit
     bool failover_require_stop = false;
-    std::string cluster_admin_user; // empty = health_check_user, its password with it
+    std::string cluster_admin_user; // empty = health_check_user with its password
     std::string cluster_admin_password;
     std::string cluster_admin_database = "postgres";
     std::string failover_command; // this and the other commands: for /bin/sh, with placeholders; empty = none
@@ -264,45 +262,45 @@ struct Config {
     std::string backend_discovery_password;
     std::string backend_discovery_ca_file; // absolute; empty = the system's
     std::chrono::milliseconds backend_discovery_period{1000};
-    std::vector<DiscoveredNode> members; // all that were ever told of, those among `backends` too
+    std::vector<DiscoveredNode> members; // all nodes ever discovered, including those in `backends`
 
     // Watchdog
     bool use_watchdog = false;
-    std::vector<PeerConfig> peers; // this one among them; ascending id
-    int pgbalancer_node_id = -1;   // which of them this is; with use_watchdog never -1
-    std::string wd_authkey;        // what the peers know each other by; empty = certificates
-    std::string wd_former_authkey; // does as well, while wd_authkey is changed
-    bool wd_ssl = false;           // they know each other by certificates
-    std::string wd_ssl_cert;       // absolute, as the next two
+    std::vector<PeerConfig> peers; // includes this pgbalancer; ascending id
+    int pgbalancer_node_id = -1;   // this pgbalancer's id in `peers`; never -1 with use_watchdog
+    std::string wd_authkey;        // shared secret that authenticates peers; empty = use certificates
+    std::string wd_former_authkey; // also accepted, while wd_authkey is being changed
+    bool wd_ssl = false;           // peers authenticate with certificates
+    std::string wd_ssl_cert;       // absolute, like the next two
     std::string wd_ssl_key;
     std::string wd_ssl_ca_cert;
-    int wd_priority = 1;                                // of peers that have none of their own
-    std::chrono::milliseconds wd_election_timeout{600}; // a leader that is silent for so long is replaced
+    int wd_priority = 1;                                // default for peers without wd_priorityN
+    std::chrono::milliseconds wd_election_timeout{600}; // a leader that is silent for this long is replaced
     bool failover_when_quorum_exists = true;
     bool failover_require_consensus = true;
-    bool no_quorum_reads = true; // without a majority in reach reads go on
+    bool no_quorum_reads = true; // serve reads even without a quorum
     std::string delegate_ip;     // empty = none
-    std::string delegate_device; // empty = the one whose network the address belongs to
-    std::string if_up_cmd;       // for /bin/sh, as the others; empty = pgbalancer does it itself
+    std::string delegate_device; // empty = the interface whose network contains the address
+    std::string if_up_cmd;       // for /bin/sh, like the next commands; empty = pgbalancer sets the address itself
     std::string if_down_cmd;
     std::string arping_cmd;
     std::string wd_escalation_command;
     std::string wd_de_escalation_command;
-    std::vector<std::string> trusted_servers; // addresses of which one must answer; empty = nobody is asked
+    std::vector<std::string> trusted_servers; // at least one of these hosts must answer pings; empty = no check
 
     // REST API
     bool enable_rest_api = true;
     uint16_t rest_api_port = 8080;
     std::string rest_api_hostname = "localhost"; // "*" = all addresses
     int rest_api_helios_port = 0;                // 0 = none
-    int rest_api_patroni_port = 0;               // 0 = none; of node N: this + N
+    int rest_api_patroni_port = 0;               // 0 = none; node N uses this port + N
     std::string rest_api_patroni_scope = "pgbalancer";
     std::string rest_api_sql_user; // empty = no SQL over HTTP
     std::string rest_api_sql_password;
-    std::string rest_api_sql_database; // empty = named as the user
+    std::string rest_api_sql_database; // empty = the user's name
     int rest_api_sql_max_connections = 8;
     int rest_api_sql_max_rows = 10000;
-    uint64_t rest_api_sql_max_size = 8 << 20; // of an answer
+    uint64_t rest_api_sql_max_size = 8 << 20; // bytes per result
     std::chrono::milliseconds rest_api_sql_timeout{30000};
     std::chrono::milliseconds rest_api_timeout{30000};
     int rest_api_max_connections = 1000;
@@ -336,9 +334,10 @@ struct Config {
     bool log_disconnections = false;
 
     PoolMode pool_mode_for(const std::string &database, const std::string &user) const;
-    // The user that a client's server connections log in as. `database` empty: physical replication, which has none.
+    // Returns the user as which server connections log in for this client. `database` is empty for physical
+    // replication.
     const std::string &server_user_for(const std::string &database, const std::string &user) const;
-    // This instance among `peers`; null: it is not said which one it is.
+    // Returns this instance's entry in `peers`, or null if there is none.
     const PeerConfig *own_peer() const {
         for (const PeerConfig &peer : peers) {
             if (peer.id == pgbalancer_node_id) {
@@ -347,7 +346,7 @@ struct Config {
         }
         return nullptr;
     }
-    // It only votes: no client reaches it.
+    // A witness only votes, and accepts no clients.
     bool is_witness() const { return use_watchdog && own_peer() != nullptr && own_peer()->witness; }
 };
 

@@ -1,12 +1,12 @@
-// config_loader.h: from the text of a configuration file to a validated Config; comparing two of them;
-// and what the parameter table says about itself.
+// config_loader.h: loads a validated Config from a configuration file, compares two Configs, and describes the
+// parameters.
 //
-// Used by the supervisor (start, reload, `check`, the --print options) and by children that are handed the
-// text of a reload. Nothing here logs, exits or keeps state; every call may read files named below, and
-// nothing else. A name ending in .yaml or .yml is read as YAML, any other as `key = value`.
+// Used by the supervisor (start, reload, `check`, the --print options) and by children that receive the text of a
+// reload. Nothing here logs, exits or keeps state; a call reads only the files named below. A file name ending in .yaml
+// or .yml is read as YAML, any other as `key = value`.
 //
-// All problems are collected: one call shows the administrator everything there is to correct. With at least
-// one error there is no Config; warnings alone do not prevent one.
+// All problems are collected, so one call shows the administrator everything to correct. If there is an error, no
+// Config is returned; warnings alone do not prevent a Config.
 #pragma once
 
 #include "common/result.h"
@@ -35,28 +35,29 @@ std::string to_string(const ConfigProblem &problem);
 
 struct ConfigLoad {
     std::optional<Config> config; // set when no problem is an error
-    // Otherwise, if what could be read says for sure where a running instance is found: work_dir and pid_file_name. The
-    // rest means nothing.
+    // Set instead of `config` if work_dir and pid_file_name are certain despite the errors, so that a running instance
+    // can be found. All other fields are meaningless.
     std::optional<Config> flawed;
     std::vector<ConfigProblem> problems; // in the order of their lines
-    std::string text;                    // what was read, to be passed on to load_config_text elsewhere
-    // Where parameters were set: "file:line", or "API" for what operators have changed. Others have their defaults.
+    std::string text;                    // the text that was read, for load_config_text() in other processes
+    // Where each parameter was set: "file:line", a variable's name, or "API" for a change at run time. Parameters
+    // without an entry have their defaults.
     std::map<std::string, std::string, std::less<>> sources;
 };
 
-// Reads and validates the file and what was changed by request since (overrides.h), and checks that the files they name
-// (pool_passwd, pool_hba_file) can be read. `overrides`, `members` (members.h): these texts in place of their files.
+// Reads and validates the file and the run-time changes (overrides.h), and checks that the files they name
+// (pool_passwd, pool_hba_file) are readable. If not null, `overrides` and `members` (members.h) are used instead of
+// their files.
 ConfigLoad load_config_file(const std::string &path, const std::string *overrides = nullptr,
                             const std::string *members = nullptr);
 
-// The same for texts already read, joined by config_text.h. `path` serves for messages, for the
-// syntax (by its ending) and as the place relative paths start from; neither it nor any file named in the text is
-// opened, so a child can repeat what the supervisor validated even when it may not read those files.
+// Like load_config_file(), for texts that were already read and joined (config_text.h). `path` is used for messages, to
+// choose the syntax, and as the base of relative paths. No file is opened, so a child can load what the supervisor
+// validated even if the child may not read those files.
 ConfigLoad load_config_text(std::string_view text, const std::string &path);
 
-// A line of a configuration file that gives a parameter this value, or with none takes back what operators have set.
-// Error: there is no such parameter, or the value cannot stand in a line. Whether it is a good one shows when it is
-// loaded.
+// Returns a configuration line that sets the parameter or, without a value, resets its run-time change. Fails if the
+// parameter is unknown or the value cannot be written on one line. The value itself is validated only when loaded.
 Result<std::string> configuration_line(std::string_view name, const std::optional<std::string> &value);
 
 // --- Reload ---
@@ -68,28 +69,28 @@ struct ParameterChange {
     bool reloadable = false;
 };
 
-// Every parameter whose value differs, in the order of the manual. A node that comes or goes counts as a change of
-// its backend_hostnameN.
+// Returns every parameter whose value differs, in the order of the manual. An added or removed node counts as a change
+// of its backend_hostnameN.
 std::vector<ParameterChange> changed_parameters(const Config &running, const Config &next);
 
-// The names among them that a reload cannot bring into force.
+// Returns the names of the changed parameters that a reload cannot apply.
 std::vector<std::string> changes_needing_restart(const Config &running, const Config &next);
 
 // `running` with every reloadable parameter taken from `next`: what is in force after the reload.
 Config reloadable_part(const Config &running, const Config &next);
 
-// --- The table about itself ---
+// --- Descriptions of the parameters ---
 
 // A command may hold a password, so only an administrator sees its text.
 enum class Viewer : uint8_t { anybody, administrator };
 
-// The value as it could stand in the file, without quotes; secrets and hidden commands as "********". Nothing for an
-// unknown name or a node that is not configured.
+// Returns the value as written in a file, without quotes; secrets and hidden commands appear as "********". Returns
+// nullopt for an unknown name or a node that is not configured.
 std::optional<std::string> parameter_value(const Config &config, std::string_view name,
                                            Viewer viewer = Viewer::anybody);
 
-// Whether changing this parameter gives power over this machine or the servers, so that nobody may who has not shown
-// who he is. Names as in a file.
+// Returns true if changing this parameter gives control over this machine or the servers, so that only an authenticated
+// caller may change it. `name` is written as in a file.
 bool is_guarded(std::string_view name);
 
 struct ParameterStatus {
@@ -99,7 +100,7 @@ struct ParameterStatus {
     std::string_view help; // one line; static
     bool reloadable = false;
     bool guarded = false;           // see is_guarded()
-    bool keeps_backslashes = false; // in quotes in a file: they are no escapes
+    bool keeps_backslashes = false; // in a quoted value in a file, backslashes are not escapes
 };
 
 // Every parameter of this configuration, in the order of the manual (SHOW POOL_STATUS, GET config).

@@ -1,5 +1,5 @@
-// config_text.h: the text that processes hand to each other for a configuration: what was read from several files, and
-// where the supervisor has put the nodes. Pure.
+// config_text.h: the form in which processes pass a configuration to each other: the texts of several files, and the
+// index that the supervisor has assigned to each node. Pure.
 #pragma once
 
 #include <string>
@@ -11,20 +11,21 @@ namespace pgbalancer {
 struct Config;
 
 struct ConfigText {
-    std::string file;           // the main one
-    std::string overrides;      // see overrides.h
-    std::string members;        // see members.h
-    std::vector<int> places;    // number of the node in each place, -1 = none; empty: whoever loads it decides
-    int own_number = -1;        // pgbalancer_node_id, if another file than the main one says it
+    std::string file;      // the main configuration file
+    std::string overrides; // see overrides.h
+    std::string members;   // see members.h
+    // The node number at each index, -1 = none; if empty, the loading process assigns the indexes.
+    std::vector<int> places;
+    int own_number = -1;        // pgbalancer_node_id, if it does not come from the main file
     std::string variables = {}; // see config_variables.h
     std::string keys = {};      // see private_keys.h
 
-    // One text, with zero bytes between the parts, and back.
+    // joined() makes one text with zero bytes between the parts; split() reverses that.
     std::string joined() const;
     static ConfigText split(std::string_view text);
 };
 
-// Of the nodes in a configuration that is in force.
+// Returns the node number at each index of a running configuration; -1 for a removed node.
 std::vector<int> places_of(const Config &config);
 
 } // namespace pgbalancer

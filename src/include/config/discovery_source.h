@@ -1,4 +1,4 @@
-// discovery_source.h: what backend_discovery says: who is asked for the nodes, and where. Pure.
+// discovery_source.h: parses backend_discovery, which names the service that supplies the nodes, and its URLs. Pure.
 #pragma once
 
 #include "common/result.h"
@@ -9,11 +9,11 @@
 
 namespace pgbalancer {
 
-// Why pgbalancer changes no server while it is set.
+// The message that explains why pgbalancer changes no server while backend_discovery is set.
 inline constexpr std::string_view kOthersDecide = "Patroni manages the primary and the standbys: use patronictl";
 
-// 'patroni:http://db1:8008,https://db2:8008': the URLs, without a slash at their ends. Error: what is wrong with the
-// text.
+// Returns the URLs in 'patroni:http://db1:8008,https://db2:8008', without trailing slashes. An error says what is wrong
+// with the text.
 Result<std::vector<std::string>> discovery_urls(std::string_view text);
 
 } // namespace pgbalancer

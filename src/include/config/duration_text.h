@@ -12,8 +12,8 @@ namespace pgbalancer {
 // The unit of a bare number; a number with a unit of its own is accepted everywhere.
 enum class DurationUnit : uint8_t { milliseconds, seconds };
 
-// A number, possibly with a fraction, and a unit of ms, s, min, h or d; `bare_unit` without one. Rounded to
-// milliseconds. Nothing if it is not of this form or beyond a century.
+// Parses a number, with an optional fraction, and a unit (ms, s, min, h or d; the default is `bare_unit`). Rounds to
+// milliseconds. Returns nullopt if the text has another form or exceeds a century.
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text, DurationUnit bare_unit);
 
 // The shortest form in whole units: "0", "200ms", "90s", "2min".

@@ -1,6 +1,6 @@
-// foreign_parameters.h: the names that pgpool-II, pgbouncer and PostgreSQL have for what is configured here otherwise,
-// or not at all. Some are names here, too, with another meaning; what is in parameter_table.h alone means the same
-// there. `check` takes its messages from this table, `pgbalancer import` its treatment. Constant data.
+// foreign_parameters.h: parameters of pgpool-II, pgbouncer and PostgreSQL that pgbalancer names differently or lacks.
+// Some of these names also exist here, with another meaning. A name that is only in parameter_table.h means the same in
+// those programs. `check` takes its messages from this table, and `pgbalancer import` its conversions. Constant data.
 #pragma once
 
 #include <cstdint>
@@ -12,27 +12,27 @@ namespace pgbalancer {
 
 enum class ForeignProgram : uint8_t { pgpool, pgbouncer, postgresql };
 
-// What becomes of a setting.
+// What happens to a foreign setting on import.
 enum class Fate : uint8_t {
-    translated, // it has another name, form or meaning here
-    obsolete,   // it settles itself
-    missing,    // a feature is lost
-    refused,    // security or data depends on it
+    translated, // pgbalancer has it with another name, form or meaning
+    obsolete,   // pgbalancer does not need it
+    missing,    // pgbalancer lacks the feature
+    refused,    // unsupported, and security or data depends on it
 };
 
 struct ForeignParameter {
-    // Without the number it may end in. One that ends in '*' stands for all names that begin so.
+    // The name without a trailing number. A name that ends in '*' matches all names with that prefix.
     std::string_view name;
     ForeignProgram program;
     Fate fate;
-    std::string_view here;                         // what it is called here; empty: nothing takes the same values
-    std::string_view reason;                       // fits behind the name and a colon
-    std::optional<std::string_view> harmless = {}; // with this value nothing is lost
+    std::string_view here;   // pgbalancer's name for it; empty if no parameter takes the same values
+    std::string_view reason; // an explanation, printed after the name and a colon
+    std::optional<std::string_view> harmless = {}; // a value with which ignoring the setting loses nothing
 };
 
 std::span<const ForeignParameter> foreign_parameters();
 
-// By its name, in upper or lower case, with its number or without. Null: there is none. Of any program, or of one.
+// Finds a parameter by name, in any case, with or without its number; optionally of one program. Null if not found.
 const ForeignParameter *find_foreign_parameter(std::string_view name, std::optional<ForeignProgram> program = {});
 
 std::string_view name_of(ForeignProgram program);

@@ -11,8 +11,8 @@
 
 namespace pgbalancer {
 
-// "a, "b,c"" is a and b,c. An empty text is an empty list. Nothing if an item is empty and not quoted, or a double
-// quote stands in the wrong place.
+// Parses a list: `a, "b,c"` has the items `a` and `b,c`. An empty text is an empty list. Returns nullopt if an unquoted
+// item is empty, or a double quote is misplaced.
 std::optional<std::vector<std::string>> parse_list(std::string_view text);
 std::string list_text(const std::vector<std::string> &items);
 
@@ -21,8 +21,8 @@ using NamedWords = std::vector<std::pair<std::string, std::string>>;
 std::optional<NamedWords> parse_named_words(std::string_view text);
 std::string named_words_text(const NamedWords &pairs);
 
-// For lists whose items have parts of their own. The text between the separators that stand outside double quotes,
-// trimmed. Quotes are not checked: an unbalanced one makes its item malformed.
+// For lists whose items have parts of their own. Splits the text at separators outside double quotes, and trims the
+// pieces. Quotes are not checked here: an unbalanced quote makes its item malformed.
 std::vector<std::string_view> split_unquoted(std::string_view text, char separator);
 std::optional<std::string> unquoted(std::string_view item);
 std::string quoted_if_needed(std::string_view item, std::string_view separators = ",");

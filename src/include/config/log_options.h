@@ -1,5 +1,5 @@
-// log_options.h: the part of a configuration that is about the process's log, as log_configure() takes it. Any
-// process, at its start and after a reload. In the foreground log_keep_standard_error() overrules where it goes.
+// log_options.h: extracts the log settings of a Config for log_configure(). Any process, at its start and after a
+// reload. In the foreground, log_keep_standard_error() overrides the destination.
 #pragma once
 
 #include "common/log.h"

@@ -1,5 +1,4 @@
-// members.h: the nodes that somebody else knows (backend_discovery), how they are kept, and which numbers they get.
-// Pure.
+// members.h: the nodes found by backend_discovery: how they are stored, and which node numbers they get. Pure.
 #pragma once
 
 #include "config/config.h"
@@ -11,24 +10,24 @@
 
 namespace pgbalancer {
 
-// Kept in this file of work_dir, so that nodes are known, by the same numbers, before anybody has answered.
+// This file stores the nodes, so that they are known with the same numbers before the discovery source answers.
 inline std::string members_path(const std::string &work_dir) { return work_dir + "/pgbalancer.members"; }
 
-// What it is called where others name servers: backend_application_nameN.
+// Returns the name by which the discovery source knows a node: backend_application_nameN, or "serverN".
 std::string name_of_node(const BackendConfig &backend);
 
 // One line each: number, port, host name, name and tags, with tabs between them.
 std::string members_text(std::span<const DiscoveredNode> members);
-// What is no such line is left out.
+// Skips malformed lines.
 std::vector<DiscoveredNode> parse_members(std::string_view text);
 
-// `known` as it is after an answer that lists `listed`. One that is not listed any more is gone only if the answer is
-// `complete`; it leaves its number behind, to be found under it again.
+// Returns `known`, updated from an answer that lists `listed`. An unlisted node is dropped only if the answer is
+// `complete`. Its entry and number are kept, so that the node gets the same number when it returns.
 std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, std::span<const DiscoveredNode> listed,
                                            bool complete);
 
-// Gives each a number. `described` is what the configuration says of nodes: who has the name of one is that one, and so
-// is who has its address. Any other keeps the number it had, or gets one that nothing is said about.
+// Gives each member a node number. `described` holds the configured nodes: a member with the name or the address of
+// such a node gets that node's number. Any other member keeps its number, or gets a number that is not configured.
 void number_members(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> described);
 
 } // namespace pgbalancer

@@ -1,6 +1,6 @@
-// node_tags.h: what an administrator has noted of a server: some of it is obeyed, the rest is shown to who asks. Pure.
+// node_tags.h: the tags that an administrator has set on a node. Some affect behaviour; the rest are only shown. Pure.
 //
-// "nofailover, region=eu, rack=7": a name alone is true. What reads as true, false or a number is one.
+// In "nofailover, region=eu, rack=7", a name alone means true. Values that look like booleans or numbers get that type.
 #pragma once
 
 #include "common/result.h"
@@ -22,24 +22,24 @@ struct NodeTag {
 
 class NodeTags {
   public:
-    // Otherwise what is wrong with the text: the end of a sentence that begins with it.
+    // The error says what is wrong, phrased to follow the text in a sentence.
     static Result<NodeTags, std::string> parse(std::string_view text);
-    std::string text() const; // as parse() reads it
+    std::string text() const; // in the form that parse() reads
 
-    // One more. Error: as parse().
+    // Adds a tag. Errors have the same form as those of parse().
     Result<Ok, std::string> add(NodeTag tag);
 
     const std::vector<NodeTag> &list() const { return list_; }
     bool operator==(const NodeTags &) const = default;
 
-    // Nobody promotes it unasked.
+    // The node is never promoted automatically.
     bool nofailover() const { return is_true(kNoFailover); }
-    // It gets no reads but those that are meant for it.
+    // The node gets only reads that are explicitly directed to it.
     bool noloadbalance() const { return is_true(kNoLoadBalance); }
-    // It is not to be a synchronous standby.
+    // The node should not be a synchronous standby.
     bool nosync() const { return is_true(kNoSync); }
 
-    // These are true or false.
+    // These tags must be true or false.
     static constexpr std::string_view kNoFailover = "nofailover", kNoLoadBalance = "noloadbalance", kNoSync = "nosync",
                                       kCloneFrom = "clonefrom";
 

@@ -1,5 +1,5 @@
-// overrides.h: parameters changed by request while the service runs. They are kept in a file of work_dir in the syntax
-// of `key = value`, whatever the main file's, and are read after it. Pure, but for the name of that file.
+// overrides.h: parameters changed at run time. They are stored in a file in work_dir, always as `key = value`, and are
+// read after the main file. Pure; the caller reads and writes the file.
 #pragma once
 
 #include <string>
@@ -9,14 +9,14 @@ namespace pgbalancer {
 
 inline std::string overrides_path(const std::string &work_dir) { return work_dir + "/pgbalancer.auto.conf"; }
 
-// `present`: such a file's text. `changes`: lines of `name = value`, each in place of the former one of that name; a
-// name alone takes it out. Whether any of it makes sense is for the loader to say.
+// Applies `changes` to `present`, the text of the overrides file. A line `name = value` replaces the line with that
+// name, and a name alone removes it. The loader validates the result.
 std::string merge_overrides(std::string_view present, std::string_view changes);
 
-// The changes that turn one such text into another; empty: they say the same.
+// Returns the changes that turn `present` into `wanted`, or an empty string if both have the same settings.
 std::string changes_between(std::string_view present, std::string_view wanted);
 
-// Whether `changes` have a line about this parameter, also if it says what holds already.
+// Returns true if `changes` has a line for this parameter, even if the value stays the same.
 bool is_changed(std::string_view changes, std::string_view name);
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
-// problem_list.h: collects what is wrong with one configuration file. Bounded: a file of rubbish does not fill memory
-// or the terminal.
+// problem_list.h: collects the problems of one configuration file. The list is bounded, so that a garbage file does not
+// fill memory or the terminal.
 #pragma once
 
 #include "config/config_loader.h"
@@ -15,11 +15,11 @@ class ProblemList {
 
     void error(int line, std::string message) { add(line, std::move(message), ConfigSeverity::error); }
     void warning(int line, std::string message) { add(line, std::move(message), ConfigSeverity::warning); }
-    // An error that explains the others, and stands before them.
+    // Adds an error that explains the other problems, and is listed first.
     void headline(std::string message);
 
     bool has_errors() const { return has_errors_; }
-    // The headline, then by line, those about the whole file last. Leaves the list empty.
+    // Returns the headline, then the problems by line, then those about the whole file. Leaves the list empty.
     std::vector<ConfigProblem> take();
 
   private:

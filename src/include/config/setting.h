@@ -1,4 +1,4 @@
-// setting.h: what both readers turn a configuration text into, before anything is known about the parameters.
+// setting.h: the raw settings that the conf and YAML readers produce, before any parameter is looked up.
 #pragma once
 
 #include <cstddef>
@@ -9,28 +9,28 @@
 
 namespace pgbalancer {
 
-// How the value was written. YAML's sequences and mappings arrive as the text list_text.h defines. Unreadable: the
-// reader has reported it, and only that the name was set is known.
+// How the value was written. YAML sequences and mappings are converted to the syntax of list_text.h. `unreadable` means
+// that the reader has reported an error, and only the name is known.
 enum class ValueShape : uint8_t { single, list, named_words, unreadable };
 
-// One `name = value` as written: neither name nor value has been looked at.
+// One `name = value` as written; neither the name nor the value is validated yet.
 struct Setting {
     std::string name;
     std::string value;
     int line; // from 1
     ValueShape shape = ValueShape::single;
-    // The value with its backslashes left alone, where they were taken as escapes: for regular expressions.
+    // For a quoted value: the text with its backslashes not treated as escapes. Used for regular expressions.
     std::optional<std::string> verbatim = std::nullopt;
     bool bare = false;          // without quotes
-    bool meets_comment = false; // and ended by a # that nothing separates from it
+    bool meets_comment = false; // unquoted, and directly followed by a #
 };
 
 struct Settings {
     std::vector<Setting> list;
-    bool complete = true; // false: reading stopped at an error, more may have followed
+    bool complete = true; // false if reading stopped at an error, so settings may be missing
 };
 
-// More than this is no configuration: the readers' work and memory stay bounded whatever the file.
+// Larger files are refused, which bounds the readers' time and memory.
 inline constexpr size_t kMaxConfigBytes = 256 * 1024;
 
 } // namespace pgbalancer

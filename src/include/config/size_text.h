@@ -7,8 +7,8 @@
 
 namespace pgbalancer {
 
-// "10MB", "1.5 GB", "100": bytes, or with a unit up to TB; powers of 1024, as PostgreSQL has them. Parts of a byte do
-// not count. Nothing: it is no such size. What does not fit is UINT64_MAX.
+// Parses "10MB", "1.5 GB" or "100" (bytes). Units go up to TB and are powers of 1024, as in PostgreSQL. Fractions of a
+// byte are dropped. Returns nullopt if the text is not a size, and UINT64_MAX if the size is too large.
 std::optional<uint64_t> parse_bytes(std::string_view text);
 
 } // namespace pgbalancer
