@@ -63,7 +63,7 @@ Connection options:
       --cacert=FILE                  CA certificates for verifying the API's certificate
       --cert=FILE, --key=FILE        client certificate and its private key
       --insecure                     do not verify the API's certificate
-  Without --url, a TLS option selects https. The token is read from BCTL_TOKEN or ~/.config/bctl/config.yaml.
+  Without a URL, a TLS option selects https. The token is read from BCTL_TOKEN or ~/.config/bctl/config.yaml.
 
 Output options:
   -F, --format=table|json|plain      default: table on a terminal, plain elsewhere

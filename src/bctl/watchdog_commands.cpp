@@ -18,7 +18,7 @@ constexpr Field kPeers[] = {
     {"VERSION", "version"},
     {"SERVERS LOST", "lost_nodes", Kind::any},
     {"CLOCK AHEAD", "clock_ahead_seconds", Kind::seconds},
-    {"NOT APPLIED", "gap"},
+    {"NOT IN FORCE", "gap"},
     {"CUT OFF", "cut_off", Kind::yes_no},
 };
 

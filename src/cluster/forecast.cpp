@@ -257,7 +257,7 @@ std::string login_remark(const NodeLogins &logins, bool details) {
             const std::string user(name_of(purpose));
             text += (text.empty() ? "" : "; ") +
                     (result.state == LoginVerdict::refused ? "the server refuses the login of " + user
-                                                           : "the server denies " + user + " a required privilege") +
+                                                           : "the server rejects a query that " + user + " needs") +
                     (details ? ": " + std::string(result.error.view()) : std::string());
         }
     }

@@ -15,7 +15,8 @@ constexpr auto kRestoreHangTime = 5s;
 constexpr auto kRestoreRestartLook = 10ms;
 constexpr auto kRestoreAnswerTime = 1000ms; // short, because a login during a restart may never be answered
 
-// The replacement for restore_command. Any former entry is appended, so that any later operation can restore it.
+// The replacement for restore_command. If postgresql.auto.conf already sets the parameter, that value is appended after
+// kFormerEntry, so that any later operation can put it back.
 constexpr std::string_view kSetAside = "exit 1 # set aside by pgbalancer";
 constexpr std::string_view kFormerEntry = ", was: ";
 

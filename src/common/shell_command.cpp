@@ -178,7 +178,8 @@ class ReferenceWriter {
         }
     }
 
-    // Copies ${...}. The name cannot contain a reference. A number is safe to insert as text, so ${HOST_%d} works.
+    // Copies ${...}. The shell expands no variable inside the name, so a placeholder there cannot become a reference.
+    // If its value has only digits, the value itself is inserted, which is safe. So ${HOST_%d} works.
     void parameter(bool quoted) {
         const auto is_digit = [](char c) { return c >= '0' && c <= '9'; };
         while (!rest_.empty()) {

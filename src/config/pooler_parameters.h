@@ -140,7 +140,7 @@ inline constexpr Parameter kPooler[] = {
      "Only commands that work on the server's files, such as recovery_command, need this path."},
     {"backend_flag", backends, BackendFlagsType{kBackendFlags}, "ALLOW_TO_FAILOVER", kReload,
      "Failover flags of node N, joined by '|'.",
-     "A node with DISALLOW_TO_FAILOVER is promoted only on request, and is not replaced when it is the primary. "
+     "A node with DISALLOW_TO_FAILOVER is promoted only on request, and is not replaced automatically when it is the primary. "
      "ALWAYS_PRIMARY treats the node as the primary, whatever the server reports. Only one node can be ALWAYS_PRIMARY."},
     {"backend_application_name", backends, TextType{&BackendConfig::application_name, TextKind::plain}, "", kGuardedReload,
      "The application_name in the primary_conninfo of node N.",
@@ -195,7 +195,8 @@ inline constexpr Parameter kPooler[] = {
      "Which commits a standby must have replayed before it serves a read.",
      "With table, the standby needs all commits that changed the tables being read. With session, the standby needs the commits of "
      "the reading session. With global, the standby needs the commits of all sessions. With off, reads can be stale. If no standby "
-     "qualifies, the read goes to the primary. Writes that bypass pgbalancer are not tracked. Without replication checks "
+     "qualifies, the read goes to the primary. Writes that bypass pgbalancer are not tracked. With table, writes through "
+     "another pgbalancer are not tracked either. Without replication checks "
      "(sr_check_period, sr_check_user), all reads of a session go to the primary after its first write."},
     {"read_only_function_list", load_balancing, PatternsType{&Config::read_only_function_list, PatternKind::names}, "", kReload,
      "Functions that pgbalancer treats as read-only, whatever the catalog says.",

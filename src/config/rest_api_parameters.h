@@ -52,7 +52,7 @@ inline constexpr Parameter kRestApi[] = {
      "The body of an unauthenticated request is limited to 16 kB."},
     {"rest_api_rate_limit", rest_api, IntType{&Config::rest_api_rate_limit, 0, 1000000}, "0", kReload,
      "Maximum number of requests per second from one address.",
-     "A client may send this many requests in one burst. Requests to the health endpoints are not counted. 0 means no limit."},
+     "A client may send twice this many requests in one burst. Requests to the health endpoints are not counted. 0 means no limit."},
     {"rest_api_auth", rest_api, BoolType{&Config::rest_api_auth}, "off", kGuardedReload,
      "Requires a token or an API key, except for paths under /api/v1/health.",
      "When off, only callers on this machine can make changes; see rest_api_local_changes."},

@@ -191,7 +191,7 @@ void LoginChecker::note(LoginPurpose purpose, LoginVerdict state, const std::str
                             "): the login of " + std::string(name_of(purpose));
     if (now.is_bad() && (known.state != now.state || !(known.error == now.error))) {
         log_at(LogLevel::warning, "%s %s: %s", who.c_str(),
-               state == LoginVerdict::refused ? "is refused" : "lacks a needed privilege", now.error.bytes);
+               state == LoginVerdict::refused ? "is refused" : "cannot run a needed query", now.error.bytes);
     } else if (!now.is_bad() && known.is_bad()) {
         log_at(LogLevel::notice, "%s works again", who.c_str());
     }

@@ -10,7 +10,7 @@ namespace pgbalancer {
 using namespace std::chrono_literals;
 
 void Supervisor::stop_service(int exit_code, const std::string &why) {
-    failure_ = "pgbalancer cannot continue: " + why + "; see the earlier log messages of that process";
+    failure_ = "cannot continue: " + why + "; see the earlier log messages of that process";
     exit_code_ = exit_code;
     log_at(LogLevel::fatal, "%s", failure_.c_str());
     begin_shutdown(ShutDownMode::fast);

@@ -10,8 +10,8 @@ namespace pgbalancer {
 
 namespace {
 
-// Takes an optionally quoted text from `rest`; a doubled quote is literal. Returns nullopt if `rest` ends directly
-// after the opening quote or a doubled quote.
+// Takes an optionally quoted text from `rest`; a doubled quote is literal. Returns nullopt if the closing quote is
+// missing.
 std::optional<std::string> take_text(std::string_view &rest, char quote, std::string_view ends) {
     if (!rest.starts_with(quote)) {
         const std::string_view plain = rest.substr(0, rest.find_first_of(ends));

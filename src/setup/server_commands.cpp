@@ -16,7 +16,8 @@ struct CommandWord {
     std::string text; // without its quotes
 };
 
-// Splits a shell command into words. Returns no words if the text is more than one simple command.
+// Splits a shell command into words. Returns no words if it has several commands, a redirection, a command
+// substitution, a comment or a backslash escape.
 std::vector<CommandWord> words_of_command(std::string_view command) {
     std::vector<CommandWord> words;
     bool in_word = false;

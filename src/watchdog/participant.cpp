@@ -151,7 +151,7 @@ void Participant::on_command(uint64_t index, std::string_view command) {
 }
 
 void Participant::on_failure(const Error &why) {
-    log_at(LogLevel::error, "%s; restarting the consensus engine", why.message.c_str());
+    log_at(LogLevel::error, "%s; restarting the watchdog process", why.message.c_str());
     outside_.end(Surroundings::End::anew);
 }
 

@@ -416,8 +416,9 @@ std::string Participant::why_nobody_leads() const {
 std::string Participant::hindrance() const {
     const std::string name = "pgbalancer " + std::to_string(peers_.self());
     if (old_log_.found()) {
-        return name + " has an old copy of work_dir/watchdog. It rejoins once a majority of other members is running "
-                      "and up to date: start the others, or see \"A majority is lost\" in WATCHDOG.md";
+        return name +
+               " has an old copy of work_dir/watchdog. It rejoins once the others form a majority that is running "
+               "and up to date: start the others, or see \"A majority is lost\" in WATCHDOG.md";
     }
     return enrolment_.has_failed() ? name + " cannot write its Raft log: " + enrolment_.obstacle() : "";
 }

@@ -158,7 +158,7 @@ def test_a_server_that_is_down_is_told_once(installation, servers):
     installation.conf.write_text(by_hand)
     done = installation.init("--no-start", "--role=lonely", servers.uri())
     assert done.returncode == 0 and done.stdout.count(down) == 1, done.stdout
-    assert f"node 5 ({down}) cannot be reached" in done.stdout and "denies access" not in done.stdout
+    assert f"node 5 ({down}) cannot be reached" in done.stdout and "failed the login test" not in done.stdout
     checked = installation.run("check", "--online")
     assert checked.returncode == 2 and checked.stderr.count(f"{down}) cannot be reached") == 1
     # Who is named and not configured is not forgotten either.

@@ -55,7 +55,7 @@ void a_key_speaks_for_one_number(void **) {
                   [&](const PeerCall::Outcome &outcome) { problem = outcome.problem; });
     pair.loop.until([&] { return !problem.empty(); });
     assert_true(met && !pair.b->has(2));
-    assert_string_equal(problem.c_str(), "the peer refused the connection: the key presented belongs to peer 0");
+    assert_string_equal(problem.c_str(), "the peer refuses: the key presented belongs to peer 0");
 }
 
 void certificates_name_their_peers(void **) {

@@ -56,7 +56,7 @@ Result<SecretText> with_password_entry(std::string_view text, std::string_view u
     }
     if (is_userlist(text)) {
         return complaint("cannot change a file in pgbouncer's userlist.txt format; convert the file with \"pgbalancer "
-                         "import --output-directory\"");
+                         "import --output-directory=DIR pgbouncer.ini\"");
     }
     const std::string before = std::string(user) + ":";
     size_t at = text.size(); // offset of the user's line; `size` is its length without the line break

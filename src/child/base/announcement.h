@@ -3,8 +3,8 @@
 // With read_your_writes = global and use_watchdog, a read through any pgbalancer must see all changes acknowledged
 // before it. So the others must know that this one writes before it acknowledges a write (watchdog/leases/silence.h). A
 // worker announces that at a transaction's first change, while the server executes it. The server's answer is forwarded
-// only if it was read while the announcement was valid; otherwise it is kept until then (unannounced.h). One per
-// worker; nothing blocks.
+// only if it was read while the announcement was valid; otherwise it is held until the announcement becomes valid
+// (unannounced.h). One per worker; nothing blocks.
 #pragma once
 
 #include <cstdint>

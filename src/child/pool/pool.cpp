@@ -62,7 +62,8 @@ ServerConnection *Pools::lease(Waiter &waiter, int node) {
     Lane &lane = waiter.pool()->lane(node);
     lane.pool->known().used = true;
     bool saving = false;
-    // If sessions wait although connections are idle, those connections do not fit them or are kept for other sessions.
+    // A session may pass the waiters only if the pool's connections are not interchangeable (not plain()). An idle
+    // connection then does not fit the waiters, or is kept for another session.
     if ((lane.waiters.empty() || !lane.pool->plain()) && !lane.idle.empty() && !bars(node)) {
         const size_t chosen = choose_idle(lane, waiter);
         if (chosen < lane.idle.size()) {

@@ -26,7 +26,8 @@ class RefusedBatch {
             open_ = *what == Does::opens;
         }
     }
-    // Returns the effect recorded by parse(), or null if this batch has parsed no transaction command under this name.
+    // Returns the effect recorded by parse(). Returns null if the statement is from an earlier batch, or if it is a
+    // named statement that neither opens nor ends a transaction.
     const Does *parsed(std::string_view name) const { return find(parsed_, name); }
     bool leaves_open() const { return open_; }
 

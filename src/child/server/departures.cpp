@@ -27,8 +27,8 @@ void Departures::add(int slot, const Process &process, UniqueFd fd) {
     place->fd = std::move(fd);
     count_++;
     log_at(LogLevel::debug, "node %d: server process %u %s", process.node, process.pid,
-           process.cancelled ? "is canceled because its client has disconnected"
-                             : "keeps running although its client has disconnected");
+           process.cancelled ? "is canceled because no session is waiting for it"
+                             : "keeps running although no session is waiting for it");
     if (process.cancelled) {
         cancel(*place);
     }

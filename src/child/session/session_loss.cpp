@@ -229,9 +229,10 @@ void Session::try_elsewhere() {
     const int64_t limit = worker_.config().connect_timeout.count();
     const bool wants = phase_ == Phase::login || !intake_.empty();
     if (wants && limit > 0 && worker_.now_ms() - waiting_since_ms_ >= limit) {
-        fail_locally({"08006", "server closed the connection unexpectedly",
-                      "Every server connection tried within connect_timeout was closed before the statement was sent.",
-                      "See the server's log."});
+        fail_locally(
+            {"08006", "server closed the connection unexpectedly",
+             "Every server connection tried within connect_timeout was closed before the session could use it.",
+             "See the server's log."});
         return;
     }
     asks_again_ = true;

@@ -262,7 +262,7 @@ struct Config {
     std::string backend_discovery_password;
     std::string backend_discovery_ca_file; // absolute; empty = the system's
     std::chrono::milliseconds backend_discovery_period{1000};
-    std::vector<DiscoveredNode> members; // all nodes ever discovered, including those in `backends`
+    std::vector<DiscoveredNode> members; // discovered nodes; one that has left stays until its number is reused
 
     // Watchdog
     bool use_watchdog = false;

@@ -19,7 +19,7 @@ enum class StatementKind : uint8_t {
     unknown,
     empty,
     multiple,
-    read,      // proven to change nothing and to touch no session state
+    read,      // its text shows no change and no session state; CatalogFacts must still judge `functions` etc.
     write,     // any statement that fits no other kind
     begin,     // BEGIN, START TRANSACTION
     commit,    // COMMIT, END (AND CHAIN too: see kChain)

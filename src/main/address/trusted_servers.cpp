@@ -96,8 +96,8 @@ class Judge {
         const bool cut_off = silent_ >= kSilentRounds;
         if (watchdog_.cut_off.exchange(cut_off) != cut_off) {
             log_at(cut_off ? LogLevel::error : LogLevel::notice, "%s",
-                   cut_off ? "none of trusted_servers answers: this machine is cut off from the network and cannot be "
-                             "the leader"
+                   cut_off ? "none of trusted_servers answers: this machine counts as cut off, and leaves the "
+                             "leadership to another pgbalancer if one can take it"
                            : "trusted_servers answer again");
         }
     }

@@ -402,7 +402,7 @@ void Initialisation::check_logins() {
                 break;
             }
             const auto admission = missing_admission(server, opinion.reason);
-            report_.left(name_of(server) + " denies access to role " + needed.login.user + ": " +
+            report_.left(name_of(server) + " failed the login test for role " + needed.login.user + ": " +
                          (admission ? *admission : opinion.reason));
             if (admission) {
                 break; // the same advice would apply to the other roles

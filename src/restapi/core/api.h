@@ -41,7 +41,7 @@ class Api final : public HttpServer::Owner,
     // Accepts connections on `fd`, which must be bound, listening and non-blocking, and must stay open.
     void listen(int fd);
     // Opens a door: further listeners that serve `face`. `node` is the N of backend_*N if the door is for one node
-    // only, else -1. Closing a door closes its listeners, but not the connections they have accepted.
+    // only, else -1. Closing a door closes its listeners and their connections.
     uint32_t open_door(std::vector<TcpListener> listeners, const Face &face, int node);
     void close_door(uint32_t door);
 

@@ -65,7 +65,7 @@ class HttpServer {
     // Accepts connections on `fd`, which must be bound, listening and non-blocking, and stay open until close_door() or
     // the server's end. `door` is a number of the owner's choice; HttpPeer::door reports it for each request.
     void listen(int fd, uint32_t door = 0);
-    // Stops accepting on the listeners of that door. Existing connections stay open.
+    // Stops accepting on the listeners of that door, and closes the connections that they have accepted.
     void close_door(uint32_t door);
     void configure(const Options &options) { options_ = options; }
     // Sets TLS for new connections; null means plain HTTP. Until the first call, new connections are closed at once.

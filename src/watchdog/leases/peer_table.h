@@ -32,7 +32,8 @@ struct PeerRecord {
     int64_t released_us = 0; // end of the peer's last promise to another leader, as reported in `bound_term`
 };
 
-// Returns how far a peer's clock is certainly ahead. It showed `theirs` at some time within the last `round_trip_us`.
+// Returns how far a peer's clock is certainly ahead (positive) or certainly behind (negative); 0 if neither is certain.
+// That clock showed `theirs` at some time within the last `round_trip_us`.
 int64_t clock_ahead(int64_t theirs, int64_t ours, int64_t round_trip_us);
 
 class PeerTable {

@@ -1,6 +1,7 @@
 // kept_out.h: tracks repeatedly refused connections between this pgbalancer and its peers, with the reasons. Pure.
 //
-// One or two refusals are ignored: a peer may have restarted before the others noticed that it had stopped.
+// A refusal is reported only after it has recurred for kPassingUs. Brief refusals are normal: a peer may have restarted
+// before the others noticed that it had stopped.
 #pragma once
 
 #include <cstdint>

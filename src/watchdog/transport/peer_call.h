@@ -20,7 +20,7 @@ struct PeerContact {
 };
 
 // This prefix is followed by the peer's reason.
-inline constexpr std::string_view kItRefuses = "the peer refused the connection: ";
+inline constexpr std::string_view kItRefuses = "the peer refuses: ";
 
 class PeerCall final : private TlsLink::Owner {
   public:
