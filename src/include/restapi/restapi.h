@@ -4,7 +4,8 @@
 // every change, so no session is affected by it, even if it exits. run_restapi() returns the exit code: 0 after an
 // ordered shutdown, 1 if the supervisor has exited or something failed (the process is then replaced).
 //
-// If a file (certificate, users, keys) is unusable, the process runs without it, logs the problem, and retries later.
+// If a file (certificate, users, keys) is unusable, the process logs the problem, keeps the file's previous contents if
+// it had any, and retries later. If the certificate is unusable at startup, connections are refused until it loads.
 #pragma once
 
 #include "common/unique_fd.h"

@@ -2,7 +2,8 @@
 //
 // Every caller may read. Callers on this machine may make changes; rest_api_local_changes can limit that to root and
 // the account that runs pgbalancer. But a local program may act for a remote party: a browser for the page it shows, or
-// a proxy for its clients. Such requests do not count as local.
+// a proxy for its clients. So foreign web pages and recognized proxies may only read. With
+// rest_api_allow_unauthenticated_changes, every caller except a foreign web page may make changes.
 #pragma once
 
 #include "config/config.h"
@@ -25,8 +26,9 @@ Access judge_stranger(const Config &config, std::string_view machine, uid_t ours
 // send the Origin header with every request that changes something, and add stored credentials automatically.
 bool is_from_foreign_page(const Config &config, std::string_view machine, const HttpRequest &request);
 
-// Whether a loopback request names an unknown host. Such a request comes from a web page whose name was made to resolve
-// to this machine (DNS rebinding), and may not even read. Requests from other machines may name any host.
+// Whether a loopback request names an unknown host. Such a request is not even allowed to read, because it can come
+// from a web page whose name was made to resolve to this machine (DNS rebinding). Requests from other machines may name
+// any host.
 bool is_misdirected(const Config &config, std::string_view machine, const HttpRequest &request, const HttpPeer &peer);
 
 } // namespace pgbalancer

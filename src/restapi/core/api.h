@@ -34,8 +34,8 @@ class Api final : public HttpServer::Owner,
     Api(EventLoop &loop, SharedState &shared, ControlChannel &control, const Config &config, const Face &face);
 
     // Applies `config` to new connections and requests, and reloads the certificate, users and keys. An unusable file
-    // keeps its previous contents and is reported as "PATH:LINE: why". If TLS is configured but no certificate has ever
-    // been loaded, all connections are refused.
+    // keeps its previous contents and is reported as "PATH:LINE: why". Without a usable certificate, an Api that was
+    // started with TLS refuses all connections, and one that has served plain HTTP continues to do so.
     std::vector<std::string> configure(const Config &config);
     HttpServer &server() { return server_; }
     // Accepts connections on `fd`, which must be bound, listening and non-blocking, and must stay open.

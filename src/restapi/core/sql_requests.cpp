@@ -115,7 +115,7 @@ bool SqlRequests::on_sql_result(SqlConnection &connection, PGresult &result, siz
     return true;
 }
 
-// Returns false if the rest of the result must wait for the next turn. Returns true if the task was aborted.
+// Returns false if the rest of the result must wait for the next turn. An aborted task counts as complete (true).
 bool SqlRequests::take_rows(Task &task, PGresult &result, size_t &room) {
     const bool whole = task.rows.write(result, room);
     if (task.rows.count() > static_cast<size_t>(config_.rest_api_sql_max_rows)) {

@@ -30,7 +30,7 @@ bool is_exact_integer(std::string_view text) {
     return value && *value >= -kMost && *value <= kMost;
 }
 
-// Whether a double can hold the number exactly: a double preserves 15 significant decimal digits.
+// Whether the number keeps its digits when read as a double, which preserves 15 significant decimal digits.
 bool is_exact_fraction(std::string_view text) {
     constexpr size_t kMostBytes = 40;
     const size_t first = text.find_first_of("123456789");

@@ -6,7 +6,7 @@
 
 namespace pgbalancer {
 
-// Returns a JSON integer if the value is a whole number, otherwise a JSON real.
+// Returns a JSON integer for a whole number whose magnitude is below 2^53, otherwise a JSON real.
 Json number_json(double value);
 
 // Returns backend_tagsN of the node at that index. The object is empty if a reload has just added the node and this

@@ -40,7 +40,7 @@ class HttpServer {
         // The owner's decision on a request head, made before the body arrives. A refusal does not wait for the body.
         struct HeadVerdict {
             std::optional<HttpResponse> refusal = {};
-            size_t body_bytes = SIZE_MAX; // a lower limit for this request's body
+            size_t body_bytes = SIZE_MAX; // maximum size of this request's body, if below HttpLimits::body_bytes
             std::string_view advice = {}; // a string literal, appended to the error for a longer body
         };
         virtual HeadVerdict on_head(const HttpRequest &request, const HttpPeer &peer) = 0;

@@ -34,7 +34,7 @@ bool is_usable_standby(const NodeReport &node) {
 
 bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
 
-// Returns the problems that the supervisor has found in this pgbalancer, including a supervisor that does not respond.
+// Returns the problems that the supervisor has found in this pgbalancer. Also reports an unresponsive supervisor.
 std::vector<std::string> own_problems(const SharedState &shared) {
     constexpr int64_t kSupervisorSilenceUs = 5'000'000;
     const SupervisionShm &supervision = shared.supervision();

@@ -50,7 +50,8 @@ inline constexpr std::pair<std::string_view, MemberCheck> kMemberChecks[] = {
 };
 std::optional<MemberCheck> check_named(std::string_view path);
 
-// Also applies the query's conditions: lag, replication_state, tag_NAME. An invalid condition fails the check.
+// Also applies the query's conditions: tag_NAME, and for reads from a replica also lag and replication_state. A
+// condition that is invalid or cannot be verified fails the check. The primary and leader checks ignore the query.
 bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &request);
 
 // The /readiness check: the member is the leader, or a usable replica within the `lag` parameter. The replay lag

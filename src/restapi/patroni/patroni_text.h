@@ -31,7 +31,7 @@ class BodyReader {
     std::optional<std::string> text(const char *name);
     // Returns true for true, "on", 1 and the like, as Patroni does.
     bool flag(const char *name) const;
-    // The error message if text() met a member that is not a string; otherwise empty.
+    // The error message if text() met a member that is neither a string nor an integer; otherwise empty.
     const std::string &problem() const { return problem_; }
 
   private:
@@ -47,7 +47,7 @@ struct ScheduledTime {
 };
 ScheduledTime read_schedule(std::string_view text, std::string_view action, int64_t now_us);
 
-// Parses "90", "90s", "5min" or "1h" as a positive number of whole seconds. Returns nullopt otherwise.
+// Parses "90", "90s", "5min" or "1h" as whole seconds, from 1 second to 30 days. Returns nullopt otherwise.
 std::optional<uint32_t> read_seconds(std::string_view text);
 
 } // namespace pgbalancer
