@@ -39,7 +39,8 @@ class Patience {
     std::chrono::milliseconds interval_{50};
 };
 
-// Waits for the operation that `begun` started, and prints its outcome. With --wait=0, prints only that it has begun.
+// Waits for the operation that `begun` started, at most for --wait, and prints its outcome. With --wait=0, or if the
+// operation was only scheduled, prints the message of `begun` at once.
 ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<JsonDocument> &begun);
 
 // Waits until `node` is no longer draining, and meanwhile shows how many of its connections are in use.

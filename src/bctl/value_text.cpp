@@ -15,7 +15,8 @@ std::string formatted(const char *format, int digits, double value) {
     return text;
 }
 
-// Formats a number with up to 15 significant digits. Only very large or very small numbers get an exponent.
+// Formats an integer in full, and a real with up to 15 significant digits. Only a very large or very small real gets an
+// exponent.
 std::string number_text(JsonView value) {
     if (const auto integer = value.integer()) {
         return std::to_string(*integer);
