@@ -68,7 +68,8 @@ class ClusterSearch {
         return Ok{};
     }
 
-    // Examines the configured nodes. If no named server has answered, does so only if all named servers are configured.
+    // Examines the configured nodes. If no named server could be examined, does so only if every named server is silent
+    // and is a configured node, because the other nodes then belong to its cluster.
     void ask_configured() {
         const auto is_silent = [&](const ServerAddress &named) {
             return std::ranges::find(silent_, named, &SilentServer::address) != silent_.end();

@@ -31,7 +31,8 @@ struct GivenCluster {
 // not, if the configured servers show a later failover.
 Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present);
 
-// Returns an address for other roles. A socket is replaced by TCP, because pg_hba.conf has other rules for sockets.
+// Returns an address for roles other than the user's login. A socket is replaced by TCP if the server listens on
+// TCP, because pg_hba.conf has other rules for sockets.
 ServerAddress address_for_roles(const ServerPortrait &server);
 // Returns the server's Unix-domain socket, which is fastest, if all users may log in there; otherwise its address.
 ServerAddress quickest_way(const ServerPortrait &server);

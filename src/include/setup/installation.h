@@ -16,7 +16,8 @@ struct ServiceOwner {
     uid_t user = 0;
     gid_t group = 0;
 };
-// For root, returns the owner of work_dir, else the account pgbalancer, else postgres. Otherwise the current account.
+// When run as root, returns the owner of work_dir unless that is root, else the account pgbalancer, else postgres. When
+// run as another account, returns that account.
 Result<ServiceOwner> find_service_owner(const std::string &work_dir);
 
 // Whether the service account may create files in the directory.
@@ -33,8 +34,8 @@ DraftPart draft_free_ports(const PresentConfiguration &present);
 Status provide_parent(const std::string &file);
 // Creates a directory that the service account owns. An existing directory is left unchanged.
 Status provide_directory(const std::string &path, const ServiceOwner &owner);
-// write_for_service() gives a new file to the service account, or to root if the service needs only FileRight::read. An
-// existing file keeps its owner and mode, unless all users have access to it.
+// write_for_service() gives a new file to the service account; when run as root, a file with FileRight::read belongs to
+// root and the service's group instead. An existing file keeps its owner and mode, unless all users have access to it.
 enum class FileRight : uint8_t { read, write };
 Status write_for_service(const std::string &path, std::string_view text, const ServiceOwner &owner, FileRight right);
 
