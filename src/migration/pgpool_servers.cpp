@@ -41,7 +41,8 @@ int number_in(const ForeignSettings &in, std::string_view name, int fallback) {
     return parse_number<int>(in.value(name)).value_or(fallback);
 }
 
-// Whether pgpool-II measured the lag. If not, it ignored lag thresholds, but pgbalancer would send standbys no reads.
+// Whether pgpool-II measured the lag. If not, its lag thresholds had no effect. They must not be copied then, because
+// in pgbalancer they could keep all reads away from the standbys.
 bool knows_delay(const ForeignSettings &in) { return !same_value(in.value("sr_check_period", "10"), "0"); }
 
 } // namespace

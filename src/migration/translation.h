@@ -27,7 +27,7 @@ struct Translation {
 
     // Makes a path absolute. A relative path starts from the source file's directory.
     std::string absolute(std::string_view path) const;
-    // Returns the connections per worker that give at least `connections` in total.
+    // Returns the connections per worker that give at least `connections` in total, limited to the range 1 to 10000.
     std::string share_of(int connections) const;
 };
 

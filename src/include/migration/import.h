@@ -44,7 +44,8 @@ struct ImportedConfiguration {
     bool refused = false;     // a remark has the kind `refused`, so the result must not be used
 };
 
-// Returns an error if the file cannot be read, or is not a configuration of pgpool-II or pgbouncer.
+// Returns an error if the file cannot be read, is a userlist.txt, or is a pgpool.conf without settings. Other mistakes
+// in the file become remarks.
 Result<ImportedConfiguration> import_configuration(const ImportRequest &request);
 
 } // namespace pgbalancer
