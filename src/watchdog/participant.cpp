@@ -93,7 +93,7 @@ void Participant::hear(int number, Pulse pulse) {
     now_us_ = outside_.now_us();
     const bool related = !enrolment_.cluster().empty() && pulse.cluster == enrolment_.cluster();
     if (!related) {
-        // The peer belongs to another cluster, so its promises and revisions do not apply here.
+        // The peer is not in a cluster with this pgbalancer, so its promises and revisions do not apply here.
         pulse.promise_us = 0;
         pulse.free_us = -1;
         pulse.revision = pulse.in_force = pulse.complied = 0;

@@ -1,8 +1,8 @@
 // participant.h: all decisions of the watchdog process for this pgbalancer, separated from the process's I/O.
 //
-// An event (a message from a peer, the supervisor or the engine) is only recorded. turn() then acts on all recorded
-// events and on timeouts; it runs after every event, and every kTick. So a Participant never acts on partial knowledge,
-// and a test can run many of them in one process with a simulated clock.
+// Most events (messages from a peer, the supervisor or the engine) are only recorded. Promises, grants, proposals and
+// requests about peers are handled at once. turn() acts on all recorded events together, and on timeouts; it runs after
+// every event, and every kTick. A test can run many Participants in one process with a simulated clock.
 #pragma once
 
 #include "shm/shared_state.h"

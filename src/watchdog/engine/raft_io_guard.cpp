@@ -9,7 +9,8 @@ namespace pgbalancer {
 
 namespace {
 
-// In heartbeat intervals. A checkpoint of a server on the same machine may keep the disk busy for seconds.
+// The disk counts as failed if no write finishes for this many heartbeat intervals. The limit is high because a
+// checkpoint of a server on the same machine may keep the disk busy for seconds.
 constexpr unsigned kMostTicksForWrite = 300;
 
 const struct raft *engine_of(const raft_io *io) { return static_cast<const struct raft *>(io->data); }
@@ -22,7 +23,7 @@ unsigned count_before_change(const raft_append_entries &message) {
     return count;
 }
 
-// While this object exists, C-Raft treats this member as a voter, even if the member's own log says otherwise.
+// With `may`, C-Raft treats this member as a voter while this object exists, even if its own log says otherwise.
 class MayVote {
   public:
     MayVote(struct raft &engine, bool may) {

@@ -19,7 +19,7 @@
 //    everything agreed until then and complied with the hold, if any (`granted`); or
 // b) a moment at which there was certainly no leader: the peer and others were all unbound at that moment, and the
 //    remaining peers are no majority. The peer must also have applied everything that any of these unbound peers knows
-//    to be agreed. For a single peer, and for one of two, this is true whenever the peer itself is unbound.
+//    to be agreed. For a single peer, and for one of two, b) applies whenever the peer itself is unbound.
 // The leader knows when it last gave each peer a grant. An earlier leader gave no grants after its lease ended, which
 // was before `led_since`. Case b) cannot have occurred since `led_since`, because a majority was always bound to the
 // leader. So kWriteEndUs after the later of the last grant and `led_since`, a peer that does not comply cannot write.
@@ -75,7 +75,8 @@ struct Freedom {
     Voters planned = 0;
     uint64_t revision = 0; // of the agreed state; for this pgbalancer, the revision it has applied and complies with
 };
-// Returns the latest time at which no other peer can have been the leader: 0 if unknown, kForEver if no other votes.
+// Returns the latest time at which no other peer can have been the leader: 0 if unknown, kForEver if `self` is the only
+// voter and no other voter is planned.
 int64_t nobody_led_at(int self, const PerPeer<Freedom> &peers);
 
 // Returns the end of this peer's right to write. `granted_us` is its latest time stamp that a leader granted, or 0.

@@ -25,8 +25,9 @@ class Resignation {
         int64_t lease_until_us; // the latest end of the lease that may have been relied on
         int64_t now_us;
     };
-    // Requests a handover, which starts once no operation depends on the lease. A negative `successor` picks the best
-    // peer. Returns false if the successor is not able to lead, or if a handover is already in progress.
+    // Requests a handover, which starts once no operation depends on the lease, or after kOperationPatienceUs. A
+    // negative `successor` picks the best peer. Returns false if the successor is not able to lead, or if a handover is
+    // already in progress.
     bool request(int successor, const View &view);
     // Call at every turn while this pgbalancer leads. `member_of` returns a peer's member identity.
     void turn(Consensus &engine, const View &view, const std::function<uint64_t(int)> &member_of);

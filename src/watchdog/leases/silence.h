@@ -39,7 +39,7 @@ class Silence {
     bool hear(int peer, const Said &said, bool leads, int64_t now_us);
     // Records the leader's report that these peers cannot write. The leader's pulse echoed our stamp `answered_us`.
     void hear_of(Voters peers, int64_t answered_us, int64_t promise_us, int64_t now_us);
-    // Like hear_of(), for when this pgbalancer is the leader and knows these peers itself.
+    // Like hear_of(), for when this pgbalancer is the leader and has itself found that these peers cannot write.
     void know_of(Voters peers, int64_t promise_us, int64_t now_us);
 
     struct Need {

@@ -96,7 +96,8 @@ void Enrolment::resume(int64_t now_us) {
         obstacle_ = "this pgbalancer has just started";
         return;
     }
-    // After a clean shutdown, a leader must readmit this peer. The leader may have begun to, and need its vote now.
+    // After a clean shutdown, wait for a leader to readmit this pgbalancer. Also start if another peer already counts
+    // it as a voter: the readmission has then begun, and may need this pgbalancer's vote.
     bool wanted = false;
     for (int i = 0; i < static_cast<int>(kPeerPlaces); i++) {
         const Pulse &said = peers[i].said;

@@ -34,8 +34,8 @@ class Surroundings {
         return tell(type, std::as_bytes(std::span(&body, 1)), text);
     }
 
-    // end() makes the process exit after this turn, cleanly (`ordered`) or to be restarted (`anew`). `forget` also
-    // deletes all saved state of the cluster.
+    // end() makes the process exit after this turn, cleanly (`ordered`) or to be restarted (`anew`). `forget` is like
+    // `anew`, but also deletes this pgbalancer's saved state of the cluster.
     enum class End : uint8_t { ordered, anew, forget };
     virtual void end(End how) = 0;
 

@@ -14,7 +14,7 @@ namespace pgbalancer {
 class KeptOut {
   public:
     static constexpr int64_t kPassingUs = 2'000'000;
-    // A refusal is forgotten after this time. A refused peer retries sooner.
+    // A refusal is forgotten if it does not recur within this time. A refused peer retries sooner.
     static constexpr int64_t kOverUs = 5'000'000;
     static constexpr size_t kMost = 4; // different refusals tracked at a time
 

@@ -28,7 +28,7 @@ class PeerCall final : private TlsLink::Owner {
         TlsLinkPtr link;      // null if the call failed
         std::string early;    // data that arrived after the Welcome
         std::string problem;  // why the call failed
-        bool refused = false; // the peer was reached, but one side refused the other
+        bool refused = false; // the peer was reached, but one side refused the other or the handshake timed out
     };
     using Done = std::function<void(Outcome)>;
 

@@ -11,8 +11,8 @@ namespace {
 
 constexpr size_t kMostAddresses = 8;
 
-// The retransmission timeout. It allows several retries within a lease of half a second. By default the kernel would
-// wait 200 ms, then 400 ms, and so on.
+// The minimum retransmission timeout. It allows several retries within a lease of half a second. By default the kernel
+// would wait 200 ms, then 400 ms, and so on.
 constexpr int kRepeatUs = 20'000;
 constexpr int kRtoMinUs = 45; // TCP_RTO_MIN_US, since Linux 6.15
 // With other algorithms, such as bbr, the kernel never treats the stream as thin, and doubles each retransmit delay.
