@@ -34,7 +34,8 @@ class HostNames {
 
     HostNames(EventLoop &loop, Asker &asker) : asker_(asker), lookup_(loop) {}
 
-    // Returns the name, valid until the next call. Returns null if a lookup is pending; the Asker gets its result.
+    // Returns the name (empty if there is none), valid until the next call. Returns null if a lookup is pending; the
+    // Asker gets its result.
     const std::string *find(const PeerAddress &address);
 
   private:

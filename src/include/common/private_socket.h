@@ -1,6 +1,6 @@
 // private_socket.h: a Unix-domain socket (SOCK_SEQPACKET) that only this account and root can use.
 //
-// The path may have any length. No function here blocks.
+// The directory's path may have any length, but the socket's file name must be short. No function here blocks.
 #pragma once
 
 #include "common/result.h"

@@ -35,7 +35,6 @@ Status use_identity(SSL_CTX &context, const TlsIdentity &identity);
 // they add the reason to `errors` and take that part from `former`, the current context (which may be null).
 // Certificate and key count as one part. Returns false if `context` ends up without a certificate.
 
-// Certificate and key count as one. False: `context` has none.
 bool use_identity_or_former(SSL_CTX &context, const TlsIdentity &identity, SSL_CTX *former,
                             std::vector<std::string> &errors);
 

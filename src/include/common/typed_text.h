@@ -12,7 +12,8 @@
 namespace pgbalancer {
 
 // Converts a file's text to UTF-8 with newlines. UTF-16 is recognised by its byte-order mark or its zero bytes, and
-// lone carriage returns count as line ends. Returns nullopt if the text needs no conversion.
+// carriage returns count as line ends if the text has no newline at all. Returns nullopt if the text needs no
+// conversion.
 std::optional<SecretText> as_utf8_lines(std::string_view text);
 
 bool is_utf8(std::string_view text);

@@ -1,5 +1,6 @@
-// userlist.h: parses pgbouncer's userlist.txt. Each line is "user" "secret", where "" stands for a double quote; ';'
-// begins a comment. A secret is an md5 hash, a SCRAM-SHA-256 verifier or the password itself. Pure.
+// userlist.h: parses pgbouncer's userlist.txt. Each line is "user" "secret", where "" stands for a double quote; a line
+// that begins with ';' or '#' is a comment. A secret is an md5 hash, a SCRAM-SHA-256 verifier or the password itself.
+// Pure.
 #pragma once
 
 #include "common/auth_crypto.h"
