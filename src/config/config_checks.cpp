@@ -250,7 +250,7 @@ class ConsistencyCheck : SettingCheck {
                             "node " + number +
                                 " cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set");
         }
-        // As in libpq: public authorities issue certificates to anyone, so only the name in it proves the identity.
+        // As in libpq: anyone can get a certificate from a public authority, so only its host name proves an identity.
         if (backend.ssl_ca_cert == kSystemAuthorities && backend.sslmode != SslMode::verify_full &&
             backend.sslmode != SslMode::disable) {
             problems_.error(line_for("backend_ssl_ca_cert", backend),

@@ -379,7 +379,7 @@ class ConfigBuilder {
     std::string base_directory_;
     SettingPlaces places_;
     bool complete_ = false;
-    bool tells_instance_ = true; // no faulty setting may have been meant as work_dir or pid_file_name
+    bool tells_instance_ = true; // false if a faulty setting may have been meant as work_dir or pid_file_name
     std::map<std::string, std::string, std::less<>> variables_; // variable names, by the parameter that they set
     bool has_errors_ = false;                                   // errors outside the main file
     std::vector<ConfigProblem> other_problems_;

@@ -44,7 +44,7 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
         return warning(
             "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
     }
-    // A command, for example, has several words.
+    // Outer spaces are reported only for a single word, not for a value such as a command.
     const bool is_one_word = trimmed(value).find(' ') == std::string_view::npos;
     if (is_one_word && without_outer_blanks(value) != value) {
         return warning("the value begins or ends with a space, which counts as part of the value");

@@ -16,7 +16,8 @@ namespace pgbalancer {
 
 Settings read_conf(std::string_view text, ProblemList &problems);
 
-// conf_quoted() quotes a value so that read_conf() returns it unchanged; with `keep`, in Setting::verbatim.
+// conf_quoted() quotes a value so that read_conf() returns it unchanged in Setting::value. With `keep`, backslashes are
+// not doubled, and the unchanged value is in Setting::verbatim.
 enum class Backslashes : uint8_t { escape, keep };
 std::string conf_quoted(std::string_view value, Backslashes backslashes = Backslashes::escape);
 

@@ -140,7 +140,7 @@ struct Config {
     // node for as long as that node exists. A node with a changed address counts as a new node.
     std::vector<BackendConfig> backends;
     size_t backend_places = 0; // the most entries possible without a restart, including removed nodes
-    std::vector<int> places;   // the node number at each index, as assigned by the supervisor; see config_text.h
+    std::vector<int> places;   // at load time: the supervisor's node number for each index; see config_text.h
 
     // Time-outs; 0 = never
     std::chrono::milliseconds connect_timeout{10000};        // to a server, login included

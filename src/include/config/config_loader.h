@@ -2,8 +2,9 @@
 // parameters.
 //
 // Used by the supervisor (start, reload, `check`, the --print options) and by children that receive the text of a
-// reload. Nothing here logs, exits or keeps state; a call reads only the files named below. A file name ending in .yaml
-// or .yml is read as YAML, any other as `key = value`.
+// reload. Nothing here logs or exits. Only load_config_file() reads files and the environment, and the only state it
+// keeps is private keys (private_keys.h). A file name ending in .yaml or .yml is read as YAML, any other as
+// `key = value`.
 //
 // All problems are collected, so one call shows the administrator everything to correct. If there is an error, no
 // Config is returned; warnings alone do not prevent a Config.

@@ -10,7 +10,8 @@
 
 namespace pgbalancer {
 
-// This file stores the nodes, so that they are known with the same numbers before the discovery source answers.
+// Returns the path of the file that stores the nodes, so that they are known with the same numbers before the discovery
+// source answers.
 inline std::string members_path(const std::string &work_dir) { return work_dir + "/pgbalancer.members"; }
 
 // Returns the name by which the discovery source knows a node: backend_application_nameN, or "serverN".
@@ -21,8 +22,8 @@ std::string members_text(std::span<const DiscoveredNode> members);
 // Skips malformed lines.
 std::vector<DiscoveredNode> parse_members(std::string_view text);
 
-// Returns `known`, updated from an answer that lists `listed`. An unlisted node is dropped only if the answer is
-// `complete`. Its entry and number are kept, so that the node gets the same number when it returns.
+// Returns `known`, updated from an answer that lists `listed`. An unlisted node counts as gone only if the answer is
+// `complete`. Its entry then stays with an empty host, so that the node gets the same number when it returns.
 std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, std::span<const DiscoveredNode> listed,
                                            bool complete);
 

@@ -19,7 +19,8 @@ struct Setting {
     std::string value;
     int line; // from 1
     ValueShape shape = ValueShape::single;
-    // For a quoted value: the text with its backslashes not treated as escapes. Used for regular expressions.
+    // The value with its backslashes not treated as escapes, for regular expressions. Set for quoted values of the
+    // `key = value` syntax and for environment variables, but not for YAML.
     std::optional<std::string> verbatim = std::nullopt;
     bool bare = false;          // without quotes
     bool meets_comment = false; // unquoted, and directly followed by a #
