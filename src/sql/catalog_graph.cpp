@@ -203,7 +203,8 @@ void CatalogGraph::judge_last_function() {
         roles_[function_->vertex] |= kStateless;
         verdict.effects |= (verdict.effects & kLeavesState) != 0 ? kRunsCode : kNoEffect;
     } else if (traits.has_known_extension() && !traits.is_volatile && (verdict.effects & kLeavesState) == 0) {
-        // Ignore the names in a known extension's function: they may match overloads that are opaque or use tables.
+        // The names in this function's text may match overloads that are opaque or use tables. So trust it to leave no
+        // session state, and ignore those names if it is immutable.
         roles_[function_->vertex] |= kStateless;
         verdict.body = traits.stable ? std::move(verdict.body) : Classification();
     }
@@ -396,7 +397,8 @@ void CatalogGraph::propagate() {
                 user.cause = used.cause;
             }
             user.effects |= effects;
-            // Otherwise one stable function of an extension would add unknown tables to every table that uses its type.
+            // A type's casts and operators take no unknown tables from harmless functions. Otherwise one stable
+            // function of an extension would add unknown tables to every table that uses the extension's type.
             const bool only_known = (roles_[edge->user] & kUnnamed) != 0 && (used.effects & (kOpaque | kRunsCode)) == 0;
             grows |= !(only_known && used.changed.unknown()) && user.changed.add(used.changed);
             grows |=

@@ -6,7 +6,7 @@
 namespace pgbalancer {
 
 // Whether the statement may have committed work before it fails (Classification::commits_inside). The answer is
-// cautious: every REINDEX counts, although only that of a partitioned table takes several transactions.
+// cautious: every REINDEX counts, although a plain REINDEX of an unpartitioned table is one transaction.
 bool commits_inside(const PgQuery__Node &node);
 
 } // namespace pgbalancer

@@ -277,7 +277,7 @@ void StatementClassifier::note_pooler_setting() {
 
 namespace {
 
-// Statements whose node type alone decides their classification. Any other statement (CREATE, ALTER, GRANT, COMMENT …)
+// Statements whose node type alone decides their kind. Any other statement (CREATE, ALTER, GRANT, COMMENT …)
 // gets kAnyOther: it changes the catalog and nothing in the session.
 struct Plain {
     PgQuery__Node__NodeCase node;

@@ -139,7 +139,7 @@ class TokenHash {
     }
     static bool is_literal(uint64_t block) { return block >> 56 == static_cast<uint64_t>(Tag::literal); }
 
-    // Returns a number below 2^61 + 8 that is congruent to `value` modulo p. `value` must be below 2^126.
+    // Returns a number below 2^61 + 8 that is congruent to `value` modulo p. `value` must be below 7 * 2^122.
     static uint64_t reduce(Wide value) {
         const uint64_t once = (static_cast<uint64_t>(value) & kPrime) + static_cast<uint64_t>(value >> 61);
         return (once & kPrime) + (once >> 61);

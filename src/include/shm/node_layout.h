@@ -143,9 +143,10 @@ struct NodePosition {
     // The standby has replayed everything that the primary had written by this monotonic time. 0 = not known. The value
     // never decreases, except to 0.
     int64_t fresh_until_us = 0;
-    int64_t received_until_us = 0; // the standby has on disk all that the primary had flushed by this time
-    uint64_t lag_bytes = 0;        // standby: bytes behind the primary's flushed_lsn; valid if both have an lsn
-    int64_t delay_us = -1;         // standby: age of the data that its queries see; -1 = not known
+    // The standby has on disk all that the primary had flushed by this time. Otherwise like `fresh_until_us`.
+    int64_t received_until_us = 0;
+    uint64_t lag_bytes = 0; // standby: bytes behind the primary's flushed_lsn; valid if both have an lsn
+    int64_t delay_us = -1;  // standby: age of the data that its queries see; -1 = not known
     // From the standby's row in the primary's pg_stat_replication; empty = there is no row, or no privilege to read it.
     FixedText<16> replication_state = {};
     FixedText<16> replication_sync_state = {};
@@ -252,8 +253,9 @@ struct alignas(kCacheLineBytes) NodeShm {
     // Written by the health process: a message that names the settings because of which this standby gets no reads.
     SeqlockShm<FixedText<1024>> settings_remark;
     // Commits on the primary wait for this standby (or for a group that includes it), or did so and it may be the only
-    // standby that has them (health/synchronous_set.h). Written by the health process; before that starts, by the
-    // supervisor from the saved state. The value stays when the primary or the standby is lost.
+    // standby that has them (health/synchronous_set.h). Written by the health process. The supervisor sets it from the
+    // saved state at startup, and from the peers' agreed state while there is no primary. The value stays when the
+    // primary or the standby is lost.
     std::atomic<bool> synchronous{false};
 };
 

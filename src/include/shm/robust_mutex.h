@@ -2,8 +2,8 @@
 //
 // If a process is killed while it holds the mutex, the next process still gets it. So the guarded data must be
 // consistent after every single store; nothing repairs it. The mutex is held for less than a microsecond, without a
-// system call or an allocation. The supervisor never takes it, and an ordinary transaction does not need it. Lock it
-// with boost::interprocess::scoped_lock.
+// system call or an allocation. An ordinary transaction does not need it, and the supervisor takes it only for an
+// operator's request to reconnect. Lock it with boost::interprocess::scoped_lock.
 #pragma once
 
 #include <pthread.h>

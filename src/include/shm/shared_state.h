@@ -228,7 +228,7 @@ class SharedState {
     static constexpr uint64_t node_key(int index) { return static_cast<uint64_t>(index) + 1; }
     void renew(Renewal why, uint64_t whose = kEverybody) const;
     uint64_t renewals() const { return segment().renewals.load(std::memory_order_acquire); }
-    // Returns the renewals from `since` up to `until`. If some are overwritten, returns one renewal for kEverybody.
+    // Returns renewals `since` to `until` - 1. If some are overwritten, returns one renewal for kEverybody instead.
     std::vector<Renewed> renewed(uint64_t since, uint64_t until) const;
     // Returns the latest monotonic time at which this role or database may have got other defaults; 0 = never.
     int64_t defaults_changed_us(std::string_view role, std::string_view database) const;
@@ -259,7 +259,7 @@ class SharedState {
         return table<CatalogVersionShm>(layout_.catalog_versions)[name_key(database) % kCatalogVersions];
     }
     FunctionChecksShm &function_checks() const { return *table<FunctionChecksShm>(layout_.function_checks); }
-    // Charges a catalog query to the time budget that all workers share. Returns false if the budget is used up.
+    // Charges a catalog query to the workers' shared time budget. Returns false and charges nothing if it is used up.
     [[nodiscard]] bool take_catalog_time(int64_t now_ms, int64_t query_ms) const;
 
     // -- The other pgbalancers, see watchdog_layout.h.

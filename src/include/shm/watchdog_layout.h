@@ -64,7 +64,7 @@ struct WatchdogView {
     std::array<PeerView, kPeerPlaces> peers{};
 };
 
-// A peer's votes, one bit per node number: the nodes that its health process finds lost, and those that it knows.
+// A peer's votes, one bit per node number: the nodes that its health process finds lost, and all that it has checked.
 struct PeerVotesShm {
     std::array<std::atomic<uint64_t>, 2> lost{};
     std::array<std::atomic<uint64_t>, 2> known{};

@@ -180,9 +180,10 @@ struct Classification {
     std::array<uint16_t, kStatementVerbs> verbs{}; // for kind `multiple`: number of statements with each verb
     bool writes_relations = false; // INSERT/UPDATE/DELETE/MERGE/COPY FROM/TRUNCATE: triggers of `relations` fire
 
-    // -- Changes. Names are written as in `relations`.
+    // -- Changes. Names are written as in `relations`. `temporary` also has every named index that the text creates,
+    // although the index is temporary only if its table (in `altered`) is.
     std::vector<std::string> written;   // by INSERT, UPDATE, DELETE, MERGE, COPY FROM, TRUNCATE or REFRESH
-    std::vector<std::string> temporary; // temporary relations created, without schema; an index only if `altered` are
+    std::vector<std::string> temporary; // temporary relations that the text creates, without schema
     std::vector<std::string> altered;   // changed by ALTER TABLE, CREATE INDEX or DROP; they may be temporary
     std::vector<std::string> dropped;   // named by DROP … IF EXISTS; they may be temporary or may not exist
     // Those `temporary` tables that are dropped at commit and use no user-defined function, type or relation.
