@@ -1,7 +1,8 @@
 // supervisor.h: the parent process. It forks, reaps and decides, and serves no clients.
 //
 // Single-threaded, with one event loop; it never blocks and takes no lock. Its decisions are in the *_policy files, and
-// its knowledge is in its own tables. Children only report: a message can prompt a check, but never make it fail.
+// its knowledge is in its own tables. Children only report: a message can prompt a check, but cannot make the
+// supervisor fail.
 #pragma once
 
 #include "common/event_loop.h"

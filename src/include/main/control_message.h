@@ -45,7 +45,7 @@ enum class ControlType : uint16_t {
     client = 51,          // no body; the socket of a client that has just connected
     // between the supervisor and the watchdog process; texts come in a sealed memfd
     agreed = 56,   // AgreedBody, watchdog → supervisor; the text is the whole state (watchdog/agreed/agreed_state.h)
-    in_force = 57, // InForceBody, supervisor → watchdog: sent when the applied revision has changed
+    in_force = 57, // InForceBody, supervisor → watchdog: sent when either of its revisions has changed
     propose = 58,  // TagBody, supervisor → watchdog; the text is a command that changes the agreed state
     proposed = 59, // ProposedBody: watchdog → supervisor
     ask_leader = 60,    // PeerRequestBody and an optional text: a request on its way to the leader's supervisor

@@ -15,7 +15,7 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr std::chrono::microseconds kLookAgain = 5s;
-// After failing to take the address, this machine declines leadership for this long.
+// After failing to take the address, this machine counts as unfit to lead for this long.
 constexpr std::chrono::microseconds kOutOfReach = 60s;
 
 int64_t latest_expiry_us() { return monotonic_now_us() + std::chrono::microseconds(kAddressLongestLife).count(); }

@@ -1,5 +1,5 @@
 // trusted_servers.h: pings trusted_servers, such as the router, to detect that this machine is cut off from the
-// network. A pgbalancer that reaches none of them gives up leadership.
+// network. A pgbalancer that reaches none of them leaves the leadership to another pgbalancer, if one can take it.
 //
 // A separate process pings them twice a second, because name lookups block. It publishes the result in shared memory
 // (WatchdogShm::cut_off).

@@ -21,7 +21,7 @@ namespace {
 constexpr std::chrono::microseconds kLook = 50ms;
 constexpr std::chrono::microseconds kFarewell = 5s;
 constexpr std::chrono::microseconds kCommandsRetry = 1s;
-// After the address commands have failed, this machine declines leadership for this long.
+// After the address commands have failed, this machine counts as unfit to lead for this long.
 constexpr std::chrono::microseconds kUnfit = 60s;
 
 } // namespace

@@ -33,7 +33,8 @@ class VirtualAddress {
 
     // Starts managing the address. Called when the service starts.
     void begin();
-    // Called when a shutdown begins. The address stays a few seconds, so that clients still get the shutdown error.
+    // Called when a shutdown begins. The address stays for five seconds at most, so that clients still get the shutdown
+    // error.
     void stop();
     // Drops the address now, because no client needs it any more.
     void give_up();
@@ -68,7 +69,7 @@ class VirtualAddress {
     std::optional<InterfaceAddress> brought_; // that address, with its device and prefix
     int64_t limited_us_ = 0;                  // when its lifetime was last renewed
     int64_t commands_from_us_ = 0;            // after a failure, the commands do not run again before this time
-    int64_t unfit_until_us_ = 0; // after a failed command, this instance declines leadership until this time
+    int64_t unfit_until_us_ = 0;              // after a failed command, this instance is unfit to lead until this time
 
     int64_t appeared_us_ = 0; // when the address appeared on this machine; 0 = it is not here
     int told_ = 0;

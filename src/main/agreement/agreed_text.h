@@ -30,7 +30,7 @@ struct AgreedOperation {
     // lost. The promise remains even if the operation fails.
     int promised = -1;
     bool promoted = false; // `shown.node` takes writes
-    bool asked = false;    // a requested recovery, which a new leader starts again
+    bool asked = false;    // a recovery by request or auto_recovery, which a new leader starts again
     int attempt = 1;       // counts how often such a recovery has been started
 };
 

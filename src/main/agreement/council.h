@@ -18,7 +18,8 @@ class Council {
     virtual int self() const = 0; // number of this pgbalancer
     // Returns true if this instance is the leader and its lease is valid, so that no other can be the leader now.
     virtual bool leads() const = 0;
-    // Returns true if the voting pgbalancers confirm that this node (an index in the node table) is lost.
+    // Returns true if a majority of the voting pgbalancers finds this node (an index in the node table) lost. This
+    // instance counts as a vote for the loss. No majority is needed if failover_require_consensus is off.
     virtual bool finds_lost(int node) const = 0;
 
     // Lists the pgbalancers that have not applied the agreed configuration, with reasons. Empty if all have.

@@ -85,7 +85,7 @@ class ClusterCheck {
   public:
     explicit ClusterCheck(const Config &config)
         : config_(config), cluster_{.config = config}, environment_(forget_libpq_environment()) {
-        // Keep libpq's variables from the commands, because the service does not have the user's libpq settings.
+        // Do not pass libpq's variables to the commands, because the service does not have the user's settings.
         std::erase_if(environment_, [](const auto &variable) {
             return !variable.first.starts_with("PGBALANCER_") && !variable.first.starts_with("PG_");
         });

@@ -74,7 +74,8 @@ std::optional<AnswerBody> await_outcome(ControlChannel &channel, uint64_t operat
 }
 
 // Prints an operation's outcome and returns the exit code. Without --wait, the exit code and standard output say only
-// that the operation has begun, and only a recovery or a user at a terminal waits briefly for an early failure.
+// that the operation has begun, and the command waits briefly for an early failure only of a recovery, or if run at a
+// terminal. So a script that moves or restarts a server in use is not delayed.
 int tell_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t operation) {
     fflush(stdout);
     const bool watches = request.body.kind == RequestKind::recover || isatty(STDERR_FILENO) != 0;

@@ -32,7 +32,8 @@ constexpr size_t kMostFileBytes = 1 << 18;
 
 Error stop(std::string why) { return {.message = std::move(why), .sqlstate = {}}; }
 
-// Builds a connection string from cluster_admin_user, as set by an earlier run, for a user who has no superuser login.
+// Builds a connection string from cluster_admin_user, as set by an earlier run. It is used if the command line gives
+// none, so the user needs no superuser login of their own.
 std::string configured_login(const Config &config) {
     std::string hosts;
     std::string ports;

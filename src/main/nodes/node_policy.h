@@ -80,8 +80,8 @@ bool is_avoided(const Member &standby, const Member *primary);
 
 // ---- Returning to service ----
 
-// Returns how long a standby must stay up before it is used again, given how often it was lost recently. There is no
-// wait after the first loss.
+// Returns how long a standby must stay up before it is used again, given how often it was lost recently. The first loss
+// causes no wait.
 std::chrono::milliseconds probation(int losses, std::chrono::milliseconds longest);
 
 // ---- The combined result ----

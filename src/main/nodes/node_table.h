@@ -66,10 +66,12 @@ class NodeTable {
     // -- From the health process. observe() and end_first_look() return true if a status, role or the primary changed.
     // Applies the new observation that health has published for this node.
     bool observe(int index);
-    // Returns true if another node also claims to be a primary. Checking the current primary soon settles the doubt.
+    // Returns true if another node also claims to be a primary, and is not yet marked as diverged. Checking the current
+    // primary soon settles the doubt.
     bool doubts_primary() const;
     // Called when every node has been checked, or has had enough time to answer. Until then no primary is chosen,
-    // because a node that has not answered yet may have newer data.
+    // because a node that has not answered yet may have newer data. The exceptions are a single node, and a
+    // named_primary().
     bool end_first_look();
 
     bool first_look_over() const { return first_look_over_; }
@@ -156,7 +158,7 @@ class NodeTable {
         std::chrono::nanoseconds draining_since{0};
         bool removed = false;
         bool looked_at = false;
-        bool was_used = false; // the node has been up since pgbalancer started
+        bool was_used = false; // the node was up at some time since pgbalancer started
         bool was_fed = false; // the standby has received WAL since the start; one that only reads an archive never does
         int losses = 0;       // losses in a row, each soon after the previous return
         // See Member::diverged. If a health check came too early to decide this, a later check is awaited.

@@ -143,7 +143,7 @@ void StateFile::note(const Status &stored, const SharedState &shared) {
     FixedText<64> error;
     if (!stored) {
         const std::string &message = stored.error().message;
-        error.set(std::string_view(message).substr(message.rfind(": ") + 2)); // no path: health reports are public
+        error.set(std::string_view(message).substr(message.rfind(": ") + 2)); // no path: any REST client sees it
     }
     shared.supervision().storage_error.write(error);
     const bool was_failing = std::exchange(failing_, !stored);

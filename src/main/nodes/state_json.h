@@ -1,7 +1,8 @@
 // state_json.h: converts the supervisor's state to and from JSON, for the state file and the other pgbalancers. Pure.
 //
 // The JSON names nodes by number. It may have been edited by hand or written by another version, so a value of the
-// wrong type or out of range is treated as missing.
+// wrong type or out of range is treated as missing. Only an unknown enum value up to 255 differs: it is read as the
+// last known value.
 #pragma once
 
 #include "main/nodes/node_table.h"

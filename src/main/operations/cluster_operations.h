@@ -56,8 +56,8 @@ class ClusterOperations final : public Operations, private ChildLink::Owner {
     Begun restart(const Restart &asked) override;
 
     // Call this when node state may have changed. Starts any automatic operation that is due: a failover,
-    // auto_recovery, or pointing a standby at the current primary. Starts nothing in maintenance mode. Returns when to
-    // call again if nothing changes.
+    // auto_recovery, or pointing a standby at the current primary. In maintenance mode it only completes an agreed
+    // promotion. Returns when to call again if nothing changes.
     std::optional<std::chrono::nanoseconds> look();
     // Returns true if `pid` was an operation's process. The caller must then call look().
     bool reap(pid_t pid, int wait_status);

@@ -22,9 +22,9 @@ struct RejoinDecision {
 
 class RejoinWatch {
   public:
-    // `primary` is a number that changes with the primary. A standby that receives no WAL is repointed soon after each
-    // such change, or if it received WAL since the last attempt. Otherwise attempts are rare, in case the obstacle is
-    // gone.
+    // `primary` is a number that changes with the primary. A standby that receives no WAL for 7 s is repointed. If that
+    // does not help, the attempt is repeated only every 5 minutes, unless the primary changes or the standby receives
+    // WAL in between.
     RejoinDecision look(std::span<const StandbyView> nodes, uint64_t primary, std::chrono::nanoseconds now);
 
   private:

@@ -40,8 +40,8 @@ class Attendant {
     UniqueFd order_;
 };
 
-// Called in the helper process: returns true if it has been dismissed. Waits up to `wait_ms` for the dismissal, which
-// must not exceed a second. Each call counts as a heartbeat.
+// Called in the helper process: returns true if it has been dismissed. Waits up to `wait_ms` (at most 1000) for the
+// dismissal. Each call counts as a heartbeat.
 bool is_dismissed(int order, int wait_ms = 0);
 
 } // namespace pgbalancer

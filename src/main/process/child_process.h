@@ -1,6 +1,6 @@
 // child_process.h: forks a child and resets its signals, descriptors and rights.
 //
-// Used by the supervisor and the authenticator; the only place that forks once the service runs.
+// Used by the supervisor and the authenticator; once the service runs, only operators' commands are forked elsewhere.
 #pragma once
 
 #include "common/result.h"

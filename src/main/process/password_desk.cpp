@@ -27,7 +27,8 @@ using namespace std::chrono_literals;
 constexpr int kMostWaiting = 4096;
 constexpr size_t kMostRuns = 16;
 constexpr size_t kLargestQuestion = 65536;
-// Minimum time before the command runs again, after it has failed or a server has refused a fresh password.
+// For this long after a failed run, a request without a usable cached password is refused without a new run. For this
+// long after a successful run, the password is given out again even if a server has refused it.
 constexpr auto kPause = 1s;
 constexpr auto kLongestRun = 60s; // time limit of the command if connect_timeout is 0
 constexpr auto kRestart = 1s;

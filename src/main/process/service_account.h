@@ -7,7 +7,8 @@
 namespace pgbalancer {
 
 // Why the process switches to pgbalancer_user. If that is not set, nothing happens, except that `check` switches to the
-// owner of work_dir. Only root can switch; for any other account that is an error only with `service`.
+// owner of work_dir. Only root can switch. A process that is neither root nor pgbalancer_user stays as it is, which is
+// an error only with `service`.
 enum class AccountFor { service, command, check };
 Status become_service_account(const Config &config, AccountFor purpose);
 // If run by root, becomes the account that owns the file or directory. Does nothing if that path does not exist.

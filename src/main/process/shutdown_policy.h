@@ -4,7 +4,7 @@
 // the other children get a limited grace period; an immediate shutdown gets none. After the last worker has exited,
 // this instance leaves the other pgbalancers, so that their majority is counted without it. It cannot leave earlier,
 // because its sessions may write only while it is a member. A running cluster operation reaches a defined state by
-// itself; the supervisor waits for that, so that a service manager does not kill the operation.
+// itself; the supervisor waits up to kOperationGrace for that, so that a service manager does not kill the operation.
 #pragma once
 
 #include "main/control_message.h"
@@ -20,7 +20,7 @@ struct ShutdownView {
     int workers = 0; // workers still running
     int others = 0;
     bool others_told = false;
-    bool operation = false;               // a cluster operation is running
+    bool operation = false;               // a cluster operation, or the process of the leader's commands, is running
     std::chrono::nanoseconds in_phase{0}; // time since the mode was set, the leave began, or the others were told
     Leave leave = Leave::none;
 };

@@ -1,5 +1,6 @@
 // leader_requests.h: forwards operators' requests to the leading pgbalancer, and carries out forwarded requests on the
-// leader. They travel through the watchdog processes, which answer themselves if there is no leader. Supervisor only.
+// leader. They travel through the watchdog processes, which send the answer instead if there is no leader or the leader
+// is lost. Supervisor only.
 #pragma once
 
 #include "main/requests/request_handler.h"

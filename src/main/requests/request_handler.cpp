@@ -18,9 +18,10 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kLookInterval = 10ms;
-// How long a detach waits before answering. Most transactions are shorter, so the answer is usually "detached".
+// The longest that a detach waits before answering, unless it is `patient`. Most transactions are shorter, so the
+// answer is usually "detached".
 constexpr auto kDetachPatience = 500ms;
-// Minimum wait of a pause: workers need a moment to report that no transaction is running.
+// Shortest time limit of a pause: workers need a moment to report that no transaction is running.
 constexpr std::chrono::nanoseconds kPausePatience = 100ms;
 // How long a reconnect waits for idle connections to close. A worker notices the request within 0.1 s.
 constexpr auto kReconnectPatience = 1000ms;
