@@ -73,7 +73,8 @@ Error archiver_error(const Workbench &bench, int primary, const std::string &wha
     return {.message = "the WAL archiver of " + bench.name(primary) + " " + what, .sqlstate = {}};
 }
 
-// Waits until the pending segments are archived. Fails as soon as the archiver stops making progress.
+// Waits until the pending segments are archived. Fails after kArchiverAttempts failures, or after
+// failover_command_timeout, without progress.
 Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) {
     Result<ArchiverState> now = ask_archiver(bench, primary, archiving);
     while (now && now->waiting > 0) {

@@ -10,7 +10,8 @@
 namespace pgbalancer {
 
 // For a switchover: waits until the segments written so far are archived. Fails if the archiver fails, or finishes no
-// segment within failover_command_timeout. The archive would then keep a gap, because a standby does not archive.
+// segment within failover_command_timeout. The archive would then keep a gap, because a standby does not archive. With
+// archive_mode = always it does, so the function does not wait.
 Status await_archiver(Workbench &bench, int primary);
 
 // For a restart: disables a slow or failing archive_command until the server is restarted or reloaded. Returns an error

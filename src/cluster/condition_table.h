@@ -43,7 +43,8 @@ struct Condition {
     bool costly = false; // if true, the health process asks only every five minutes, and a failover never asks
     unsigned hinders = 0;
     bool warning = false;
-    // Returns the problem's message, or an empty text if none is known. Null if only other rows use this row's answer.
+    // Returns the problem's message, or an empty text if there is no problem or the answers do not show one. Null if
+    // only other rows use this row's answer.
     std::string (*problem)(const Subject &) = nullptr;
     std::string_view hint = {}; // if empty, the message may end with a tab and its own hint
 };

@@ -28,9 +28,9 @@ class Demotion {
     Status get_ready();
     void call_off();
     // Stops the old primary and waits until it writes no more WAL. Returns the LSN, as text, that the successor must
-    // receive past. The text is empty if the successor already has all WAL, or if the LSN is unknown.
-    // demote_command may run long after the server's last WAL, mostly because of the archiver. If the successor has all
-    // WAL by then, `successor_is_ready` is called once, while the command still runs.
+    // receive past. The text is empty if the successor already has all WAL, or if the LSN is unknown. demote_command
+    // may run long after the server's last WAL, mostly because of the archiver. If the command has run for a second and
+    // the successor has all WAL, `successor_is_ready` is called once, while the command still runs.
     Result<std::string> stop(const std::function<void()> &successor_is_ready);
     // Starts the old primary as a standby, after the promotion. Waits until it receives WAL from the successor.
     Status start();

@@ -30,7 +30,8 @@ class Recovery {
         : bench_(bench), node_(bench.operation.node), primary_(bench.operation.old_primary) {}
 
     int run() {
-        // A standby that still points to a former primary only needs redirecting. A streaming one is to be rebuilt.
+        // A standby that still points to a former primary only needs redirecting. With force, a standby that already
+        // streams, or cannot follow, is rebuilt.
         const bool cannot_follow = bench_.force && bench_.snapshot(node_).fault == NodeFault::diverged;
         if (!cannot_follow && !receives_from(bench_, node_, primary_)) {
             bench_.reporter.progress(0, "pointing " + bench_.name(node_) + " to " + bench_.name(primary_));
@@ -115,7 +116,8 @@ class Recovery {
         }
     }
 
-    // Sets the node's slot: its earlier one, else the one in its files, else the name that the primary does not need.
+    // Sets the node's slot: its earlier one, else the one in its files, else for_start_, which comes from the primary's
+    // own primary_slot_name.
     Status settle_slot() {
         if (!slot_) {
             const auto row = bench_.ask_row(node_, kConfiguredSlot, 1);

@@ -13,8 +13,9 @@ namespace pgbalancer {
 
 // Returns the server's primary_slot_name: the slot that it uses, or would use as a standby.
 Result<std::string> slot_name(Workbench &bench, int node);
-// Returns the slot name for a primary that becomes a standby of `successor`. This is its own primary_slot_name, unless
-// that is empty or one of its standbys uses it. Otherwise it is the name that the successor no longer needs.
+// Returns the slot name for a primary that becomes a standby of `successor`. This is its own primary_slot_name, if that
+// is set and the primary has no slot of that name. Otherwise it is the successor's primary_slot_name, which the
+// successor no longer needs.
 Result<std::string> slot_after_demotion(Workbench &bench, int primary, int successor);
 
 enum class HoldWal : bool { when_used, now };

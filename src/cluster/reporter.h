@@ -19,7 +19,7 @@ class Reporter {
     void hold(int percent, std::string_view phase);
     void promoted(int node) { report(OperationStep::promoted, percent_, node, {}); }
     // Asks the other pgbalancers for permission to promote `node`, and blocks. Returns true when they have agreed, and
-    // false when this pgbalancer is no longer the leader.
+    // false if the supervisor has exited or canceled the operation, for example after losing the leadership.
     bool await_leave(int node);
     void release() { report(OperationStep::release, percent_, -1, {}); }
     // These report the operation's outcome, which also appears in the log. They return the process's exit code.

@@ -58,7 +58,8 @@ class Restart {
     }
 
   private:
-    // Does the slow parts of the shutdown in advance, while clients still work. If a step fails, the stop takes longer.
+    // Does the slow parts of the shutdown in advance, while clients still work. Fails only if a slow archiver cannot be
+    // paused and the restart is not forced. Other failures just make the stop take longer.
     Status prepare() {
         if (is_primary_) {
             if (Status paused = pause_slow_archiver(bench_, node_); !paused && !bench_.force) {

@@ -98,7 +98,8 @@ void ServerSession::begin(Question &question) {
         log_in(login_.password.c_str());
         return;
     }
-    // No refused password is reported here: LoginChecker would already have had password_command run again.
+    // PasswordQuestion::refused stays 0. If the server refused the cached password, LoginChecker has already had
+    // password_command run again.
     password_.ask(login_.password_socket, {.user = login_name(login_.user),
                                            .host = host_,
                                            .port = number_or_zero<uint16_t>(port_),

@@ -170,7 +170,8 @@ class Judge {
         if (assessment.uncertain) {
             complain(node, "the standby may have more WAL than it has replayed so far");
         }
-        // An uncertain standby's backlog is unknown. It counts as the largest, since a small one would be replayed.
+        // An uncertain standby's backlog is unknown. It counts as the largest, because the standby would already have
+        // finished a small backlog.
         contenders_.push_back({.facts = &node,
                                .timeline = node.standing.timeline,
                                .received_lsn = received,
@@ -182,7 +183,8 @@ class Judge {
     }
 
     // A synchronous commit is acknowledged when any `num_sync` holders have received it. So the contender has every
-    // commit if fewer holders are ahead of it. Received WAL is enough, because a promotion replays it first.
+    // commit if fewer than `num_sync` holders are ahead of it. Received WAL is enough, because a promotion replays it
+    // first.
     bool has_every_commit(const Contender &contender) const {
         const auto ahead = std::ranges::count_if(holders_, [&](const Holder &holder) {
             return holder.facts != contender.facts && is_ahead(holder, contender);

@@ -1,6 +1,7 @@
 // switchover.h: promotes a standby in place of a healthy primary, which then becomes a standby.
 //
-// After any failure before the promotion, the old primary is put back into use.
+// After any failure before the promotion, the old primary is put back into use, unless another pgbalancer has become
+// the leader.
 #pragma once
 
 #include "cluster/workbench.h"

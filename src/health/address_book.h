@@ -36,7 +36,8 @@ class AddressBook {
     // Puts `address`, at which the server has answered, first in the node's address list from now on.
     void prefer(int node, const std::string &address);
 
-    // Returns numeric addresses, separated by commas as in libpq's hostaddr. Empty if no lookup is needed or it failed.
+    // Returns numeric addresses, separated by commas as in libpq's hostaddr. Empty if no lookup is needed, or if none
+    // has succeeded yet.
     const std::string &addresses(int node) const { return entry(node).addresses; }
     NodeTarget::Lookup lookup(int node) const {
         const Entry &asked = entry(node);

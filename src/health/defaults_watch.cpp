@@ -17,11 +17,12 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr auto kWatchPeriod = 100ms; // interval of the timer that checks for due work
-constexpr auto kWatchPause = 500ms;  // least time between two queries
+constexpr auto kWatchPause = 500ms;  // least time between two checks for changes
 constexpr auto kWatchReopenSpacing = 1s;
 constexpr auto kWatchRefusedSpacing = 10s;
 
-constexpr size_t kMostNames = 32; // above this, all names are renewed; below the size of SegmentShm::last_renewals
+// If more names than this have changed, all connections are renewed. Less than the size of SegmentShm::last_renewals.
+constexpr size_t kMostNames = 32;
 
 // Returns true if any worker has a server connection for this role or database.
 bool is_pooled(const SharedState &shared, const std::string &name) {

@@ -132,7 +132,7 @@ class Health final : public NodeChecker::Owner,
         positions_.emplace(loop_, shared_, addresses_, config_, static_cast<PositionSampler::Owner &>(*this));
     }
 
-    // A failed send is harmless: the supervisor saves the synchronous standbys with the next change.
+    // If the send fails, the supervisor saves the synchronous standbys with the next change.
     void on_synchronous_changed() override { (void)control_.send(ControlType::sync_report); }
 
     bool on_members(const MembersBody &members) override { return control_.send_body(ControlType::members, members); }

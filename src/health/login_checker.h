@@ -1,8 +1,8 @@
 // login_checker.h: periodically tests whether a server still accepts each of pgbalancer's logins.
 //
-// Persistent connections do not show that a login has stopped working, and the login for operations is unused until a
-// failover. So each login is tried on a new connection. The login for operations also runs the failover's query for the
-// WAL position. Each change is logged once. Health process only; one per node.
+// Persistent connections do not show that a login has stopped working, and the privileges that a failover needs are
+// unused until one happens. So each login is tried on a new connection. The login for operations also runs the
+// failover's query for the WAL position. Each change is logged once. Health process only; one per node.
 #pragma once
 
 #include "common/event_loop.h"

@@ -160,8 +160,8 @@ void NodeChecker::try_login(bool suspected) {
         login_is_due({.failures = failed_logins_, .since_last = now - login_tried_},
                      suspected || observation_.is_full)) {
         login_tried_ = now;
-        // Retest a full server with the first login. Another login may succeed only on a superuser's reserved
-        // connection.
+        // Retest a full server with the first login. A superuser's login could get a reserved connection, and hide that
+        // the server is still full.
         login_.start(targets_[observation_.is_full ? 0 : target_], timeout_);
     }
 }

@@ -7,7 +7,7 @@ namespace pgbalancer {
 
 namespace {
 
-// Size limit for an incomplete WAL record. It is enough for a record with three full-page images.
+// The largest lag that is attributed to a partly flushed record. Enough for a record with three full-page images.
 constexpr uint64_t kLongRecordBytes = 32 << 10;
 
 } // namespace

@@ -49,7 +49,8 @@ std::string hex_at(const std::string &at, int bytes) {
            ", true), 'hex')";
 }
 
-// SQL for the 64 bytes before `at`. It skips a segment's start, where a header or padding would not identify a history.
+// SQL for the 64 bytes before `at`. Yields NULL if `at` is in the first 128 bytes of a segment. A segment begins with a
+// header and the previous one may end with zeros; neither identifies a history.
 std::string last_bytes_before(const std::string &at, const std::string &before, const std::string &after) {
     return "(SELECT " + before + hex_at("(" + at + " - 64)", 64) + after + files_at(at) + " AND " + at +
            " % segment >= 128";

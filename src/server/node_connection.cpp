@@ -62,7 +62,8 @@ void NodeConnection::on_patience_over() {
     log_in_without("password_command has not finished yet");
 }
 
-// Logs in without a password, which still shows the server's state. After a refused password, reports that refusal.
+// Logs in without a password, which still shows the server's state. If the server has already refused a password,
+// reports that refusal instead.
 void NodeConnection::log_in_without(std::string problem) {
     if (!asking_->refusal.message.empty()) {
         const Failure refusal = std::move(asking_->refusal);

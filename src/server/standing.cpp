@@ -5,7 +5,7 @@
 namespace pgbalancer {
 
 // The timeline is also read from the WAL file names, because a newly received timeline may show only there. A restarted
-// standby first replays its pg_wal, and has no receive position until then.
+// standby first replays its pg_wal, and has no receive position until that replay ends.
 const char *const kStandingQuestion =
     "SELECT pg_catalog.pg_is_in_recovery(), "
     "pg_catalog.pg_wal_lsn_diff(greatest(pg_catalog.pg_last_wal_receive_lsn(), pg_catalog.pg_last_wal_replay_lsn()), "

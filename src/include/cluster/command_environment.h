@@ -17,7 +17,7 @@ struct CommandSubject {
     uint64_t system_identifier = 0;         // the cluster's system identifier; 0 if unknown
     // The primary_conninfo of another server, for a node without a replication login. See may_lend_login().
     std::string standby_conninfo = {};
-    int listen_port = 0;   // the port setting of the node's server, which port forwarding may hide; 0 if unknown
+    int listen_port = 0;   // the server's own port setting, which may differ from backend_portN; 0 if unknown
     bool diverged = false; // the node is known to have WAL that the primary lacks
     bool force = false;    // stop the server even if it could not start again
 };

@@ -21,7 +21,7 @@ struct FailoverSettings {
 
 enum class PrimaryCondition : uint8_t {
     present,
-    down,       // the server does not answer
+    down,       // the server does not answer, is quarantined, or is a standby after an interrupted switchover
     waited_for, // the server answers, but is starting up or is now a standby
     // No standby may be promoted: an operator has taken the primary out of use, or its flags forbid a failover, or the
     // server answers without showing its role.
@@ -32,7 +32,7 @@ struct PrimaryView {
     PrimaryCondition condition = PrimaryCondition::not_ours;
     bool known = false;   // a primary has been seen since the start
     bool standby = false; // at least one standby may be promoted
-    int answering = 0;    // number of nodes that answer, in any role
+    int answering = 0;    // number of nodes that are up or quarantined, in any role
 };
 
 struct NodePermission {
@@ -61,8 +61,8 @@ class PrimaryWatch {
     // failover.
     std::optional<std::chrono::nanoseconds> look(const PrimaryView &view, std::chrono::nanoseconds now,
                                                  const FailoverSettings &settings);
-    // Records a failed failover. Each retry is delayed longer. The delay is reset when one more node answers, because
-    // the failover may have lacked that node.
+    // Records a failed failover. The delay before a retry doubles each time, from 1 s up to 1 min. The delay is reset
+    // when one more node answers, because the failover may have lacked that node.
     void failed(std::chrono::nanoseconds now);
 
   private:

@@ -31,8 +31,8 @@ Result<std::vector<ConninfoOption>> options_in(const std::string &conninfo);
 // Formats options as a connection string in the keyword form.
 std::string conninfo_of(const std::vector<ConninfoOption> &options);
 
-// Returns `conninfo` with the host and port of `primary`; other options are kept. A non-empty `application_name`
-// replaces that option too.
+// Returns `conninfo` with the host and port of `primary`; hostaddr is removed, and other options are kept. A non-empty
+// `application_name` replaces the one in `conninfo`.
 Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerAddress &primary,
                                       const std::string &application_name = {});
 

@@ -19,7 +19,8 @@ struct ServerLogin {
 // Returns the login that operations use on every server.
 ServerLogin admin_login(const Config &config);
 
-// Returns the login for `purpose`. An unset sr_check_user or cluster_admin_user defaults to the health check's login.
+// Returns the login for `purpose`. If sr_check_user or cluster_admin_user is unset, the health check's user and
+// password are used instead.
 ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendConfig &backend);
 
 // Returns true if the login is used. For example, sampling may be off, or a single server may need no failover.

@@ -16,8 +16,8 @@ extern const char *const kRoleMembersQuestion;
 // Parses the result, whose status must be PGRES_TUPLES_OK. Returns nullopt if it has the wrong number of columns.
 std::optional<RoleMembers> read_role_members(const PGresult &answer);
 
-// Queries the nodes in turn, with the health process's login, until one answers. Blocks up to a few seconds per node,
-// so a process that runs an event loop must not call it.
+// Queries the nodes in turn, as sr_check_user (see login_for()), until one answers. Blocks up to 3 s for each login,
+// and without a limit for the query. So a process that runs an event loop must not call it.
 Result<RoleMembers> ask_role_members(const Config &config);
 
 } // namespace pgbalancer
