@@ -10,9 +10,9 @@ namespace pgbalancer {
 
 namespace {
 
-// A client that logs in within this time is never disconnected to make room.
+// relieve_door() disconnects only clients that have been logging in for at least this long.
 constexpr int64_t kPatienceMs = 1000;
-// relieve_door() examines at most this many session slots. If too many clients are logging in, a sample finds one.
+// relieve_door() examines at most this many session slots. When many clients log in, a sample is enough.
 constexpr size_t kLooks = 64;
 
 // Refuses a client without parsing its first packet. An error is a valid answer to any, even to a request for TLS.

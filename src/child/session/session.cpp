@@ -214,7 +214,7 @@ void Session::resume(Wait reason) {
     }
 }
 
-// Whether the server has requests that will finish without more client input. False while a message is incomplete.
+// Whether the server has requests that will finish without more client input. False while a message is being streamed.
 bool Session::must_finish_first() const {
     return server_ != nullptr && intake_.rest() == 0 && server_->ends_by_itself();
 }

@@ -113,7 +113,7 @@ class Session final : public Waiter {
     void check_limits(int64_t now_ms);
     // For shutdown: whether the session can end now without interrupting a transaction.
     bool at_boundary() const;
-    // For shutdown: whether the session is waiting for a node that will not become available again.
+    // For shutdown: whether the session waits for a pause to end, or for a node that no running operation brings back.
     bool waits_in_vain() const;
 
     // -- Called by TlsTurns when it is this session's turn (session_tls.cpp).

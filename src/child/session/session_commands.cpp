@@ -33,8 +33,8 @@ bool Session::on_local_command(std::string_view text) {
     return true;
 }
 
-// Returns the statement that this DEALLOCATE removes, if no server is needed for that. Returns null if the statement is
-// unknown, or exists on a server connection under the client's name.
+// Returns the statement that this DEALLOCATE removes, if no server is needed for that. Returns null for any other
+// command, in a failed transaction, and if the statement is unknown or exists on a server under the client's name.
 const NamedStatement *Session::deallocated_here(const Classification &what) {
     if (what.kind != StatementKind::deallocate || virtual_.failed()) {
         return nullptr;

@@ -117,7 +117,7 @@ void Session::note_effects(const StatementRef &statement, uint32_t effects, std:
     }
 }
 
-// Treats COMMIT PREPARED as DDL if any session has prepared a transaction with DDL, which takes effect only now.
+// Treats COMMIT PREPARED as DDL if any session has ever prepared a transaction with DDL, which may take effect now.
 inline void Session::note_two_phases(StatementKind kind) {
     if (kind == StatementKind::commit_prepared && worker_.shared().ddl_prepared().load(std::memory_order_relaxed)) {
         note_catalog_change();
@@ -177,7 +177,7 @@ void Session::name_prepared(const Classification &what) {
 void Session::note_custom_settings(const Classification &what, std::string_view text) {
     for (std::string &name : custom_settings_in(what, text)) {
         if (pins_ != kNotPinned || server_->established().distrusts_settings()) {
-            server_->note_custom_setting(name); // a probe may never record this name on the connection
+            server_->note_custom_setting(name); // there may be no later probe to record this name
         }
         if (!pool_->known().add_custom_setting(std::move(name))) {
             lease_.footprint.add(kPinSession);
@@ -279,7 +279,7 @@ bool Session::may_have_run_new_code() {
 // Records the called functions for which catalog facts are missing or outdated. The next probe asks about them.
 void Session::note_unread_calls(const Classification &what) {
     if ((pins_ & ~kProbedReasons) != 0) {
-        return; // the session is pinned permanently, so no probe is needed
+        return; // the session has a pin that no probe can clear
     }
     const CatalogFacts &facts = pool_->known().facts;
     const bool sure = facts.loaded() && !lease_.footprint.ever_may(kDdl);

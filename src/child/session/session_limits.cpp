@@ -17,7 +17,7 @@ constexpr std::chrono::milliseconds kFlushAfter{500};
 constexpr std::chrono::milliseconds kBatchIsCutAfter{100};
 // When a statement has run this long without traffic, the session checks whether the client is still connected.
 constexpr std::chrono::milliseconds kMissedAfter{500};
-// A closing session waits this long for the client to read the remaining output.
+// A closing session gives up if the client reads none of the remaining output for this long.
 constexpr std::chrono::milliseconds kLastMessageAwaited{10000};
 
 // Whether `limit` has passed since `since_ms`. A limit of 0 means no limit.

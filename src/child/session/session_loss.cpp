@@ -79,8 +79,8 @@ Session::Interrupted Session::interrupted(const ServerConnection &server, const 
     using ToldEnd = ServerConnection::ToldEnd;
     const bool over_by_tag = footprint.has_sent(kSentEnds) && !footprint.may(kChain) &&
                              !footprint.has_sent(sent_kind(StatementKind::savepoint));
-    // The transaction is over if only ReadyForQuery was missing, or if pgbalancer was holding ReadyForQuery back. The
-    // server sends the COMMIT tag only when the commit is complete, synchronous standbys included.
+    // The transaction is over if only ReadyForQuery was missing, or if pgbalancer was holding back a ReadyForQuery
+    // with status 'I'. The server sends the COMMIT tag only when the commit is complete, synchronous standbys included.
     const bool ended = over_by_tag && server.told_end() == ToldEnd::last && !owed.work;
     const bool holds_ready = lease_.exchange.held_ready() != 0;
     const bool over = ended || (holds_ready && server.transaction_status() == 'I');

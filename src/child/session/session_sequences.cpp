@@ -131,8 +131,8 @@ Session::Sequences Session::restore_numbers(Asked asked, std::string unsearched)
     return Sequences::wait;
 }
 
-// Restores the sequence values that the `rest` of the batch needs, which is impossible in the middle of a batch.
-// Drivers send BEGIN and the first statement together. Returns false if the message must wait.
+// Before a batch is sent, restores the sequence values that its `rest` needs. They cannot be restored in the middle of
+// a batch, and drivers send BEGIN and the first statement together. Returns false if the message must wait.
 bool Session::has_numbers_for_batch(Sequences sequences, std::string_view rest) {
     if (sequences != Sequences::ahead) {
         return sequences != Sequences::wait;

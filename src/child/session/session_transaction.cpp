@@ -90,8 +90,8 @@ bool Session::conclude(char status) {
     return lease_.exchange.held_ready() == 0;
 }
 
-// Whether to pin a session that has advanced a sequence. Its application must read sequence values, and either saved
-// values may not be enough, or no other session waits for the connection.
+// Whether to pin a session that has advanced a sequence. True if its application is known to read sequence values, and
+// either saved values may not be enough or no other session waits for the connection.
 bool Session::sequences_tie() const {
     return worker_.config().sequence_pin && asks_sequences() &&
            (asks_out_of_sight() || !worker_.pools().anyone_waits_for(*server_));
