@@ -1,6 +1,7 @@
 // redirect_preference.h: where the redirect preference lists send a session's reads.
 //
-// The worker builds this from its Config at each reload, and asks it once per session, at login. Pure; allocates.
+// The worker builds this from its Config at startup and at each reload, and asks it once per session, at login. Pure;
+// allocates.
 #pragma once
 
 #include "child/route/router.h"

@@ -23,7 +23,7 @@ class Choice {
           shown_lsn_(std::max(session.shown_lsn, need.shown_lsn)), random_(random) {}
 
     Route make();
-    // Chooses among the standbys only, for a hint. The load balancing settings do not apply.
+    // Chooses a fresh standby for a hint, ignoring redirect preferences and lag limits. Falls back to the primary.
     Route standby();
 
     // Whether the standby is known to have replayed everything that the session must see.

@@ -134,7 +134,7 @@ struct Route {
     int node = -1; // index in the node table; -1 if no primary has been known yet, so the session must wait
     RouteReason reason = RouteReason::single;
     // The node to keep for the session or transaction, or -1 if there is none; see note_route(). It differs from `node`
-    // if the chosen standby lags too much at the moment.
+    // if the chosen standby is not fresh enough, or lags too much, at the moment.
     int16_t chosen = -1;
     bool by_preference = false; // a redirect preference list determined `chosen`
     TableKey table = kNoTable;  // the table that keeps the read on the primary

@@ -1,9 +1,9 @@
 // routing_need.h: what a statement requires of a node, from its Classification, the catalog facts and the lists in the
 // configuration.
 //
-// The worker owns a RoutingRules, and builds it from the Config at each reload. need_of() runs for every routed
-// statement, and usually costs one lookup in the CachedStatement. Only primary_routing_query_pattern_list, if set, is
-// matched against the text each time. Otherwise pure; nothing blocks.
+// The worker owns a RoutingRules, and builds it from the Config at startup and at each reload. need_of() runs for every
+// routed statement, and usually costs one lookup in the CachedStatement. Only primary_routing_query_pattern_list, if
+// set, is matched against the text each time. Otherwise pure; nothing blocks.
 #pragma once
 
 #include "child/route/router.h"

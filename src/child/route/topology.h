@@ -26,7 +26,7 @@ struct RoutingNode {
     double weight = 0;           // 0 with the tag noloadbalance
     // A standby has replayed everything written before this time. 0 if unknown, or measured against another primary.
     int64_t fresh_until_us = 0;
-    // A standby has replayed the primary's WAL up to this position. 0 if unknown.
+    // A standby has replayed the primary's WAL up to this position. 0 if unknown, or from another primary.
     uint64_t shown_lsn = 0;
     bool lag_known = false;
     uint64_t lag_bytes = 0;
@@ -68,7 +68,7 @@ class Topology {
     // Returns the index of the node with this id, or -1 if there is none.
     int find_id(int id) const;
 
-    // Records whether a node's machine has stopped answering. A silent node gets no reads, although it counts as up.
+    // Records whether a node's machine has stopped answering. A silent node counts as up, but load balancing avoids it.
     void note_silent(int index, bool silent) {
         nodes_[static_cast<size_t>(index)].silent = silent;
         version_++;
