@@ -199,7 +199,7 @@ void Handover::place_tls_clients() {
         return;
     }
     std::vector<uint64_t> clients = count(&WorkerCountersShm::tls_clients);
-    // With local servers, prefer workers for only half of the processors, because the servers need more than workers.
+    // With local servers, begin with one worker per two processors: servers need more processor time than workers.
     const int first = shares_processors() ? (processors_ + 1) / 2 : processors_;
     const RoomForEncrypted room{.processors = processors_,
                                 .first = first,

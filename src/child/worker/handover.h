@@ -44,7 +44,8 @@ class Handover {
     void receive();
     void share_secret(Pool &pool) { accounts_.share_secret(pool, outboxes_); }
 
-    // Passes a new client to another worker if this worker has too many. Returns true if the client was passed on.
+    // Passes a new client to another worker if this worker has too many clients or too few descriptors, or if another
+    // worker can better make room at a connection limit. Returns true if the client was passed on.
     [[nodiscard]] bool pass_on(const UniqueFd &client);
     // Whether this worker should accept clients from the listeners.
     bool keeps_door() const { return keeps_door_; }

@@ -34,7 +34,7 @@ bool has_room(const Workload &worker) {
     return worker.serves && worker.waiting_clients == 0 && worker.free_connections > 0;
 }
 
-// Limits a move to as many clients as the target has open connections, because the servers may refuse further ones.
+// Limits a move to as many clients as the target has open connections (at least one): the servers may refuse more.
 uint32_t at_a_time(const Workload &worker, uint32_t clients) {
     return std::min(clients, std::max(worker.open_connections, 1U));
 }

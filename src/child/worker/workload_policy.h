@@ -37,7 +37,7 @@ struct Workload {
 struct HandoverPlan {
     int to = -1; // the target worker, or -1 to move no clients
     uint32_t clients = 0;
-    bool relief = false; // the clients move because this worker is overloaded
+    bool relief = false; // the clients move because this worker is too busy, or short of server connections
 };
 
 HandoverPlan plan_handover(std::span<const Workload> workers, int self);
@@ -47,8 +47,8 @@ HandoverPlan plan_handover(std::span<const Workload> workers, int self);
 bool keeps_door(std::span<const Workload> workers, int self);
 
 // choose_for_newcomer() returns the worker for a client that `self` has accepted. That is the worker with the fewest
-// clients if `self` has an eighth plus `too_many` more, and otherwise `self`. `clients` has each worker's count, or
-// kNotServing for a worker that takes no clients.
+// clients, n, if `self` has at least n + n / 8 + `too_many`; otherwise it is `self`. `clients` has each worker's count,
+// or kNotServing for a worker that takes no clients.
 inline constexpr uint64_t kNotServing = UINT64_MAX;
 inline constexpr uint64_t kTooMany = 8;
 inline constexpr uint64_t kTooManyEncrypted = 1; // most TLS clients cannot move later, so spread them from the start
