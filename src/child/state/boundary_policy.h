@@ -16,7 +16,7 @@ struct BoundaryView {
     uint32_t effects = 0;       // of the statements since the last boundary
     bool failed = false;        // the last statement or batch has failed
     bool loaded = false;        // LOAD succeeded
-    bool sequences_tie = false; // currval() or lastval() may be called, and only this connection could answer
+    bool sequences_tie = false; // using a sequence pins the session; see Session::sequences_tie()
     bool hidden_reset = false;  // a setting may have been reset although no statement text shows it
     bool restores = false;      // on this connection, RESET restores the client's startup values
     bool began_with_role = false;

@@ -11,7 +11,8 @@ namespace {
 
 // Even with constant DDL, the catalog queries of one worker and database take at most a tenth of a server core.
 constexpr int64_t kFactsTimeShare = 10;
-// Newer facts are not doubted, or a client that calls currval() without having a value would cause constant rereading.
+// facts_misled() ignores facts younger than this. Otherwise a client that calls currval() without having a value would
+// cause constant rereading.
 constexpr int64_t kFactsBelievedMs = 1000;
 // On a busy server a catalog query mostly waits. These bound the processor time that it is charged with.
 constexpr int64_t kQueryMs = 20;

@@ -31,7 +31,8 @@ inline constexpr SentKinds kSentEnds = sent_kind(StatementKind::commit) | sent_k
                                        sent_kind(StatementKind::commit_prepared) | kSentHiddenEnd;
 SentKinds sent_kind(const Classification &what);
 
-// Adds the `next` statement to `sent`, whose statements had `effects`. Sets kSentSeveral if a new transaction begins.
+// Adds the `next` statement to `sent`, whose statements had `effects`. Sets kSentSeveral if `next` begins another
+// transaction after one in `sent`.
 SentKinds followed_by(SentKinds sent, uint32_t effects, SentKinds next);
 
 // Whether the statements in `sent`, which had `effects`, may have changed something that other sessions see.

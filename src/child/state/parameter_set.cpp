@@ -288,9 +288,9 @@ std::vector<std::string> settings_statements(const ParameterSet &from, const Par
             add(entry.value);
         }
     };
-    // statement_timeout comes first, so that the previous session's timeout cannot cancel these statements. So does
-    // search_path, in which names in other settings are looked up. As at login, the login role's privileges must decide
-    // what may be set, so another role is reset first and set last.
+    // statement_timeout comes first, so that the previous session's timeout cannot cancel these statements.
+    // search_path comes first too, because names in other settings are looked up in it. As at login, the login role's
+    // privileges must decide what may be set, so the role is reset before all other settings, and set after them.
     const auto is_first = [](std::string_view name) { return name == "statement_timeout" || name == "search_path"; };
     const bool with_role = part == SettingsPart::others && &from != &to;
     if (with_role && from.find("role") != nullptr) {

@@ -185,7 +185,8 @@ class ServerStatements {
     // for all sessions with other settings, and they prepare it again.
     void reserve(const PreparedStatement &statement, uint64_t meaning);
     void remove(const PreparedStatement &statement);
-    // Removes and returns the oldest statement, to be closed before another is added. Empty while there is room.
+    // Removes and returns the least recently used statement, to be closed before another is added. The result is empty
+    // while there is room.
     Prepared evict();
     // Removes and returns any statement. The result is empty if none is left.
     Prepared take_any();

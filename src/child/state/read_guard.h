@@ -21,7 +21,7 @@ namespace pgbalancer {
 
 // What a standby's error means for the read that caused it.
 enum class Refusal : uint8_t {
-    none,    // the statement itself is wrong
+    none,    // not specific to the standby, such as a data error, a cancel request or a timeout
     passing, // a temporary problem of the standby; the primary may succeed
     lasting, // the statement will never run on a standby
 };

@@ -1,5 +1,5 @@
-// registration.h: a client's entries in shared memory: its count, its cancel key, and its places in max_client_conn and
-// in the limits per user and database.
+// registration.h: a client's entries in shared memory: its share of the worker's client count, its cancel key, and its
+// places in max_client_conn and in the limits per user and database.
 //
 // The session owns the Registration and must report every change to it; nothing is released automatically. A client
 // that moves to another worker keeps its places in the old worker until the new worker has moved them. So no other

@@ -19,8 +19,8 @@ namespace pgbalancer {
 
 // Searches the catalog for the sequences that `sources` (sequence_sources.h) may have used through defaults, triggers,
 // rules and function texts, and finds out whether these call currval() or lastval(). Takes a few milliseconds. If the
-// search is incomplete or `sources` is empty, the query tries every sequence (up to 1000). In an open transaction it
-// tries only the sequences that the transaction has locked.
+// search is incomplete or `sources` is empty, the query tries every sequence (up to 1000). In an open transaction, this
+// fallback tries only the sequences that the transaction has locked.
 std::string search_numbers_query(std::string_view sources, bool in_transaction);
 // Reads the values of `sequences`. Catches each error, so that errors neither fill the log nor abort a transaction.
 std::string careful_numbers_query(const std::vector<uint32_t> &sequences);

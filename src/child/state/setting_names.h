@@ -16,6 +16,7 @@ bool is_transaction_command(StatementKind kind);
 
 // The may_be_*() checks run for every statement, so they are cheap, and may be true for other statements. False means
 // that the text does not begin with the command: BEGIN or START TRANSACTION, DEALLOCATE, or SHOW.
+// may_be_deallocate() and may_be_show() also return false if a comment precedes the command.
 inline std::string_view from_first_letter(std::string_view text) {
     while (!text.empty() && static_cast<unsigned char>(text[0]) <= ' ') {
         text.remove_prefix(1);

@@ -23,7 +23,7 @@ void VirtualTransaction::begin(PreparedStatementRef with) {
 VirtualTransaction::Answer VirtualTransaction::on_command(const Classification &what, std::string_view text) {
     if (what.kind == StatementKind::multiple && what.ends_transaction &&
         (state_ == State::failed_here || (state_ == State::lost && what.begins_with_rollback))) {
-        state_ = State::failed; // a server ends the transaction; a ROLLBACK needs no error about the loss
+        state_ = State::failed; // let a server run this text; with ROLLBACK first, the loss need not be reported
     }
     const bool ends = what.kind == StatementKind::commit || what.kind == StatementKind::rollback;
     const bool chains = (what.effects & kChain) != 0;

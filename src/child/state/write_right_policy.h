@@ -2,7 +2,7 @@
 //
 // The right to write expires at WatchdogShm::writes_until_us. If the leader is lost and the other instances are busy,
 // the right may expire just before the next leader renews it. It returns soon if a majority is reachable. An instance
-// that is cut off has known that for more than a second by then.
+// without a majority does not wait: when its right expires, it has known for more than a second that it is cut off.
 #pragma once
 
 #include "shm/watchdog_layout.h"
