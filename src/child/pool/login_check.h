@@ -18,7 +18,8 @@ namespace pgbalancer {
 
 // How long an accepted login admits new clients. SECURITY.md promises ten seconds.
 inline constexpr int64_t kLoginHoldsMs = 8000;
-// If the last result is older than this, a new client starts the next check, but does not wait for it.
+// If the last result is older than this, a new client starts the next check. The client waits for that check only if
+// the result is also older than kLoginHoldsMs.
 inline constexpr int64_t kLoginRecheckMs = 5000;
 
 struct LoginCheck {

@@ -53,7 +53,7 @@ struct Lane {
     int inspecting = 0;           // connections that are free again soon; see pool_inspection.cpp
     int64_t retry_ms = 0;         // no connection is opened before this time
     int64_t failing_since_ms = 0; // since when connecting fails; 0 if the last attempt succeeded
-    int64_t room_wanted_ms = 0;   // when want_room() last asked the workers to make room
+    int64_t room_wanted_ms = 0;   // when want_room() last asked for room under a role's or database's limit
     bool yields = false;          // until retry_ms, close the next released connection to make room
     std::string last_error;
     LoginCheck check;
@@ -101,7 +101,7 @@ class Pools final : public Lender {
     // session then gets on_lease(), on_lease_failed(), or look_again() if nodes change or a standby is unreachable.
     ServerConnection *lease(Waiter &waiter, int node);
     // Starts opening a replication connection for this session, which is told the outcome later. Returns null if no
-    // slot is free or no primary is known.
+    // slot is free and no idle connection can be closed, or if no primary is known.
     ServerConnection *open_replication(Waiter &waiter, std::string startup_packet);
     void withdraw(Waiter &waiter);
 
@@ -115,7 +115,8 @@ class Pools final : public Lender {
     // Decides on a client whose login began at waiting_since_ms(). `leases` means that it needs a connection anyway.
     Entry admit(Waiter &waiter, bool leases);
     const std::string &refusal_of(Pool &pool) const; // body of the primary's ErrorResponse
-    // Starts the standbys' due login checks, as for a session from another worker. Reads avoid a standby meanwhile.
+    // Starts the standbys' due login checks. Called after admission, and when a session comes from another worker.
+    // Reads avoid a standby that has no recent result until its check ends.
     void check_standbys(Pool &pool);
     void on_login_rights(ServerConnection &server, bool may_log_in) override;
 

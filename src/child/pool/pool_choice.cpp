@@ -13,7 +13,7 @@ namespace {
 
 // The longest time that sequence values (its own or another session's) may delay a session that does not ask for them.
 constexpr int64_t kOwnAwaitedMs = 200;
-// For this long after a failed attempt to connect, the pool does not expect the next attempt to succeed.
+// After a failed attempt to connect, the pool expects no success until this long after Lane::retry_ms.
 constexpr int64_t kFailureLastsMs = 1000;
 
 } // namespace

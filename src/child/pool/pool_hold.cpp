@@ -2,7 +2,8 @@
 // a restart of the primary, a missing primary, or that this instance may not use the primary (write_lease.h).
 //
 // A session that needs the node waits in its lane for at most failover_hold_timeout, and no more is read from its
-// client. Open transactions run to their end. After the hold, the queue is served in order, over the existing
+// client. Open transactions run to their end, except on the primary: a failover gives them up, and they are frozen or
+// given up while this instance may not use it. After the hold, the queue is served in order, over the existing
 // connections and over new ones, which are opened a few at a time.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"

@@ -65,7 +65,8 @@ Pools::Entry Pools::decide_entry(Pool &pool, int64_t came_ms, bool leases) {
     bool refused = false;
     for (int node = 0; node < worker_.topology().size(); node++) {
         Lane &lane = pool.lane(node);
-        // Skip a standby to which the pool has no connection: the client cannot get an unchecked connection there.
+        // If a primary is available, skip a standby to which the pool has no connection: the client cannot get an
+        // unchecked connection there.
         if (node == primary_ || !may_check(node) || (has_primary && !lane.is_connected())) {
             continue;
         }

@@ -76,7 +76,7 @@ bool Pools::serves(int node) const {
            (node == primary_ || worker_.topology()[node].standby);
 }
 
-// Closes all connections to the node, including those in use. Their sessions learn the outcome of their work.
+// Closes all connections to the node, including those in use. Their sessions handle that as a lost connection.
 void Pools::lose(int node) {
     departures_.forget_node(node);
     for (size_t i = 0; i < slots_.size(); i++) {

@@ -19,7 +19,7 @@ constexpr int64_t kRetryStandbyMs = 1000;
 constexpr int kFirstOpenings = 8;
 // How long is_refused() stays true after a refusal. While sessions wait, new attempts renew it.
 constexpr int64_t kRefusedMs = 1000;
-constexpr int64_t kRoomWantedMs = 500; // the minimum time between a lane's requests for room
+constexpr int64_t kRoomWantedMs = 500; // between a lane's requests for room under a role's or database's limit
 // The functions of PostgreSQL that enforce CONNECTION LIMIT, as its errors name them.
 constexpr std::string_view kChecksRole = "InitializeSessionUserId";
 constexpr std::string_view kChecksDatabase = "CheckMyDatabase";
@@ -284,7 +284,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
         if (full && !lane.waiters.empty()) {
             close_unsuitable(lane);
         }
-        return; // the other waiters keep waiting until connect_timeout; see tick()
+        return; // the waiters keep waiting; connect_timeout applies only while the lane has no open connection
     }
     fail_waiters(lane, report, birth);
 }

@@ -29,7 +29,8 @@ void Pools::expire(ServerConnection &server) {
     }
 }
 
-// Closes idle connections of the role or database `whose`. Leased ones stay, because closing them might not help.
+// Closes the connections of the role or database `whose` that have been idle for kSpareMs. Leased ones stay, because
+// the server might refuse new logins even after they are closed.
 void Pools::make_room_at_server(uint64_t whose) {
     for (const auto &server : slots_) {
         if (server != nullptr && server->state() == ServerConnection::State::idle && !server->cancel_in_flight() &&

@@ -221,7 +221,7 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
     }
     if (owner != nullptr && saved) {
         if (asked.partly && !saved->complete && owner->drawn() != nullptr && owner->drawn()->earlier) {
-            owner->forget_numbers(); // the answer is incomplete, and no value is better than an outdated one
+            owner->forget_numbers(); // the answer is incomplete, so drop the saved values, which may be outdated
         }
         owner->take_numbers(saved->drawn);
     } else if (owner != nullptr) {

@@ -55,7 +55,8 @@ constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
     if (owner.connections == 1) {
         return needy.waited_ms >= owner.waited_ms + kMaxOvertakenMs;
     }
-    return needy.connections == 0 || needy.waited_ms >= kMaxOvertakenMs; // a connection of `needy` may be free sooner
+    // A lane that has connections first waits for kMaxOvertakenMs, because one of its own may be free sooner.
+    return needy.connections == 0 || needy.waited_ms >= kMaxOvertakenMs;
 }
 
 } // namespace pgbalancer
