@@ -24,7 +24,7 @@ class Announcement {
     [[nodiscard]] bool stands();
 
     // Returns the monotonic time of the newest change, through any instance, that a read must see. Returns kForEver if
-    // another instance may be writing at any moment.
+    // another instance may be writing at any moment, and 0 if this instance has no quorum.
     int64_t newest_change_us() const;
 
   private:
