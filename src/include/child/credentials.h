@@ -13,7 +13,7 @@ namespace pgbalancer {
 struct CredentialProblems {
     std::vector<std::string> errors;
     std::vector<std::string> warnings;
-    std::string expired = {}; // a message if the certificate for clients has expired; it never replaces a valid one
+    std::string expired = {}; // a message if the certificate for clients has expired; a reload keeps a valid old one
 };
 CredentialProblems check_credentials(const Config &config);
 

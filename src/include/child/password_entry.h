@@ -16,7 +16,7 @@ enum class PasswordNotation : uint8_t { scram_sha_256, md5, plain };
 Result<Secret> make_secret(PasswordNotation notation, std::string_view user, std::string_view password);
 
 // Returns the file's `text` with the user's line added or replaced; all other lines stay the same, byte for byte. Fails
-// if the file cannot hold the user's name, or has two lines for that user.
+// if the file cannot hold the user's name, has two lines for that user, or is in pgbouncer's userlist.txt format.
 Result<SecretText> with_password_entry(std::string_view text, std::string_view user, const Secret &secret);
 
 } // namespace pgbalancer
