@@ -64,7 +64,7 @@ struct Lease {
     bool drew = false;               // a sequence may have been used since the last transaction boundary
     bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
     bool changes = false;            // something not proven a read was sent since the last transaction boundary
-    bool in_block = false;           // `changes` is set, and an explicit transaction is open on the server
+    bool in_block = false;           // the last ReadyForQuery reported an open transaction block
     bool unnoted = false;            // something was sent while there was only one node, so its tables were not noted
     bool changes_catalog = false;    // DDL was sent that concerns other sessions, and they are not notified yet
     bool may_have_made_code = false; // a view, trigger or function may have been created, perhaps a temporary one
