@@ -21,7 +21,7 @@ struct FileProblems {
 };
 
 // Returns nullopt and adds one error if the file is unreadable, is not a regular file or exceeds 64 MiB. `mode`
-// receives the file's permission bits.
+// receives the file's permission bits, without group read permission if root owns the file.
 std::optional<SecretText> read_auth_file(const std::string &path, unsigned &mode, FileProblems &problems);
 
 } // namespace pgbalancer

@@ -64,7 +64,7 @@ std::optional<HbaMatch> IdentMaps::allow(const Line &line, std::string_view syst
     if (line.role_takes_group) {
         const auto group = line.system_user.pattern->first_group(system_user);
         if (!group) {
-            return HbaMatch::no; // PostgreSQL treats this as an error and tries no further lines
+            return HbaMatch::no; // no group for \1: PostgreSQL reports an error and tries no further lines
         }
         std::string expanded = line.role.text;
         expanded.replace(expanded.find(kFirstGroup), kFirstGroup.size(), *group);

@@ -16,7 +16,7 @@ struct IdentityCheck {
 };
 
 // Checks that the client's certificate, or the lack of one, satisfies `rule`. With method cert or with
-// clientcert=verify-full, the certificate must name the user. Pure.
+// clientcert=verify-full, the certificate must name the user, directly or through the rule's map. Pure.
 IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, const IdentMaps &maps);
 
 // Checks whether the operating system user `account` may log in under a rule with method peer. Pure.

@@ -14,7 +14,7 @@ struct LookupNode {
     int index = 0;
     bool primary = false;
     bool tried = false;    // the current query has already failed on this node
-    bool doubtful = false; // the node has recently failed to answer
+    bool doubtful = false; // the node has recently failed to answer, or refuses logins
 };
 
 // Returns a node's index, or -1 if all were tried. Prefers the primary, which sees changes first, unless it is
