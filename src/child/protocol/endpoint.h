@@ -66,7 +66,8 @@ class Endpoint {
     // endpoint's state has changed since. On -EINTR the endpoint must read by itself. If reads_much(), more may wait.
     virtual void on_received(const char *bytes, ssize_t result) = 0;
 
-    // Called when the kernel has refused bytes; must arm EV_WRITE. Runs outside this endpoint's own callbacks.
+    // Called when a send has broken the connection, or the kernel has refused bytes. After a refusal it must arm
+    // EV_WRITE. The call can come from outside this endpoint's own callbacks.
     virtual void on_blocked() = 0;
     // Writes the pending bytes, and adds the number written to `written`. Returns false if the connection is broken.
     bool write_pending(CounterShm *written = nullptr);

@@ -29,7 +29,8 @@ inline bool ends_with_ready(Reply reply) {
     return reply == Reply::query || reply == Reply::sync || reply == Reply::function_call;
 }
 
-// Why a message was sent. Only replies with the purpose `client` are forwarded to the client.
+// Why a message was sent. Only replies with the purpose `client` are forwarded to the client. The exception is an error
+// inside the client's batch, such as that of a deferred BEGIN.
 enum class Purpose : uint8_t {
     client,
     reading,    // applying the settings that affect how the others are parsed; also an extra Sync of pgbalancer's
@@ -45,7 +46,7 @@ enum class Purpose : uint8_t {
     facts,      // reading catalog facts
     defaults,   // reading the defaults that the pool's sessions start with
     rights,     // reading whether the pool's role may still log in
-    numbers,    // reading what currval() and lastval() would answer
+    numbers,    // reading or restoring what currval() and lastval() would answer
     ticket,     // reading the primary's WAL position
     inspection, // the pool's function check, or its probe of a new connection
     check,      // asking whether the session may do something to other clients

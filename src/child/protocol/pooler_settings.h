@@ -19,7 +19,7 @@ inline constexpr std::string_view kPoolerSettingPrefix = "pgbalancer.";
 struct ClientWishes {
     bool report_route = false;            // pgbalancer.report_route: report where each statement runs
     bool report_ticket = false;           // pgbalancer.report_ticket: report the ticket of each commit
-    bool cancel_abandoned = false;        // pgbalancer.cancel_abandoned: cancel running work if the client leaves
+    bool cancel_abandoned = false;        // pgbalancer.cancel_abandoned: if the client leaves, cancel even a write
     uint32_t most_row_bytes = UINT32_MAX; // pgbalancer.max_row_size: a larger row ends the session
     uint32_t most_wait_ms = UINT32_MAX;   // pgbalancer.max_wait: this session's limit on waiting for a connection
     LogTicket ticket;                     // pgbalancer.ticket: reads must see at least this WAL position

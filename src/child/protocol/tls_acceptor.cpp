@@ -62,7 +62,8 @@ bool use_dh_parameters(SSL_CTX *context, EVP_PKEY *parameters) {
     return taken;
 }
 
-// ALPN callback. As in PostgreSQL, a client that does not offer "postgresql" is refused: it reached the wrong server.
+// ALPN callback. As in PostgreSQL, a client that offers only protocols other than "postgresql" is refused: it reached
+// the wrong server. OpenSSL does not call this function for a client without ALPN.
 int choose_protocol(SSL *, const unsigned char **chosen, unsigned char *size, const unsigned char *offered,
                     unsigned offered_size, void *) noexcept {
     unsigned char *found = nullptr;

@@ -1,7 +1,8 @@
 // tls_records.h: an OpenSSL BIO that exchanges TLS records through memory, so that the worker can batch the socket I/O.
 //
 // Records that OpenSSL writes by itself, for example to refuse a renegotiation, are kept here. Records must stay in
-// order, and only the endpoint knows what is queued before them. They are sent with the next record, or at the close.
+// order, and only the endpoint knows what is queued before them. The endpoint normally fetches them after a read. At
+// the latest, they are sent with the next record or when the connection closes.
 #pragma once
 
 #include <span>

@@ -41,7 +41,7 @@ class TlsStream final : public EncryptedStream {
     // Returns OpenSSL's error text after Progress::failed.
     std::string problem() const override { return problem_; }
     // Hands the connection to kernel TLS after the handshake; the returned stream then replaces this one. Returns null
-    // if the kernel cannot take both directions, and this stream stays in use.
+    // if the kernel cannot take both directions, or OpenSSL holds unread bytes. This stream then stays in use.
     std::unique_ptr<EncryptedStream> give_to_kernel();
 
     ssize_t read(std::span<char> room) override;
