@@ -44,8 +44,8 @@ class Account {
     void ask_default_isolation(const ServerConnection &of) { asked_ = &of; }
     void take_default_isolation(const ServerConnection &from, std::string_view value);
 
-    // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A standby
-    // must have replayed that change.
+    // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A new
+    // connection to a standby gets the new defaults only after the standby has replayed that change.
     int64_t defaults_us() const { return defaults_us_; }
     void note_defaults_changed(int64_t when_us);
     // Drops the cached defaults, because the servers now give other values to new sessions.

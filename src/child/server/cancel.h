@@ -3,7 +3,7 @@
 // Each request uses its own socket, which the server closes after it has sent the signal. Until then the target server
 // connection is not lent to another session, so a late signal cannot cancel that session's query. The target's replies
 // are held back too, so the signal cannot cancel the same session's next statement. Runs asynchronously in the worker;
-// connect_timeout limits each request.
+// each request may take connect_timeout, or one second if that setting is lower.
 #pragma once
 
 #include "child/protocol/tls_opening.h"

@@ -26,7 +26,7 @@ struct NumbersAsked {
     std::vector<uint32_t> sequences; // the sequences to read, if `sure` is set
     bool searched = false;
     bool sure = false;
-    bool partly = false;             // the query runs in a transaction, and omits sequences advanced earlier
+    bool partly = false;             // runs in a transaction; a read omits sequences advanced only before it began
     Asked restored = Asked::nothing; // if set, the query restores values instead: see Pools::restore_numbers()
 };
 

@@ -49,8 +49,8 @@ class Lender {
     // Called when a connection to the primary was lost while in use. The others may be broken without showing it yet,
     // so none is lent again. New connections are opened after a delay, when the server's state is clearer.
     virtual void doubt() = 0;
-    // Receives the sequence values read from the connection before they are discarded; `numbers` is null if the query
-    // failed. Returns false if another query for them was sent.
+    // Receives the sequence values read from the connection before they are discarded, or the result of restoring such
+    // values. `numbers` is null if the query failed. Returns false if another query for the values was sent.
     virtual bool on_numbers(ServerConnection &server, const std::string *numbers) = 0;
     virtual void on_numbers_lost() = 0;
     virtual void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) = 0;

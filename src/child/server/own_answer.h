@@ -30,7 +30,7 @@ class OwnAnswer {
     bool take_failed() { return std::exchange(failed_, false); }
     const Error &error() const { return error_; }
     std::string take_report() { return std::exchange(report_, {}); } // body of the ErrorResponse
-    std::string take_value() { return std::exchange(value_, {}); }   // several columns each end with kNextColumn
+    std::string take_value() { return std::exchange(value_, {}); }   // numbers, ticket, check: as from append_columns()
     ProbeResult take_probe() { return std::move(probe_); }
 
   private:

@@ -69,7 +69,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void open_replication(const NodeSnapshot &node, std::string startup_packet);
     // Assigns a replication connection to its session before the connection is open.
     void bind_replication(Lessee &lessee) { lessee_ = &lessee; }
-    // Called by the pool after a failed login. Closes the connection without notifying a session.
+    // Closes the connection without notifying a session. The pool calls it when a login has failed or is abandoned.
     void close_unopened();
     // Makes the login fail with this reason. Does nothing if the connection has already logged in.
     void give_up_login(const char *why);
@@ -226,7 +226,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void thaw();
     // True if the server's host has not yet acknowledged all bytes written to the socket.
     bool has_undelivered() const;
-    // True if the server's host does not acknowledge TCP retransmissions. A server that is only busy still does.
+    // True if the server's host does not acknowledge TCP retransmissions. A server that is only busy does not count.
     bool is_unheard() const;
     // True if the running request is a read that another server can still answer.
     bool can_be_read_elsewhere() const {
@@ -238,7 +238,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // How the connection ends.
     enum class End : uint8_t {
         none,
-        told,    // the server has sent a fatal error, which was forwarded or refused a read
+        told,    // the server has sent a fatal error, which was forwarded, or withheld so that a read can be retried
         awaited, // the process has exited; the session is notified after the survival check
         lost,
         given_up,
@@ -295,7 +295,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     inline size_t let_pass(MessageHeader header, std::string_view data, bool for_client);
     inline size_t pass_rest(std::string_view data);
     inline void take_whole(char type, std::string_view message, bool for_client);
-    // These return true if the message is to be forwarded. `for_client` says that the reply belongs to the client.
+    // The on_*() functions and tell_failure() return true if the message is to be forwarded. The other tell_*()
+    // functions return true if they have sent a replacement. `for_client` says that the reply belongs to the client.
     bool on_message(char type, std::string_view body, bool for_client);
     bool on_error(std::string_view body, bool for_client);
     bool on_last_words(const ServerReport &report, std::string_view body);

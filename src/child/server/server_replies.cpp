@@ -173,8 +173,8 @@ void ServerConnection::take_whole(char type, std::string_view message, bool for_
     }
 }
 
-// True for the warning that each server process sends before it exits after a crash or an immediate shutdown. The
-// warning is not forwarded if the session survives, because the client's own connection stays open.
+// True for the warning that each server process sends before it exits after a crash or an immediate shutdown, but only
+// if the session survives. That warning is not forwarded, because the client's own connection stays open.
 bool ServerConnection::is_last_warning(std::string_view body) const {
     if (lessee_ == nullptr || !lessee_->outlives_server()) {
         return false;

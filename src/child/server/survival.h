@@ -38,7 +38,7 @@ class SurvivalCheck {
         SurvivalCheck *check;
         int node;
         std::vector<ServerConnection *> asking;
-        std::vector<ServerConnection *> late; // asked during this test, so they need a new test if it succeeds
+        std::vector<ServerConnection *> late; // asked during this test, so they need another if this one succeeds
         UniqueFd fd;
         IoEvent io;
         int64_t deadline_ms = 0;

@@ -17,7 +17,7 @@ class Unannounced {
     Unannounced(Lender &lender, int bell) : lender_(lender), bell_(bell) {}
     void start();
 
-    // Calls server.go_on() once the announcement is in force. Call hold() at most once for each connection.
+    // Calls server.go_on() once the announcement is in force. Holding a connection twice is harmless.
     void hold(const ServerConnection &server);
     void go_on();
 
