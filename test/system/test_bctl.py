@@ -367,6 +367,7 @@ def test_users(guarded, tmp_path):
     assert anna("status").code == NOT_ALLOWED, "the former password's token has ended"
     assert anna("login", stdin="anna\nsecond\n").code == DONE
     assert bctl("user", "remove", "app").code == CONFLICT, "nobody could undo it"
+    file.write_text(file.read_text().replace("anna:", "  anna:"))  # an indented line counts like any other
     assert bctl("user", "remove", "anna").code == DONE and anna("status").code == NOT_ALLOWED
     assert bctl("user", "remove", "anna").code == NOT_FOUND
     assert file.read_text().startswith("# by hand\napp:admin:") and file.read_text().endswith("\n\n# more\n")

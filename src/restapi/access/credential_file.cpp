@@ -26,7 +26,8 @@ std::string replace_line(std::string_view text, std::string_view name, const std
     bool found = false;
     while (!text.empty()) {
         const std::string_view row = take_until(text, '\n');
-        if (row.substr(0, row.find(':')) == name && row.size() > name.size()) {
+        const std::string_view entry = without_outer_blanks(row);
+        if (entry.substr(0, entry.find(':')) == name && entry.size() > name.size()) {
             result += line;
             found = true;
         } else {
