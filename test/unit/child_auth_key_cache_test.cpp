@@ -116,6 +116,15 @@ void a_password_is_matched_and_only_the_right_one_is_kept(void **) {
     assert_false(old_password);
 }
 
+// The worker has logged in to a server with the password, before pool_passwd got the server's verifier instead.
+void a_cached_password_also_gives_the_client_key(void **) {
+    KeyCache cache(key_of('t'));
+    const ScramVerifier verifier = verifier_from(cache.keys("pencil", "salt", kFew), "salt");
+    const bool right = cache.matches(verifier, "pencil");
+    const bool has_key = cache.client_key(verifier) != nullptr;
+    assert_true(right && has_key);
+}
+
 // An open session needs its user's key for each new server connection.
 void a_client_key_outlasts_the_logins_of_ten_thousand_users(void **) {
     KeyCache cache(key_of('t'));
@@ -174,6 +183,7 @@ int main() {
         cmocka_unit_test(the_least_recently_used_goes_first),
         cmocka_unit_test(salts_depend_on_the_user_and_the_tree_only),
         cmocka_unit_test(a_password_is_matched_and_only_the_right_one_is_kept),
+        cmocka_unit_test(a_cached_password_also_gives_the_client_key),
         cmocka_unit_test(a_client_key_outlasts_the_logins_of_ten_thousand_users),
         cmocka_unit_test(a_client_key_must_belong_to_its_verifier),
         cmocka_unit_test(precomputing_is_bounded_and_goes_on_where_it_stopped),

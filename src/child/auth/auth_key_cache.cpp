@@ -83,14 +83,15 @@ ScramVerifier KeyCache::verifier_for(std::string_view user, const PlainSecret &s
 
 bool KeyCache::matches(const ScramVerifier &verifier, std::string_view password) {
     const Key digest = digest_of(kDerived, password, verifier.salt, verifier.iterations);
-    if (const ScramKeys *known = find(digest)) {
-        return same_bytes(known->stored_key, verifier.stored_key);
-    }
-    const ScramKeys derived = derive_scram_keys(password, verifier.salt, verifier.iterations);
+    const ScramKeys *known = find(digest);
+    const bool is_new = known == nullptr;
+    const ScramKeys derived = is_new ? derive_scram_keys(password, verifier.salt, verifier.iterations) : *known;
     if (!same_bytes(derived.stored_key, verifier.stored_key)) {
         return false;
     }
-    insert(digest, derived);
+    if (is_new) {
+        insert(digest, derived);
+    }
     remember_client_key(verifier, derived.client_key);
     return true;
 }

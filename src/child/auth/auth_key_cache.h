@@ -46,8 +46,8 @@ class KeyCache {
     // Returns the SCRAM verifier for a user whose entry is a clear-text password.
     ScramVerifier verifier_for(std::string_view user, const PlainSecret &secret);
 
-    // Returns true if the password matches the verifier. If a correct password was not cached yet, its ClientKey is
-    // remembered too. Only correct passwords are cached, so a guess always costs a key derivation and evicts nothing.
+    // Returns true if the password matches the verifier, and then remembers its ClientKey too. Only correct passwords
+    // are cached, so a guess always costs a key derivation and evicts nothing.
     bool matches(const ScramVerifier &verifier, std::string_view password);
 
     // Stores a ClientKey recovered from a client's verified proof. With it, pgbalancer can log in to a server that has
