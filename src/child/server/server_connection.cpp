@@ -189,7 +189,8 @@ bool ServerConnection::must_wait_for_others() {
 }
 
 void ServerConnection::go_on() {
-    if (state_ == State::closed || in_.empty() || frozen() || must_wait_for_others()) {
+    const bool awaits_cancel = cancel_in_flight() && state_ == State::leased; // as in take_in()
+    if (state_ == State::closed || in_.empty() || frozen() || awaits_cancel || must_wait_for_others()) {
         return;
     }
     read_buffered({});
