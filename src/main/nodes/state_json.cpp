@@ -15,7 +15,7 @@ void put_text(json_t *object, const char *name, std::string_view value) {
     json_t *text = json_stringn(value.data(), value.size());
     std::string plain;
     if (text == nullptr) {
-        std::ranges::transform(value, std::back_inserter(plain), [](char c) { return c < 0 ? '?' : c; });
+        std::ranges::transform(value, std::back_inserter(plain), [](char c) { return (c & 0x80) != 0 ? '?' : c; });
         text = json_stringn(plain.data(), plain.size());
     }
     json_object_set_new(object, name, text);

@@ -72,11 +72,12 @@ bool await_packet(int socket, int timeout_ms) {
 // Waits for the command and returns its wait status. Kills its process group if the `asker` socket closes first.
 int await_end(pid_t pid, int asker) {
     const UniqueFd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+    const int timeout_ms = process ? -1 : 50; // Linux has no pidfd before 5.3
     int status = 0;
     while (waitpid(pid, &status, WNOHANG) == 0) {
         std::array<pollfd, 2> watched{pollfd{.fd = process.get(), .events = POLLIN, .revents = 0},
                                       pollfd{.fd = asker, .events = POLLIN | POLLRDHUP, .revents = 0}};
-        if (poll(watched.data(), watched.size(), -1) > 0 && watched[1].revents != 0) {
+        if (poll(watched.data(), watched.size(), timeout_ms) > 0 && watched[1].revents != 0) {
             kill(-pid, SIGKILL);
             poll(watched.data(), 1, kPatienceMs / 100); // then retry: the process group may not exist yet
         }
