@@ -100,7 +100,7 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
     bool other_address_ = false;              // the current probe was restarted at another address
     bool new_targets_ = false;                // targets_ has changed since the last try_new_settings()
     bool is_new_ = false;                     // the last reload has added the node
-    bool untried_ = false;                    // try_new_settings() wants a probe
+    bool untried_ = false;                    // try_new_settings() has asked for a probe; still true while it runs
     bool trying_ = false;                     // the probe for try_new_settings() has begun
     bool tried_ = false;                      // the probe for try_new_settings() has ended
     TimerEvent next_;

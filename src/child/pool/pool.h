@@ -34,7 +34,8 @@ namespace pgbalancer {
 
 class Worker;
 
-// The delay before the next attempt after a connection could not be opened, or was lost.
+// The delay before the next attempt after a connection to the primary could not be opened, or was lost. For a standby,
+// see kRetryStandbyMs in pool_opening.cpp.
 inline constexpr int64_t kRetryConnectMs = 100;
 inline constexpr int64_t kRetryRefusedMs = 2000; // longer after a refused login, because the server logs each one
 // If a login takes longer than this, the worker reports the node as suspect, long before connect_timeout.

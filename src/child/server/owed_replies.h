@@ -66,6 +66,7 @@ class OwedReplies {
     char transaction_status() const { return transaction_status_; } // as of the last ReadyForQuery
     // Whether a command tag since the last ReadyForQuery told the client that a transaction has ended or was rolled
     // back to a savepoint. `last` means that it was the latest tag, and `before` that other statements followed.
+    // A later BEGIN or START TRANSACTION sets it back to `no`.
     enum class ToldEnd : uint8_t { no, last, before };
     ToldEnd told_end() const { return told_end_; }
     // The number of statements of the current Query that have completed.

@@ -2,8 +2,8 @@
 // address to it (application_name_add_host).
 //
 // The client's address is appended as pgbouncer does it: "psql - 192.0.2.7:50123"; a missing name becomes "app". No two
-// clients have equal settings then. The last two functions let clients that differ only in the name share one cached
-// set of ParameterStatus values. No I/O.
+// TCP clients have equal settings then (Unix-domain clients all get "[local]"). The last two functions let clients that
+// differ only in the name share one cached set of ParameterStatus values. No I/O.
 #pragma once
 
 #include "child/state/parameter_set.h"

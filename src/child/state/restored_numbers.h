@@ -20,7 +20,7 @@ namespace pgbalancer {
 std::string restore_numbers_query(const SequenceNumbers &numbers, Asked asked, bool in_transaction);
 
 struct RestoredNumbers {
-    bool last = true;       // lastval() gives the right answer; if false, the process has no values at all
+    bool last = true;       // lastval() is right; if false, the query ran DISCARD SEQUENCES, so currval() fails too
     bool denied = false;    // the session's role does not own one of the sequences
     bool failed = false;    // a sequence could not be restored this time
     bool temporary = false; // the value of lastval() comes from a temporary sequence

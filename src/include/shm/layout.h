@@ -170,7 +170,7 @@ struct ConnectionInfo {
     FixedText<64> user;          // the user that is logged in at the server
     FixedText<24> pinned_reason; // empty = not pinned
     FixedText<64> application_name;
-    FixedText<64> client_address;    // of the session that holds the lease, or held the last one
+    FixedText<64> client_address;    // of the leasing session when last published, so it may lag; empty if none
     FixedText<72> client_encryption; // of the same session; empty if not encrypted
     FixedText<64> client_user;       // of the same session: the user name of its login to pgbalancer
 };
@@ -404,7 +404,7 @@ struct alignas(kCacheLineBytes) SegmentShm {
     std::atomic<int64_t> maintenance_since_us; // 0 = not in maintenance; see main/nodes/maintenance.h
     // Written by the supervisor: operations that have succeeded, by OperationKind.
     std::array<std::atomic<uint64_t>, kOperationKinds> operations_succeeded;
-    // Written by the health process. Grows after every publication of a NodePosition.
+    // Grows after the health process publishes a NodePosition, and when a worker calls note_server_reload().
     alignas(kCacheLineBytes) std::atomic<uint64_t> positions_generation;
     std::atomic<uint64_t> primary_lsn; // the primary's WAL position at the last check; kept after the primary is lost
     // An acknowledged commit is on at least this many of the standbys with NodeShm::synchronous; 0 = not known.

@@ -9,7 +9,7 @@
 namespace pgbalancer {
 
 struct InitOptions {
-    std::string conninfo; // empty = connect as psql does without arguments
+    std::string conninfo; // empty = log in as an earlier run's cluster_admin_user, or else with libpq's defaults
     std::string directory;
     std::string role = "pgbalancer";
     std::string listen; // empty = leave listen_addresses as it is

@@ -13,7 +13,7 @@ struct MemberRecord {
     uint64_t member = 0;    // this pgbalancer's identity in the cluster
     bool left = false;      // this pgbalancer shut down cleanly, and does not vote until it is readmitted
     bool outlives = false;  // the other members will never return: continue without them at the next start
-    int64_t promise_us = 0; // the longest duration of any promise made to a leader
+    int64_t promise_us = 0; // how long the saving process's promises to a leader last; the next start waits this long
 
     bool operator==(const MemberRecord &) const = default;
     std::string text() const;
