@@ -37,8 +37,8 @@ std::string wrong_directory_for(const Subject &subject, const std::string &param
     // path that the server could not be asked about is accepted only for pgbalancer-server, which checks it itself.
     const bool finds_none = has_found(answer, "none", server);
     const bool wrong = has_found(answer, "other", server) || finds_none == names_server_command(command);
-    return wrong ? parameter + " would use the wrong directory \"" + server.data_directory + "\" (" + name + ")" +
-                       correction
+    return wrong ? parameter + " would use the wrong directory \"" + server.data_directory + "\" (set in " + name +
+                       ")" + correction
                  : "";
 }
 

@@ -352,7 +352,7 @@ constexpr Condition kConditions[] = {
      .needs_superuser = true,
      .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
      .problem = would_be_read_only,
-     .hint = "remove the setting: a standby is read-only without it"},
+     .hint = "remove the setting: a standby is read-only even without it"},
 
     {.name = "logical_slots",
      .question = "SELECT string_agg(slot_name, chr(10) ORDER BY slot_name) FROM pg_replication_slots "

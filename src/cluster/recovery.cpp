@@ -162,7 +162,8 @@ class Recovery {
 
     int finish() {
         if (!gets_news()) {
-            return bench_.reporter.fail(bench_.name(node_) + " receives no new WAL: on its machine, the address of " +
+            return bench_.reporter.fail(bench_.name(node_) +
+                                        " receives no new WAL: on its machine, check whether the address of " +
                                         bench_.name(primary_) + " leads to another server");
         }
         tidy_slots(bench_, primary_);

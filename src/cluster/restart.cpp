@@ -167,7 +167,7 @@ class Restart {
         const std::string name = bench_.name(node_);
         if (!now || now->start_time == start_time_) {
             return bench_.reporter.fail(
-                now ? name + " was not restarted by restart_command"
+                now ? name + " was not restarted, although restart_command succeeded"
                     : name + " does not accept connections after the restart: " + now.error().message);
         }
         if (is_primary_) {

@@ -98,7 +98,9 @@ Succession survey_standbys(Workbench &bench, bool orderly) {
     for (const Assessment &assessment : succession.nodes) {
         log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "%s: %s%s",
                bench.name(assessment.node).c_str(), assessment.reason.c_str(),
-               assessment.uncertain ? "; the standby may have more WAL than it has replayed so far" : "");
+               assessment.uncertain
+                   ? "; the standby may have more WAL than it reports, because it has not started streaming yet"
+                   : "");
     }
     if (orderly && !bench.force) {
         const int primary = bench.operation.old_primary;

@@ -168,7 +168,7 @@ class Judge {
         assessment.replay_bytes =
             node.standing.received_lsn > replayed && replayed != 0 ? node.standing.received_lsn - replayed : 0;
         if (assessment.uncertain) {
-            complain(node, "the standby may have more WAL than it has replayed so far");
+            complain(node, "the standby may have more WAL than it reports");
         }
         // An uncertain standby's backlog is unknown. It counts as the largest, because the standby would already have
         // finished a small backlog.
@@ -289,7 +289,7 @@ class Judge {
         };
         if (std::ranges::any_of(contenders_, spares)) {
             narrow(spares, [](const Contender &) {
-                return std::string("another standby has every commit and much less WAL left to replay");
+                return std::string("another standby has every acknowledged commit and much less WAL left to replay");
             });
         }
     }

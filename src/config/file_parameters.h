@@ -30,15 +30,15 @@ inline constexpr Parameter kFiles[] = {
      "The file's directory must exist and be writable."},
     {"pgbalancer_user", files_and_log, TextType{&Config::pgbalancer_user, TextKind::plain}, "", kGuardedRestart,
      "Account that pgbalancer switches to when root starts it.",
-     "Before the switch, pgbalancer creates work_dir and the directory of pid_file_name. pgbalancer can still listen on any port "
-     "and read private keys that root owns. All other files must be accessible to this account. If empty, pgbalancer keeps running "
-     "as the account that started it."},
+     "Before switching accounts, pgbalancer creates work_dir and the directory of pid_file_name. pgbalancer can still listen on any "
+     "port and read private keys that root owns. All other files must be accessible to this account. If empty, pgbalancer keeps "
+     "running as the account that started it."},
     {"work_dir", files_and_log, TextType{&Config::work_dir, TextKind::path}, "/var/lib/pgbalancer", kGuardedRestart,
      "Directory for the state that must survive a restart."},
     {"log_destination", files_and_log, choice<&Config::log_destination>(kLogDestinations), "stderr", kGuardedReload,
      "Where log messages go.",
-     "When pgbalancer runs in the background, standard error goes to pgbalancer.log in work_dir. With the option -n, messages "
-     "always go to standard error."},
+     "When pgbalancer runs in the background, stderr means pgbalancer.log in work_dir. With the option -n, messages always go to "
+     "standard error."},
     {"log_file", files_and_log, TextType{&Config::log_file, TextKind::path}, "", kGuardedReload,
      "Log file to use when log_destination is file.",
      "For log rotation, SIGUSR1 reopens this file or pgbalancer.log."},

@@ -12,7 +12,7 @@ namespace {
 using enum Fate;
 using enum ForeignProgram;
 
-constexpr std::string_view kAlwaysWritten = "this information is always logged";
+constexpr std::string_view kAlwaysWritten = "log lines already include this information";
 constexpr std::string_view kFixedForm = "the format of log lines is fixed";
 constexpr std::string_view kRotation = "use logrotate and SIGUSR1 to rotate the log";
 constexpr std::string_view kWorkers = "each worker serves many clients and runs permanently";
@@ -71,7 +71,7 @@ constexpr ForeignParameter kForeign[] = {
     // --- pgpool-II: modes ---
     {"replication_mode", pgpool, refused, "", kNoStandbys, "off"},
     {"replicate_select", pgpool, refused, "", kNoStandbys, "off"},
-    {"backend_clustering_mode", pgpool, refused, "", "only streaming replication is supported; with other modes, writes would be lost", "streaming_replication"},
+    {"backend_clustering_mode", pgpool, refused, "", "only streaming replication is supported; with other modes, writes would reach only one server", "streaming_replication"},
     {"master_slave_mode", pgpool, refused, "", "when this parameter and replication_mode are off, pgpool-II uses only node 0; pgbalancer uses all nodes", "on"},
     {"master_slave_sub_mode", pgpool, refused, "", "only streaming replication is supported", "stream"},
     {"parallel_mode", pgpool, refused, "", "parallel mode is not supported; pgpool-II also removed it in 3.4", "off"},
@@ -108,13 +108,13 @@ constexpr ForeignParameter kForeign[] = {
     {"fail_over_on_backend_error", pgpool, obsolete, "", kLostConnection},
     {"failover_on_backend_error", pgpool, obsolete, "", kLostConnection},
     {"failover_on_backend_shutdown", pgpool, obsolete, "", kLostConnection},
-    {"detach_false_primary", pgpool, obsolete, "", "pgbalancer never uses a second primary"},
+    {"detach_false_primary", pgpool, obsolete, "", "pgbalancer always quarantines a second primary"},
     {"search_primary_node_timeout", pgpool, obsolete, "", "pgbalancer never stops looking for the primary; clients wait for up to failover_hold_timeout"},
     {"recovery_1st_stage_command", pgpool, missing, "", "set recovery_command instead, which runs on pgbalancer's machine; see 'Recovery' in FAILOVER.md", ""},
     {"recovery_user", pgpool, obsolete, "", kRecovery},
     {"recovery_password", pgpool, obsolete, "", kRecovery},
     {"recovery_database", pgpool, obsolete, "", kRecovery},
-    {"recovery_timeout", pgpool, obsolete, "", "the meaning differs: pgpool-II limits only two short waits during a recovery, but pgbalancer would limit the whole recovery_command"},
+    {"recovery_timeout", pgpool, obsolete, "", "in pgpool-II, recovery_timeout limits only two short waits, but in pgbalancer it would limit the whole recovery_command"},
     {"client_idle_limit_in_recovery", pgpool, obsolete, "", "a recovery does not disconnect clients"},
 
     // --- pgpool-II: watchdog ---
@@ -129,7 +129,7 @@ constexpr ForeignParameter kForeign[] = {
     {"if_cmd_path", pgpool, obsolete, "", kAddress},
     {"ifconfig_path", pgpool, obsolete, "", kAddress},
     {"arping_path", pgpool, obsolete, "", kAddress},
-    {"allow_multiple_failover_requests_from_node", pgpool, obsolete, "", "each pgbalancer has one vote"},
+    {"allow_multiple_failover_requests_from_node", pgpool, obsolete, "", "each pgbalancer has one vote on a failover"},
     {"enable_consensus_with_half_votes", pgpool, missing, "", "a quorum needs more than half of the votes: add another pgbalancer or a witness (wd_witnessN)", "off"},
     {"wd_monitoring_interfaces_list", pgpool, obsolete, "", kWatchdog},
     {"wd_ipc_socket_dir", pgpool, obsolete, "", kWatchdog},
@@ -183,11 +183,11 @@ constexpr ForeignParameter kForeign[] = {
     {"logfile", pgbouncer, translated, "log_file", ""},
     {"pidfile", pgbouncer, translated, "pid_file_name", ""},
     {"default_pool_size", pgbouncer, translated, "max_pool", ""},
-    {"min_pool_size", pgbouncer, obsolete, "", "pgbalancer opens server connections on demand"},
-    {"reserve_pool_size", pgbouncer, obsolete, "", "pgbalancer opens server connections on demand"},
-    {"reserve_pool_timeout", pgbouncer, obsolete, "", "pgbalancer opens server connections on demand"},
-    {"max_db_connections", pgbouncer, missing, "", "the only limit on server connections is num_init_children x max_pool", "0"},
-    {"max_user_connections", pgbouncer, missing, "", "the only limit on server connections is num_init_children x max_pool", "0"},
+    {"min_pool_size", pgbouncer, obsolete, "", "this setting is not needed, because pgbalancer opens server connections on demand"},
+    {"reserve_pool_size", pgbouncer, obsolete, "", "this setting is not needed, because pgbalancer opens server connections on demand"},
+    {"reserve_pool_timeout", pgbouncer, obsolete, "", "this setting is not needed, because pgbalancer opens server connections on demand"},
+    {"max_db_connections", pgbouncer, missing, "", "the only limit on pooled server connections is num_init_children x max_pool", "0"},
+    {"max_user_connections", pgbouncer, missing, "", "the only limit on pooled server connections is num_init_children x max_pool", "0"},
 
     // --- pgbouncer: logins ---
     {"auth_type", pgbouncer, translated, "client_auth_method", ""},

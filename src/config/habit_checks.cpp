@@ -72,7 +72,8 @@ class HabitCheck : SettingCheck {
                                      "including the copying of data");
         }
         if (config_.sr_check_period >= 5s && config_.read_your_writes != ReadYourWrites::off) {
-            warn("sr_check_period", " is long: after a write, reads can stay on the primary for this time");
+            warn("sr_check_period",
+                 " is long: after a write, reads can stay on the primary until the next replication check");
         }
     }
 };

@@ -61,13 +61,13 @@ inline constexpr Parameter kPooler[] = {
      "Host names or addresses on which pgbalancer accepts TCP connections.",
      "'*' means all IPv4 and IPv6 addresses. An empty list disables TCP."},
     {"port", connections, PortType{&Config::port}, "9999", kGuardedRestart,
-     "Port on which pgbalancer accepts clients, also through Unix-domain sockets."},
+     "Port on which pgbalancer accepts clients, for TCP and Unix-domain sockets."},
     {"unix_socket_directories", connections, ListType{&Config::unix_socket_directories, ListKind::directories}, "/tmp", kGuardedRestart,
      "Directories in which pgbalancer creates a Unix-domain socket.",
-     "An empty list disables these sockets. A missing directory is skipped if another directory exists."},
+     "An empty list disables these sockets. A missing directory is skipped if another listed directory exists."},
     {"unix_socket_permissions", connections, PermissionsType{&Config::unix_socket_permissions}, "0777", kGuardedRestart,
      "Access permissions of the Unix-domain sockets.",
-     "A client needs write permission to connect."},
+     "Connecting needs write permission on the socket."},
     {"unix_socket_group", connections, TextType{&Config::unix_socket_group, TextKind::plain}, "", kGuardedRestart,
      "Group that owns the Unix-domain sockets.",
      "Empty means pgbalancer's own group."},
@@ -83,12 +83,12 @@ inline constexpr Parameter kPooler[] = {
      "0 means no separate limit."},
     {"max_login_connections", connections, IntType{&Config::max_login_connections, 0, 1000000}, "0", kReload,
      "Maximum number of clients that are still logging in, across all workers.",
-     "At the limit, a new client replaces a client that has been logging in for at least a second. If no login has taken that long, "
-     "the new client is refused with SQLSTATE 53300. 0 means the value of max_client_conn."},
+     "At the limit, a new client replaces a client that has been logging in for at least a second. If all logins are younger than a "
+     "second, the new client is refused with SQLSTATE 53300. 0 means the value of max_client_conn."},
     {"max_login_connections_per_address", connections, IntType{&Config::max_login_connections_per_address, 0, 1000000}, "0", kReload,
      "Maximum number of clients that are still logging in, per IPv4 address or IPv6 /64 network.",
-     "Further clients are refused until a login ends or reaches authentication_timeout. Clients behind a NAT or proxy share one "
-     "address, so set the limit high enough for all of them to reconnect at once. 0 means no separate limit."},
+     "Further clients from that address are refused until a login ends. Clients behind a NAT or proxy share one address, so set the "
+     "limit high enough for all of them to reconnect at once. 0 means no separate limit."},
     {"proxy_protocol_networks", connections, ListType{&Config::proxy_protocol_networks, ListKind::networks}, "", kGuardedReload,
      "Addresses and networks of trusted proxies, such as '10.0.0.5, 10.1.0.0/24'.",
      "Connections from these proxies must begin with a PROXY protocol header (version 1 or 2), which gives the client's address. "
@@ -100,19 +100,18 @@ inline constexpr Parameter kPooler[] = {
      "Unlike in pgpool-II, each worker serves many clients. 'auto' starts one worker per available CPU core."},
     {"max_pool", pooling, IntType{&Config::max_pool, 1, 10000}, "32", kRestart,
      "Maximum number of server connections per worker, for all nodes together.",
-     "All workers together hold at most num_init_children x max_pool connections. Keep that total below the servers' "
-     "max_connections."},
+     "Keep num_init_children x max_pool below the servers' max_connections, and leave room for pgbalancer's health and login checks."},
     {"io_uring", pooling, choice<&Config::io_uring>(kUseOfRing), "auto", kReload,
      "Whether workers use io_uring, which saves CPU time by batching reads and writes.",
-     "With auto, workers use io_uring if the kernel allows it; many containers do not. At startup, the log shows whether io_uring "
-     "is in use."},
+     "With auto, workers use io_uring if the kernel allows it; many containers do not. The startup log shows whether io_uring is "
+     "used."},
     {"pool_mode", pooling, choice<&Config::pool_mode>(kPoolModes), "transaction", kReload,
      "When a server connection returns to the pool: after each transaction, or at the end of the session.",
      "In transaction mode, a session stays pinned to its connection while it uses LISTEN, temporary tables, advisory locks or "
      "similar state. A change applies only to clients that connect afterwards."},
     {"database_pool_mode", pooling, PoolModesType{&Config::database_pool_mode, kPoolModes}, "", kReload,
      "Pool mode for individual databases, such as 'reports:session, shop:transaction'.",
-     "Database names must match exactly; patterns are not supported."},
+     "Database names must match exactly."},
     {"user_pool_mode", pooling, PoolModesType{&Config::user_pool_mode, kPoolModes}, "", kReload,
      "Pool mode for individual users, such as 'batch:session'.",
      "This list overrides database_pool_mode."},
@@ -121,20 +120,20 @@ inline constexpr Parameter kPooler[] = {
     {kBackendHostname, backends, TextType{&BackendConfig::hostname, TextKind::host}, "", kGuardedReload,
      "Host name or address of the PostgreSQL server that is node N.",
      "Setting this parameter creates the node. A value that starts with '/' is the directory of the server's Unix-domain socket. A "
-     "socket uses less CPU time than TCP, and the server applies its local rules from pg_hba.conf. A reload can remove nodes, move "
-     "nodes, and add up to 16 nodes beyond the number at startup."},
+     "socket uses less CPU time than TCP, and the server applies its local rules from pg_hba.conf. A reload can remove nodes, change "
+     "their addresses, and add up to 16 nodes beyond the number at startup."},
     {kBackendPort, backends, PortType{&BackendConfig::port}, "5432", kGuardedReload,
      "Port of node N."},
     {"backend_replication_hostname", backends, TextType{&BackendConfig::replication_hostname, TextKind::host}, "", kGuardedReload,
      "Host name or address at which the other servers reach node N.",
-     "Set this parameter if backend_hostnameN works only on this machine. Standbys replicate from this address; "
-     "follow_primary_command and recovery_command receive it as %H. Empty means backend_hostnameN."},
+     "Set this parameter if backend_hostnameN works only on this machine. While node N is the primary, follow_primary_command and "
+     "recovery_command receive this address as %H. Empty means backend_hostnameN."},
     {"backend_replication_port", backends, IntType{&BackendConfig::replication_port, 0, 65535}, "0", kGuardedReload,
      "Port at which the other servers reach node N.",
      "0 means backend_portN."},
     {"backend_weight", backends, RealType{&BackendConfig::weight, 0, 1000000}, "1", kReload,
      "Share of reads that node N receives, relative to the weights of the other nodes.",
-     "0 means no reads."},
+     "With 0, load balancing does not choose the node."},
     {"backend_data_directory", backends, TextType{&BackendConfig::data_directory, TextKind::plain}, "", kGuardedReload,
      "Data directory of node N, on that node's machine.",
      "Only commands that work on the server's files, such as recovery_command, need this path."},
@@ -149,8 +148,8 @@ inline constexpr Parameter kPooler[] = {
      "Tags of node N, such as 'nofailover, region=eu'.",
      "A tag written without a value has the value true. A node with nofailover is promoted only with --force. The tag noloadbalance "
      "acts like a weight of 0. The tag nosync marks a node that should not be a synchronous standby; also leave that node out of "
-     "synchronous_standby_names. The tags nofailover, noloadbalance, nosync and clonefrom must be true or false. Other tags are "
-     "only displayed."},
+     "synchronous_standby_names. The tags nofailover, noloadbalance, nosync and clonefrom must be true or false. clonefrom and all "
+     "other tags are only displayed."},
     {"backend_sslmode", backends, choice<&BackendConfig::sslmode>(kSslModes), "allow", kGuardedReload,
      "Overrides backend_sslmode for node N."},
     {"backend_ssl_ca_cert", backends, TextType{&BackendConfig::ssl_ca_cert, TextKind::authorities}, "", kGuardedReload,
@@ -185,8 +184,8 @@ inline constexpr Parameter kPooler[] = {
      "How pgbalancer chooses the node for a read: at random, or by the fewest connections in use.",
      "Both policies respect backend_weightN. With least-connections, each worker counts only its own server connections."},
     {"statement_level_load_balance", load_balancing, BoolType{&Config::statement_level_load_balance}, "off", kReload,
-     "Chooses the node for reads for each statement, instead of once per session.",
-     "The reads of a transaction always stay on one node."},
+     "Balances each read separately, instead of choosing one node per session.",
+     "The reads of one transaction share a node, unless that standby is too far behind."},
     {"disable_load_balance_on_write", load_balancing, choice<&Config::disable_load_balance_on_write>(kDisableOnWrite), "transaction", kReload,
      "Which reads go to the primary after a session has written.",
      "With transaction or off, the remaining reads of the writing transaction go to the primary. With trans_transaction, reads in "
@@ -195,9 +194,8 @@ inline constexpr Parameter kPooler[] = {
      "Which commits a standby must have replayed before it serves a read.",
      "With table, the standby needs all commits that changed the tables being read. With session, the standby needs the commits of "
      "the reading session. With global, the standby needs the commits of all sessions. With off, reads can be stale. If no standby "
-     "qualifies, the read goes to the primary. Writes that bypass pgbalancer are not tracked. With table, writes through "
-     "another pgbalancer are not tracked either. Without replication checks "
-     "(sr_check_period, sr_check_user), all reads of a session go to the primary after its first write."},
+     "qualifies, the read goes to the primary. Writes that bypass pgbalancer are not tracked. Only global tracks writes through "
+     "other pgbalancers. If replication checks are disabled, a session that has written reads only from the primary."},
     {"read_only_function_list", load_balancing, PatternsType{&Config::read_only_function_list, PatternKind::names}, "", kReload,
      "Functions that pgbalancer treats as read-only, whatever the catalog says.",
      "Write each name as it appears in your statements, with or without a schema. If this list is set, calls of other user-defined "
@@ -207,8 +205,8 @@ inline constexpr Parameter kPooler[] = {
      "Calls of volatile functions go to the primary without being listed. This list overrides read_only_function_list."},
     {"primary_routing_query_pattern_list", load_balancing, PatternsType{&Config::primary_routing_query_pattern_list, PatternKind::queries}, "", kReload,
      "Queries that always go to the primary.",
-     "Matching ignores case and a final semicolon. Write a semicolon inside a pattern as '\\;'. Each read is compared with these "
-     "patterns, which costs CPU time."},
+     "Matching ignores case and a final semicolon. Write a semicolon inside a pattern as '\\;'. Matching costs CPU time for every "
+     "read."},
     {"user_redirect_preference_list", load_balancing, RedirectsType{&Config::user_redirect_preference_list}, "", kReload,
      "Preferred nodes for the reads of certain users, such as 'report.*:standby, batch:1(0.5)'.",
      "The first matching entry applies. A ratio such as 0.5 is the share of reads for the preferred node; the other nodes get the "
@@ -236,7 +234,7 @@ inline constexpr Parameter kPooler[] = {
     {"child_response_timeout", timeouts, seconds(&Config::child_response_timeout, 0ms, 24h), "10s", kReload,
      "Maximum time that a pgbalancer process may be unresponsive before it is killed and replaced.",
      "The clients of a killed worker lose their connections. Values below 3s count as 3s. With 0, an unresponsive process is "
-     "reported but not killed, which is useful for debugging."},
+     "reported but not killed, which helps debugging."},
     {"authentication_timeout", timeouts, seconds(&Config::authentication_timeout, 0ms, kLongest), "1min", kReload,
      "Maximum time for a client to log in.",
      "0 means no limit."},
@@ -248,29 +246,29 @@ inline constexpr Parameter kPooler[] = {
      "0 means no limit."},
     {"idle_transaction_timeout", timeouts, seconds(&Config::idle_transaction_timeout, 0ms, kLongest), "0", kReload,
      "Disconnects a client that is idle inside a transaction for longer than this time.",
-     "The transaction is rolled back. The limit applies from BEGIN on, even if the transaction has no server connection yet. The "
-     "limit also covers an unfinished COPY, batch or protocol message. 0 means no limit."},
+     "The transaction is rolled back. The limit applies even if the transaction has no server connection yet. A client that pauses "
+     "during a COPY, batch or protocol message also counts as idle. 0 means no limit."},
     {"connection_life_time", timeouts, seconds(&Config::connection_life_time, 0ms, kLongest), "0", kReload,
      "Closes a server connection that has been unused for longer than this time.",
      "0 means no limit."},
     {"connection_max_age", timeouts, seconds(&Config::connection_max_age, 0ms, kLongest), "0", kReload,
      "Closes a server connection that is older than this time, once no client uses it.",
-     "Connections expire at 75% to 100% of this age, so they do not all close together. If the primary refuses new logins for a "
-     "role, that role's open sessions keep their server connections. 0 means no limit."},
+     "Connections expire at 75% to 100% of connection_max_age, so they do not all close together. If the primary refuses new logins "
+     "for a role, that role's open sessions keep their server connections. 0 means no limit."},
 
     // --- Authentication ---
     {"enable_pool_hba", authentication, BoolType{&Config::enable_pool_hba}, "off", kGuardedReload,
      "Uses the rules in pool_hba_file to decide which clients may connect and how they authenticate."},
     {"pool_hba_file", authentication, TextType{&Config::pool_hba_file, TextKind::path}, "", kGuardedReload,
      "File with the client rules, in the format of pg_hba.conf.",
-     "This file is required if enable_pool_hba is on."},
+     "enable_pool_hba requires this file."},
     {"pool_ident_file", authentication, TextType{&Config::pool_ident_file, TextKind::path}, "", kGuardedReload,
      "File with the user name maps for client rules, in the format of pg_ident.conf.",
      "Empty means pool_ident.conf in the directory of pool_hba_file."},
     {"pool_passwd", authentication, TextType{&Config::pool_passwd, TextKind::path}, "", kGuardedReload,
      "File with the passwords of users, one 'user:secret' per line.",
      "A secret is a SCRAM-SHA-256 verifier, an md5 hash, or TEXT followed by the password. The user name ends at the first colon. "
-     "For users that this file does not list, auth_query can supply the password. See 'Authentication' in SECURITY.md."},
+     "See 'Authentication' in SECURITY.md."},
     {"auth_user", authentication, TextType{&Config::auth_user, TextKind::plain}, "", kGuardedReload,
      "User that runs auth_query to look up passwords that are not in pool_passwd.",
      "If empty, pgbalancer does not run auth_query. See 'Passwords from the servers' in SECURITY.md."},
@@ -288,7 +286,7 @@ inline constexpr Parameter kPooler[] = {
      "functions outside pg_catalog must be written with their schema."},
     {"login_failure_delay", authentication, milliseconds(&Config::login_failure_delay, 0ms, 60s), "2s", kReload,
      "Maximum delay before pgbalancer reports a wrong password to a client.",
-     "The first ten failures per minute from an address are reported at once. Each further failure adds 100 ms to the delay. "
+     "The first ten failed logins per minute from an address are reported at once. Each further failure adds 100 ms to the delay. "
      "Correct passwords are never delayed. 0 disables the delay."},
     {"client_auth_method", authentication, choice<&Config::client_auth_method>(kClientAuthMethods), "scram-sha-256", kGuardedReload,
      "How clients authenticate when enable_pool_hba is off.",
@@ -307,7 +305,7 @@ inline constexpr Parameter kPooler[] = {
      "connect_timeout. See 'Passwords that expire' in SECURITY.md."},
     {"password_command_users", authentication, ListType{&Config::password_command_users, ListKind::names}, "", kGuardedReload,
      "Server users whose passwords come from password_command.",
-     "Empty means all users, except users whose password is set in a parameter such as health_check_password."},
+     "Empty means all users. pgbalancer's own logins use a configured password, such as health_check_password, if one is set."},
     {"password_command_lifetime", authentication, seconds(&Config::password_command_lifetime, 0ms, kLongest), "10min", kReload,
      "How long pgbalancer reuses a password from password_command.",
      "Choose a time shorter than the password's validity. 0 runs the command for every login."},
@@ -315,25 +313,23 @@ inline constexpr Parameter kPooler[] = {
     // --- Behaviour ---
     {"application_name_add_host", behaviour, BoolType{&Config::application_name_add_host}, "off", kReload,
      "Appends the client's address and port to its application_name at login, as in 'psql - 192.0.2.7:50123'.",
-     "The address then appears in pg_stat_activity and the server log. pgbalancer does not append the address to a name that the "
-     "client sets later with SET. When on, pgbalancer runs a short extra query whenever a server connection passes to another "
-     "client. In session mode, each login then needs a new server connection. A change applies only to clients that connect "
-     "afterwards."},
+     "The address appears in pg_stat_activity. A name that the client sets later with SET gets no address. When on, pgbalancer runs "
+     "an extra query whenever a server connection passes to another client. In session mode, turning this parameter on makes each "
+     "login open a new server connection. A change applies only to clients that connect afterwards."},
     {"lazy_begin", behaviour, BoolType{&Config::lazy_begin}, "on", kReload,
-     "Answers BEGIN at once, and sends it to the server with the transaction's first statement.",
-     "A client that pauses after BEGIN then holds no server connection. When on, now() returns the time of the first statement, not "
-     "the time of BEGIN."},
+     "Answers BEGIN at once, and sends it only when the transaction first needs the primary.",
+     "When on, a client that pauses after BEGIN holds no server connection. With lazy_begin, now() returns the time when the "
+     "transaction reached the server, which is later than BEGIN."},
     {"sequence_pin", behaviour, BoolType{&Config::sequence_pin}, "on", kReload,
      "Pins a session that has advanced a sequence, if its application uses currval or lastval.",
      "Applications are recognized by their startup settings, such as application_name. If other clients wait for a server "
-     "connection, pgbalancer saves the session's sequence values and unpins the session. Turn this parameter off if clients call "
-     "currval and lastval only in the transaction that advanced the sequence."},
+     "connection, pgbalancer normally saves the session's sequence values and unpins the session. Turn this parameter off if clients "
+     "call currval and lastval only in the transaction that advanced the sequence."},
     {"stateless_function_list", behaviour, PatternsType{&Config::stateless_function_list, PatternKind::names}, "", kReload,
-     "Functions that you declare to leave no session state, so that no probe follows their calls.",
+     "Functions that leave no session state, and therefore need no probe.",
      "A probe is an extra query that checks for session state. SHOW POOL_PROBES lists the functions that cause probes, such as "
-     "functions with dynamic SQL. Write names with or without a schema. If a listed function does leave a setting, lock or "
-     "temporary table, that state leaks to other sessions. Do not use currval or lastval for sequences that a listed function "
-     "advances."},
+     "functions with dynamic SQL. Names can include a schema. If a listed function does leave a setting, lock or temporary table, "
+     "that state leaks to other sessions. Do not use currval or lastval for sequences that a listed function advances."},
     {"prepared_statement_cache_size", behaviour, IntType{&Config::prepared_statement_cache_size, 1, 65536}, "256", kReload,
      "Maximum number of prepared statements kept on each server connection.",
      "The least recently used statement is dropped first, and is prepared again when needed. A change applies only to new server "
@@ -342,8 +338,8 @@ inline constexpr Parameter kPooler[] = {
      "Number of analyzed statements that each worker caches."},
     {"relcache_expire", behaviour, seconds(&Config::relcache_expire, 0ms, kLongest), "60s", kReload,
      "How long pgbalancer caches system catalog information.",
-     "DDL that bypasses pgbalancer or runs inside a function is noticed when the cache expires. All other DDL refreshes the cache "
-     "without this wait. Changed functions, triggers, views and policies are always noticed within ten seconds. 0 disables the "
+     "DDL sent through pgbalancer refreshes the cache. DDL that bypasses pgbalancer or runs inside a function may go unnoticed until "
+     "the cache expires. Changed functions, triggers, views and policies are always noticed within ten seconds. 0 disables the "
      "expiry."},
 };
 // clang-format on

@@ -32,10 +32,10 @@ inline constexpr Parameter kWatchdog[] = {
     {"wd_ssl_ca_cert", watchdog, TextType{&Config::wd_ssl_ca_cert, TextKind::path}, "", kGuardedReload,
      "Certificate authorities that verify the other pgbalancers' certificates."},
     {"wd_priority", watchdog, IntType{&Config::wd_priority, 0, 1000}, "1", kReload,
-     "Priority in leader elections for each pgbalancer whose wd_priorityN is not set; a higher value is preferred."},
+     "Default for wd_priorityN, the priority in leader elections."},
     {"wd_election_timeout", watchdog, milliseconds(&Config::wd_election_timeout, 200ms, 10s), "600ms", kRestart,
      "Time without a message from the leader after which the pgbalancers elect a new leader.",
-     "Use the same value on all machines. Raise the value if network latency exceeds a few tens of milliseconds."},
+     "Use the same value on all machines. Raise the timeout if network latency exceeds a few tens of milliseconds."},
     {"failover_when_quorum_exists", watchdog, BoolType{&Config::failover_when_quorum_exists}, "on", kReload,
      "Accepted for compatibility with pgpool-II, and has no effect.",
      "A failover always needs a majority of the pgbalancers."},
@@ -43,8 +43,8 @@ inline constexpr Parameter kWatchdog[] = {
      "Treats the primary as lost only if a majority of the pgbalancers cannot reach it.",
      "When off, the leader alone decides whether the primary is lost."},
     {"no_quorum_reads", watchdog, BoolType{&Config::no_quorum_reads}, "on", kReload,
-     "Lets a pgbalancer serve reads while it has no quorum.",
-     "Writes are always refused without a quorum. With read_your_writes = global, the default is off, because reads without a "
+     "Lets a pgbalancer serve reads from standbys while it has no quorum.",
+     "This parameter does not affect writes. With read_your_writes = global, the default is off, because reads without a "
      "quorum can be stale."},
     {"delegate_ip", watchdog, TextType{&Config::delegate_ip, TextKind::address}, "", kGuardedRestart,
      "Virtual address: an IP address that moves to the machine of the leader.",

@@ -78,7 +78,7 @@ class YamlReader {
         }
         if (depth_ += depth_change(event_.type()); depth_ > kMaxDepth) {
             failed_ = true;
-            problems_.error(event_.line(), "nested too deeply");
+            problems_.error(event_.line(), "the YAML file is nested too deeply");
             return false;
         }
         return true;

@@ -160,7 +160,9 @@ void asked_passwords(Translation &translation) {
     if (const ForeignSetting *query = in.find("auth_query"); query != nullptr && !query->value.empty()) {
         translation.out.copy(*query);
         if (lacks_schema(query->value)) {
-            translation.out.remark(RemarkKind::to_do, "auth_query", "add the schema to the name after FROM");
+            translation.out.remark(
+                RemarkKind::to_do, "auth_query",
+                "add the schema to the table or function after FROM, because auth_query searches only pg_catalog");
         }
     }
 }

@@ -88,7 +88,7 @@ class EntryTranslator {
             add("backend_port" + number, servers[i].second);
             if (servers.size() > 1) {
                 out_.set("backend_flag" + number, "DISALLOW_TO_FAILOVER",
-                         "pgbouncer never promotes a standby; remove this flag to enable failover", nullptr);
+                         "pgbouncer never promotes a standby; remove DISALLOW_TO_FAILOVER to enable failover", nullptr);
             }
         }
     }
@@ -160,7 +160,8 @@ class EntryTranslator {
         }
         if (!for_others.empty() && some_have_none) {
             out_.refuse("user", "[databases] *",
-                        "the user= of the * entry would also apply to listed databases that have no user=");
+                        "the user= of the * entry would also apply to listed databases that have no user=: set user= "
+                        "for every listed database");
         } else if (!for_others.empty()) {
             map += (map.empty() ? "" : ", ") + for_others;
         }

@@ -116,8 +116,8 @@ void replication_checks(Translation &translation) {
         translation.out.copy(*period);
     } else if (period != nullptr) {
         translation.out.remark(RemarkKind::dropped, period->shown(),
-                               "pgbalancer's default is used, because the old value would keep reads on the primary "
-                               "that long after each write");
+                               "pgbalancer's default sr_check_period is used, because a longer period keeps reads "
+                               "on the primary for longer after each write");
     }
     copy_if_set(translation, "sr_check_user");
     copy_if_set(translation, "sr_check_database");
@@ -135,9 +135,9 @@ void failover(Translation &translation) {
     const bool promotes = command != nullptr && !command->value.empty();
     if (promotes) {
         translation.out.copy(*command);
-        translation.out.remark(
-            RemarkKind::to_do, command->shown(),
-            "this command runs only when the primary is lost, not a standby; replace any pcp_* calls in it with bctl");
+        translation.out.remark(RemarkKind::to_do, command->shown(),
+                               "this command runs only when the primary is lost, not when a standby is lost; replace "
+                               "any pcp_* calls in it with bctl");
     }
     bool told = false;
     for (const int node : nodes) {
@@ -149,11 +149,11 @@ void failover(Translation &translation) {
             translation.out.copy(*setting);
         } else if (!flags.empty()) {
             translation.out.set(name, flags,
-                                told ? "changed for the same reason as the previous backend_flag"
+                                told ? "changed for the same reason as the previous node's backend_flag"
                                 : promotes
                                     ? "ALWAYS_MASTER is called ALWAYS_PRIMARY"
-                                    : "failover_command was empty, so pgpool-II never promoted a standby; remove this "
-                                      "flag to enable failover, unless another tool handles failover",
+                                    : "failover_command was empty, so pgpool-II never promoted a standby; remove "
+                                      "DISALLOW_TO_FAILOVER to enable failover, unless another tool handles failover",
                                 setting == nullptr ? command : setting);
             told = true;
         }

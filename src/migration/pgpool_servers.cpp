@@ -99,7 +99,8 @@ void balance_after_write(Translation &translation) {
     if (same_word(setting->value, "dml_adaptive") || same_word(setting->value, "dml_adaptive_global")) {
         translation.out.set(
             setting->name, "transaction",
-            "dml_adaptive is not needed: read_your_writes = table sends reads to a node that has the change", setting);
+            "dml_adaptive is not needed: read_your_writes = table sends reads to a node that has the latest writes",
+            setting);
     } else {
         translation.out.copy(*setting);
     }
@@ -168,7 +169,8 @@ void connect_timeout(Translation &translation) {
         translation.out.copy(*longest);
     } else if (longest != nullptr) {
         translation.out.set("connect_timeout", longest->value,
-                            "pgbalancer uses one timeout for all nodes; this is the longest", longest);
+                            "pgbalancer uses one timeout for all nodes, so the longest of the old timeouts was chosen",
+                            longest);
     }
 }
 

@@ -247,7 +247,9 @@ AnswerBody Participant::carry_out(const RequestBody &request) {
     }
     return resignation_.request(request.node, resignation_view())
                ? say(AnswerCode::begun,
-                     shm_.hold_revision == 0 ? "" : "the leader will change after the running operation has ended")
+                     shm_.hold_revision == 0
+                         ? ""
+                         : "the leader will change when the running operation ends, or after about 30 s")
                : say(AnswerCode::conflict,
                      any ? "no other pgbalancer can become the leader now" : name + " cannot become the leader now");
 }

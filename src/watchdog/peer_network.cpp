@@ -198,7 +198,8 @@ std::string TlsPeerNetwork::judge(const Hello &hello, const TlsLink &link) {
         met_itself_ = met_itself_ || hello.to == self_;
         return hello.to == self_
                    ? kItself
-                   : "the connection comes from this same machine, which is peer " + std::to_string(self_);
+                   : "another peer's hostnameN and wd_portN lead back to this pgbalancer, which is peer " +
+                         std::to_string(self_);
     }
     if (std::string refusal = judge_hello(hello, self_, peers_); !refusal.empty()) {
         return refusal;

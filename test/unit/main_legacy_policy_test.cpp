@@ -79,7 +79,7 @@ void operations(void **) {
          "pgbalancer 1, which ran the operation, is no longer the leader, and there is no primary to recover from"},
         {"it costs everybody the lead", operation(OperationKind::recovery, true, 5), leads, LegacyStep::conclude,
          "pgbalancer 1, which ran the operation, is no longer the leader, and the recovery was already started 5 "
-         "times"},
+         "times; pgbalancer gives up, so request the recovery again"},
         {"nobody has asked for it", operation(OperationKind::recovery, false), leads, LegacyStep::conclude,
          "pgbalancer 1, which ran the operation, is no longer the leader"},
         {"a switchover", operation(OperationKind::switchover, true), leads, LegacyStep::conclude,

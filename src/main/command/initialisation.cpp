@@ -363,7 +363,7 @@ void Initialisation::find_others() {
         report_.did(member.in_recovery ? "Standby" : "Primary", name_of(member.address));
     }
     if (!new_roles_.empty()) {
-        report_.did("New roles", new_roles_);
+        report_.did("Roles", new_roles_);
     }
 }
 

@@ -35,7 +35,8 @@ LegacyDecision decide_legacy(const AgreedOperation &left, const LegacySituation 
     }
     if (left.attempt >= kMostAttempts) {
         return {.step = LegacyStep::conclude,
-                .why = story + ", and the recovery was already started " + std::to_string(left.attempt) + " times"};
+                .why = story + ", and the recovery was already started " + std::to_string(left.attempt) +
+                       " times; pgbalancer gives up, so request the recovery again"};
     }
     return {.step = LegacyStep::anew, .why = story + ": starting the recovery again"};
 }

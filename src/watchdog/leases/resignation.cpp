@@ -17,7 +17,9 @@ const char *text_of(ResignReason reason) {
     switch (reason) {
     case ResignReason::none: return "by request";
     case ResignReason::leaving: return "this pgbalancer is shutting down";
-    case ResignReason::unfit: return "this pgbalancer cannot act as the leader";
+    case ResignReason::unfit:
+        return "this pgbalancer is a witness, cannot hold the virtual address, reaches none of trusted_servers, or has "
+               "a stalled supervisor";
     case ResignReason::sees_more: return "most pgbalancers have lost the primary, but this pgbalancer still reaches it";
     case ResignReason::priority: return "that pgbalancer has a higher priority";
     }

@@ -53,7 +53,7 @@ int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **sessi
     const auto name = PeerKeyName::from_text({reinterpret_cast<const char *>(id), size});
     *session = nullptr;
     if (!name) {
-        introduction->problem = "the peer's key is of an unknown kind";
+        introduction->problem = "the peer is another program or an incompatible pgbalancer version";
         return 1;
     }
     const auto secret = introduction->keys->secret(*name);
