@@ -7,6 +7,7 @@ import pytest
 from support import browser
 from support.balancer import PgBalancer
 from support.bctl import Bctl
+from support.freshness import await_standby
 from support.openapi import CheckedClient
 from support.postgres import PostgresCluster
 from support.raw_client import connected
@@ -85,12 +86,15 @@ def test_the_table_with_the_most_reads_is_first(held):
 
 def test_a_database_name_that_is_not_utf8(session_directory, paused):
     paused.standbys[0].query("SELECT pg_wal_replay_resume()")
+    paused.primary.query('DROP DATABASE IF EXISTS "café" WITH (FORCE)', dbname="latin")
     paused.primary.query('CREATE DATABASE "café" OWNER app', dbname="latin")  # stored as LATIN1
     paused.await_replay()
-    paused.standbys[0].query("SELECT pg_wal_replay_pause()")
     balancer = PgBalancer(session_directory, paused, **SETTINGS)
     try:
-        with connected(balancer, b"caf\xe9") as client:
+        with connected(balancer, b"caf\xe9", options="-c pgbalancer.report_route=on") as client:
+            # Reads are not counted while the standby has never been seen to catch up.
+            await_standby(client, "SELECT 1")
+            paused.standbys[0].query("SELECT pg_wal_replay_pause()")
             client.query("CREATE TABLE orders (n int)")
 
             def databases():

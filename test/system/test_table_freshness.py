@@ -618,12 +618,19 @@ class Stage:
         self.reading_worker, self.writing_worker = sessions.workers()
         self.stack = contextlib.ExitStack()
         self.databases = {}
+        self.played = set()
+
+    def dbname_for(self, case):
+        """A case changes its tables, so its second try gets a new database."""
+        again = case.name in self.played
+        self.played.add(case.name)
+        return case.expand("@again") if again else case.database
 
     def database(self, name):
         """Sessions for all its cases: on the primary, on the standby, and a reader on each worker."""
         if name not in self.databases:
             self.cluster.primary.query(f"CREATE DATABASE {name} OWNER app")
-            schemas = [table("resting"), *(case.schema() for case in self.cases if case.database == name)]
+            schemas = [table("resting"), *(case.schema() for case in self.cases if name in (case.database, case.expand("@again")))]
             with connected(self.cluster.primary, name, "postgres") as owner:
                 owner.rows("SET ROLE app")
                 for schema in schemas:
@@ -640,14 +647,15 @@ class Scene:
 
     def __init__(self, stage, case, stack):
         self.stage, self.case, self.stack, self.cluster = stage, case, stack, stage.cluster
-        self.primary, self.standby, self.reader, self.neighbour = stage.database(case.database)
+        self.dbname = stage.dbname_for(case)
+        self.primary, self.standby, self.reader, self.neighbour = stage.database(self.dbname)
         if case.writer == SUPERUSER_ELSEWHERE:
             stage.database("elsewhere")
-        self.writer = stack.enter_context(stage.sessions.open(stage.writing_worker, **{"dbname": case.database} | case.writer))
+        self.writer = stack.enter_context(stage.sessions.open(stage.writing_worker, **{"dbname": self.dbname} | case.writer))
 
     @functools.cached_property
     def other(self):
-        return self.stack.enter_context(self.stage.sessions.open(self.stage.reading_worker, self.case.database))
+        return self.stack.enter_context(self.stage.sessions.open(self.stage.reading_worker, self.dbname))
 
     def catch_up(self):
         """Afterwards the standby is fresh, and both workers have the catalog facts."""
