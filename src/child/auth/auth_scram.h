@@ -68,7 +68,7 @@ class ScramServer {
 // The exchange with a server, in which pgbalancer is the SCRAM client.
 class ScramClient {
   public:
-    // `secret` is copied. It must be a clear-text password, or a verifier whose ClientKey is in the cache (see
+    // The constructor copies `secret`, which must be a clear-text password or a verifier with a cached ClientKey (see
     // decide_server_auth). `cache` must outlive the object.
     ScramClient(const Secret &secret, KeyCache &cache);
 

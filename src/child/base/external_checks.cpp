@@ -40,7 +40,7 @@ std::string kind_of(const ExternalRule &rule) {
 ExternalChecks::Check::Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity)
     : owner_(owner), kind_(kind_of(question.rule)), session_(session), identity_(identity),
       question_(write_question(question)) {
-    // Wait a little longer than the checking process, whose own timeout error names the server that it asked.
+    // The worker waits a little longer than the checking process, because that process's error names the server.
     limit_.arm<&Check::on_time_over>(owner.worker_.loop(), question.patience * 9 / 8, this);
 }
 
