@@ -1,16 +1,19 @@
 """Free TCP ports, without races between sessions that run at the same time.
 
-Asking the kernel for a port and closing it again lets another process take it before the server binds it. So a port of a
-range below the ephemeral ones is claimed by binding an abstract Unix-domain socket named after it, which the kernel
-releases when this process ends, and then tried with bind().
+Asking the kernel for a port and closing it again lets another process take it before the server binds it. So a port below the
+ephemeral range is claimed by locking one byte of a shared file, and then tried with bind(). The kernel releases the locks when the
+process ends. All claims share one descriptor, because select(), which psycopg uses, fails on descriptors above 1023.
 """
 
 import errno
+import fcntl
+import os
 import random
 import socket
 
 _FIRST, _LAST = 20000, 31999
-_claims = []
+_lock_file = os.open(f"/tmp/pgbalancer-test-ports.{os.getuid()}", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+_tried = set()  # a process's own locks do not stop it
 
 
 def _can_bind(family: int, address: str, port: int) -> bool:
@@ -27,17 +30,14 @@ def _can_bind(family: int, address: str, port: int) -> bool:
 
 
 def _claim(port: int) -> bool:
-    claim = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
-        claim.bind(f"\0pgbalancer-test-port-{port}")
-    except OSError:
-        claim.close()
+    if port in _tried:
         return False
-    if _can_bind(socket.AF_INET, "0.0.0.0", port) and _can_bind(socket.AF_INET6, "::", port):
-        _claims.append(claim)
-        return True
-    claim.close()
-    return False
+    _tried.add(port)
+    try:
+        fcntl.lockf(_lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+    except OSError:
+        return False
+    return _can_bind(socket.AF_INET, "0.0.0.0", port) and _can_bind(socket.AF_INET6, "::", port)
 
 
 def free_port(count: int = 1) -> int:
