@@ -90,7 +90,7 @@ endif
 
 # --- Programs ---
 
-MAINS := src/main/main.cpp src/bctl/main.cpp
+MAINS := src/cli/main.cpp src/bctl/main.cpp
 # Without C-Raft there is no src/watchdog, nor are there the tests whose names begin like that.
 left_out := $(if $(WATCHDOG),,src/watchdog/% test/unit/watchdog_% test/fuzz/watchdog_%)
 present = $(sort $(filter-out $(left_out),$(wildcard $(1))))
@@ -130,7 +130,7 @@ $(BUILD)/bin/pgbalancer: | $(SERVER_COMMAND)
 $(SERVER_COMMAND): scripts/server_command
 	$(call say,COPY,$@)install -D -m 755 $< $@
 
-$(BUILD)/bin/pgbalancer: $(BUILD)/obj/src/main/main.o
+$(BUILD)/bin/pgbalancer: $(BUILD)/obj/src/cli/main.o
 $(BUILD)/bin/bctl: $(BUILD)/obj/src/bctl/main.o
 $(PROGRAMS): $(LIBRARY)
 	@mkdir -p $(@D)
@@ -325,8 +325,8 @@ FUZZ_OPTIMISATION ?= -O1
 # With "address,undefined" integers that overflow are found, too, at half the speed.
 FUZZ_SANITIZERS ?= address
 fuzz_directory = build/fuzz$(FUZZ_OPTIMISATION)$(FUZZ_SANITIZERS:address%=%)
-# What takes input from strangers: the children. src/cluster says what the REST API tells of failovers.
-fuzzed_sources = $(filter-out src/bctl/% src/main/%,$(SOURCES)) src/main/process/control_channel.cpp src/main/process/handed_configuration.cpp
+# What takes input from strangers: the children. src/failover says what the REST API tells of failovers.
+fuzzed_sources = $(filter-out src/bctl/% src/cli/% src/main/%,$(SOURCES))
 fuzz: fuzz-build
 	@scripts/run-fuzzers $(FUZZ_SECONDS) $(fuzz_directory)
 .PHONY: fuzz-build

@@ -7,8 +7,8 @@
 #include "common/event_loop.h"
 #include "common/name_lookup.h"
 #include "config/config.h"
-#include "server/logins.h"
-#include "server/node_connection.h"
+#include "pgclient/logins.h"
+#include "pgclient/node_connection.h"
 
 #include <memory>
 #include <string>

@@ -2,8 +2,8 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "server/logins.h"
-#include "server/server_error.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_error.h"
 
 namespace pgbalancer {
 

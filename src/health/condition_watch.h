@@ -1,15 +1,15 @@
-// condition_watch.h: runs the query of the table of conditions (cluster/conditions.h) on one server, stores the answers
-// in shared memory, and logs each problem of the node when it begins and when it ends.
+// condition_watch.h: runs the query of the table of conditions (failover/conditions.h) on one server, stores the
+// answers in shared memory, and logs each problem of the node when it begins and when it ends.
 //
 // It asks every 10 s, after any node has changed its state, and every second while commits wait. Health process only;
 // one per node.
 #pragma once
 
-#include "cluster/conditions.h"
 #include "common/event_loop.h"
 #include "config/config.h"
+#include "failover/conditions.h"
 #include "health/address_book.h"
-#include "server/node_connection.h"
+#include "pgclient/node_connection.h"
 #include "shm/shared_state.h"
 
 #include <chrono>

@@ -8,7 +8,7 @@
 #include "config/config.h"
 #include "health/http_questions.h"
 #include "health/patroni_answer.h"
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 #include "shm/shared_state.h"
 
 #include <chrono>

@@ -15,9 +15,9 @@
 #include "health/login_checker.h"
 #include "health/node_checker.h"
 #include "health/position_sampler.h"
-#include "main/control_channel.h"
-#include "main/handed_configuration.h"
-#include "server/environment.h"
+#include "ipc/control_channel.h"
+#include "ipc/handed_configuration.h"
+#include "pgclient/environment.h"
 
 #include <algorithm>
 #include <memory>

@@ -1,8 +1,8 @@
 #include "health/history_checker.h"
 
 #include "common/clock.h"
-#include "server/conninfo.h"
-#include "server/logins.h"
+#include "pgclient/conninfo.h"
+#include "pgclient/logins.h"
 
 #include <algorithm>
 #include <string_view>

@@ -10,7 +10,7 @@
 #include "health/address_book.h"
 #include "health/history_evidence.h"
 #include "health/node_checker.h"
-#include "server/node_connection.h"
+#include "pgclient/node_connection.h"
 #include "shm/shared_state.h"
 
 #include <optional>

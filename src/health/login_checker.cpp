@@ -3,7 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/words.h"
-#include "server/standing.h"
+#include "pgclient/standing.h"
 #include "shm/names.h"
 
 #include <algorithm>

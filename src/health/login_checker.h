@@ -8,8 +8,8 @@
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "server/login_check.h"
-#include "server/node_connection.h"
+#include "pgclient/login_check.h"
+#include "pgclient/node_connection.h"
 #include "shm/shared_state.h"
 
 #include <chrono>

@@ -1,6 +1,6 @@
 #include "health/login_trial.h"
 
-#include "server/server_error.h"
+#include "pgclient/server_error.h"
 
 namespace pgbalancer {
 

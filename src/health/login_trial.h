@@ -5,7 +5,7 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "server/node_connection.h"
+#include "pgclient/node_connection.h"
 
 #include <chrono>
 #include <string>

@@ -3,7 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/words.h"
-#include "server/logins.h"
+#include "pgclient/logins.h"
 
 #include <algorithm>
 

@@ -7,7 +7,7 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "server/node_connection.h"
+#include "pgclient/node_connection.h"
 #include "shm/layout.h"
 
 #include <chrono>

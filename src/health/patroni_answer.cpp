@@ -2,7 +2,7 @@
 
 #include "common/words.h"
 #include "config/node_tags.h"
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 
 #include <algorithm>
 #include <jansson.h>

@@ -11,7 +11,7 @@
 
 #include "health/position_sample.h"
 #include "health/settings_question.h"
-#include "server/node_connection.h"
+#include "pgclient/node_connection.h"
 #include "shm/node_layout.h"
 
 #include <chrono>

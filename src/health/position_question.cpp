@@ -1,8 +1,8 @@
 #include "health/position_question.h"
 
 #include "common/wal_position.h"
-#include "server/lsn_text.h"
-#include "server/synchronous_names.h"
+#include "pgclient/lsn_text.h"
+#include "pgclient/synchronous_names.h"
 
 #include <algorithm>
 #include <charconv>

@@ -1,7 +1,7 @@
 #include "health/position_sampler.h"
 
 #include "common/log.h"
-#include "server/logins.h"
+#include "pgclient/logins.h"
 #include "shm/names.h"
 
 #include <algorithm>

@@ -1,13 +1,13 @@
 #include "main/authenticator.h"
 
+#include "authenticator/answering.h"
 #include "common/event_loop.h"
 #include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/passed_descriptor.h"
 #include "config/config_loader.h"
 #include "config/log_options.h"
-#include "external/answering.h"
-#include "main/handed_configuration.h"
+#include "ipc/handed_configuration.h"
 #include "main/process/child_process.h"
 
 #include <csignal>

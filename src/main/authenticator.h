@@ -7,7 +7,7 @@
 #pragma once
 
 #include "config/config.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 
 namespace pgbalancer {
 

@@ -1,11 +1,11 @@
 #include "main/cluster_seat.h"
 
-#include "cluster/vote_policy.h"
 #include "common/clock.h"
 #include "common/file_text.h"
 #include "common/log.h"
 #include "common/words.h"
 #include "config/overrides.h"
+#include "failover/vote_policy.h"
 #include "shm/watchdog_report.h"
 
 #include <algorithm>

@@ -9,7 +9,7 @@
 #include "config/log_options.h"
 #include "config/members.h"
 #include "config/overrides.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 #include "main/process/named_files.h"
 
 #include <algorithm>

@@ -6,14 +6,14 @@
 #include "common/log.h"
 #include "config/config_loader.h"
 #include "config/log_options.h"
-#include "main/control_channel.h"
-#include "main/handed_configuration.h"
+#include "ipc/control_channel.h"
+#include "ipc/handed_configuration.h"
+#include "pgclient/environment.h"
 #include "restapi/core/api.h"
 #include "restapi/core/face_ports.h"
 #include "restapi/helios/helios_face.h"
 #include "restapi/native/native_face.h"
 #include "restapi/patroni/patroni_face.h"
-#include "server/environment.h"
 
 #include <algorithm>
 #include <csignal>

@@ -9,8 +9,8 @@
 #include "config/config_loader.h"
 #include "config/config_text.h"
 #include "config/log_options.h"
-#include "main/control_channel.h"
-#include "main/handed_configuration.h"
+#include "ipc/control_channel.h"
+#include "ipc/handed_configuration.h"
 #include "watchdog/engine/raft_engine.h"
 #include "watchdog/participant.h"
 

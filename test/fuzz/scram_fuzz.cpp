@@ -2,8 +2,8 @@
 //
 // The first byte chooses the side, the lines after it are the peer's messages. {N} stands for the nonce of the login,
 // which a peer learns and a fuzzer cannot guess. Entries are verifiers of two iterations, so that nothing is slow.
-#include "child/auth/auth_scram.h"
-#include "child/auth/auth_scram_message.h"
+#include "child/login/auth_scram.h"
+#include "child/login/auth_scram_message.h"
 
 #include <cstdlib>
 #include <vector>

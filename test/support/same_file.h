@@ -1,7 +1,7 @@
 // same_file.h: what a file of rules or maps includes, for fuzz targets.
 #pragma once
 
-#include "child/auth/auth_records.h"
+#include "child/login/auth_records.h"
 
 #include <string>
 #include <string_view>

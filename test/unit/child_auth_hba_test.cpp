@@ -1,6 +1,6 @@
 // pool_hba: PostgreSQL's notation, its errors, and which rule a client meets.
-#include "child/auth/auth_hba.h"
-#include "child/auth/auth_hba_lexer.h"
+#include "child/login/auth_hba.h"
+#include "child/login/auth_hba_lexer.h"
 
 #include <cstdio>
 #include <cstdlib>

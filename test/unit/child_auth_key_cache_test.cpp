@@ -1,6 +1,6 @@
 // Keys are derived once, found again, forgotten in order, and never believed without proof.
-#include "child/auth/auth_key_cache.h"
-#include "child/auth/auth_passwd.h"
+#include "child/login/auth_key_cache.h"
+#include "child/login/auth_passwd.h"
 
 #include "unit/cmocka_cpp.h"
 

@@ -1,6 +1,6 @@
 // Rules of method ldap: what is made of them, shown of them, and handed on.
-#include "child/auth/auth_hba_ldap.h"
-#include "external/ldap_login.h"
+#include "authenticator/ldap_login.h"
+#include "child/login/auth_hba_ldap.h"
 
 #include <string>
 #include <utility>

@@ -1,5 +1,5 @@
 // pool_passwd: entries, every error at once, the file itself.
-#include "child/auth/auth_passwd.h"
+#include "child/login/auth_passwd.h"
 
 #include "unit/cmocka_cpp.h"
 

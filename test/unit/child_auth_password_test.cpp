@@ -1,6 +1,6 @@
 // Clear-text and md5 logins: packets, right and wrong answers for every kind of entry.
-#include "child/auth/auth_md5.h"
-#include "child/auth/auth_password.h"
+#include "child/login/auth_md5.h"
+#include "child/login/auth_password.h"
 
 #include "unit/cmocka_cpp.h"
 

@@ -1,7 +1,7 @@
 // Passwords that servers are asked for: whom to ask and for how long, what an answer means, how long it counts.
-#include "child/auth/auth_query_answer.h"
-#include "child/auth/fetched_secrets.h"
-#include "child/auth/lookup_policy.h"
+#include "child/login/auth_query_answer.h"
+#include "child/login/fetched_secrets.h"
+#include "child/login/lookup_policy.h"
 
 #include "unit/cmocka_cpp.h"
 

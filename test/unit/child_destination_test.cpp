@@ -1,5 +1,5 @@
 // Where a Query or batch goes, and whether it may still go elsewhere, step by step.
-#include "child/route/destination.h"
+#include "child/routing/destination.h"
 
 #include <string>
 #include <vector>

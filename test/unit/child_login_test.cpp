@@ -1,5 +1,5 @@
 // Logins, as their packets come: who is let in, who is refused and in which words, and what a client is asked for.
-#include "child/auth/login.h"
+#include "child/login/login.h"
 
 #include "child/protocol/wire.h"
 

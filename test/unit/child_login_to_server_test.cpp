@@ -1,8 +1,8 @@
 // What pgbalancer answers a server that it logs in to, and what it does not believe.
 #include "child/server/login_to_server.h"
 
-#include "child/auth/auth_key_cache.h"
-#include "child/auth/auth_passwd.h"
+#include "child/login/auth_key_cache.h"
+#include "child/login/auth_passwd.h"
 #include "child/protocol/wire.h"
 
 #include "unit/cmocka_cpp.h"

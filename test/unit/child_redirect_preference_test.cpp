@@ -1,5 +1,5 @@
 // Which redirect preference list decides for whom.
-#include "child/route/redirect_preference.h"
+#include "child/routing/redirect_preference.h"
 
 #include <string>
 

@@ -1,6 +1,6 @@
 // The table of test/support/routing.tsv, and what a table does not say: shares, and what sessions remember.
-#include "child/route/router.h"
-#include "child/route/routing_need.h"
+#include "child/routing/router.h"
+#include "child/routing/routing_need.h"
 #include "sql/catalog_facts.h"
 
 #include <array>

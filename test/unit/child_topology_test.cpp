@@ -1,5 +1,5 @@
 // What a worker makes of the nodes and positions in shared memory.
-#include "child/route/topology.h"
+#include "child/routing/topology.h"
 
 #include "config/config.h"
 #include "shm/shared_state.h"

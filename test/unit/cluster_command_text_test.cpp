@@ -1,5 +1,5 @@
 // Operators' commands: what their placeholders become, and how far they say they have got.
-#include "cluster/command_text.h"
+#include "failover/command_text.h"
 
 #include <string>
 

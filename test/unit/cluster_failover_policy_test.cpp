@@ -1,5 +1,5 @@
 // When the primary counts as lost for good.
-#include "cluster/failover_policy.h"
+#include "failover/failover_policy.h"
 
 #include <string>
 #include <vector>

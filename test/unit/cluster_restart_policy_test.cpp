@@ -1,5 +1,5 @@
 // Under which conditions a server is restarted.
-#include "cluster/restart_policy.h"
+#include "failover/restart_policy.h"
 
 #include "unit/cmocka_cpp.h"
 

@@ -1,5 +1,5 @@
 // Which standby is promoted, and why none is.
-#include "cluster/succession_policy.h"
+#include "failover/succession_policy.h"
 
 #include <string>
 #include <vector>

@@ -1,5 +1,5 @@
 // How many pgbalancers it takes to find a server lost.
-#include "cluster/vote_policy.h"
+#include "failover/vote_policy.h"
 
 #include <vector>
 

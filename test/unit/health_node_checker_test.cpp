@@ -2,7 +2,7 @@
 #include "health/node_checker.h"
 
 #include "common/log.h"
-#include "server/environment.h"
+#include "pgclient/environment.h"
 #include "unit/health_scripted_server.h"
 
 #include <cstring>

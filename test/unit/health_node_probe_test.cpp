@@ -2,7 +2,7 @@
 // event loop: it sends fixed bytes when something arrives.
 #include "health/node_probe.h"
 
-#include "server/environment.h"
+#include "pgclient/environment.h"
 #include "unit/health_scripted_server.h"
 
 #include <cstring>

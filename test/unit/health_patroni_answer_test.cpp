@@ -1,7 +1,7 @@
 // What GET /cluster says, from Patroni 2 to 4, in the middle of things, and from what is no Patroni.
 #include "health/patroni_answer.h"
 
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 
 #include <string>
 

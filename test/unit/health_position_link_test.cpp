@@ -3,7 +3,7 @@
 
 #include "common/clock.h"
 #include "common/log.h"
-#include "server/environment.h"
+#include "pgclient/environment.h"
 #include "unit/health_scripted_server.h"
 
 #include <cstring>

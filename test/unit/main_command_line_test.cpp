@@ -1,5 +1,5 @@
 // What the program understands of its arguments.
-#include "main/command/command_line.h"
+#include "cli/command_line.h"
 
 #include <vector>
 

@@ -1,5 +1,5 @@
 // Messages between supervisor and child arrive whole or are refused.
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 
 #include <fcntl.h>
 #include <sys/mman.h>

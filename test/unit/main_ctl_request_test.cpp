@@ -1,5 +1,5 @@
 // The words behind `pgbalancer ctl`.
-#include "main/command/ctl_request.h"
+#include "cli/ctl_request.h"
 
 #include <vector>
 

@@ -1,7 +1,7 @@
 // Answers of statements as JSON: in full, and in small steps.
+#include "pgclient/libpq_handles.h"
 #include "restapi/core/sql_rows.h"
 #include "restapi/http/json.h"
-#include "server/libpq_handles.h"
 
 #include <algorithm>
 #include <optional>

@@ -9,8 +9,8 @@
 // number per node (fresh: per standby); `lag=unknown`; `facts=unknown`: the catalog has not been read.
 #pragma once
 
-#include "child/route/router.h"
-#include "child/route/routing_need.h"
+#include "child/routing/router.h"
+#include "child/routing/routing_need.h"
 #include "config/config_loader.h"
 #include "sql/catalog_facts.h"
 

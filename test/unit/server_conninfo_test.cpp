@@ -1,5 +1,5 @@
 // A standby's connection string for another primary.
-#include "server/conninfo.h"
+#include "pgclient/conninfo.h"
 
 #include "unit/cmocka_cpp.h"
 

@@ -1,5 +1,5 @@
 // What libpq's text says about a server.
-#include "server/server_error.h"
+#include "pgclient/server_error.h"
 
 #include "unit/cmocka_cpp.h"
 

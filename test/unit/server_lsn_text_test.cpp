@@ -1,5 +1,5 @@
 // Positions in the write-ahead log as text and as numbers.
-#include "server/lsn_text.h"
+#include "pgclient/lsn_text.h"
 
 #include "unit/cmocka_cpp.h"
 

@@ -1,5 +1,5 @@
 // What a server says of how far it has got.
-#include "server/standing.h"
+#include "pgclient/standing.h"
 
 #include <vector>
 

@@ -1,5 +1,5 @@
 // Which standbys satisfy a value of synchronous_standby_names.
-#include "server/synchronous_names.h"
+#include "pgclient/synchronous_names.h"
 
 #include "unit/cmocka_cpp.h"
 

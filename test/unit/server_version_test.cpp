@@ -1,5 +1,5 @@
 // Versions of PostgreSQL as people write them.
-#include "server/server_version.h"
+#include "pgclient/server_version.h"
 
 #include "unit/cmocka_cpp.h"
 

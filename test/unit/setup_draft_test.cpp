@@ -1,8 +1,8 @@
 // What `pgbalancer init` writes, and where it looks for standbys.
-#include "server/sql_text.h"
-#include "setup/configuration_draft.h"
-#include "setup/member_search.h"
-#include "setup/role_script.h"
+#include "cli/setup/configuration_draft.h"
+#include "cli/setup/member_search.h"
+#include "cli/setup/role_script.h"
+#include "pgclient/sql_text.h"
 
 #include "unit/cmocka_cpp.h"
 

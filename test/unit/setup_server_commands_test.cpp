@@ -1,5 +1,5 @@
 // Which commands `init` and `check --online` may run with the action "check".
-#include "setup/server_commands.h"
+#include "failover/server_commands.h"
 
 #include "unit/cmocka_cpp.h"
 

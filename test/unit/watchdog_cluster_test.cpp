@@ -3,7 +3,7 @@
 #include "watchdog/watchdog.h"
 
 #include "common/clock.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 #include "unit/watchdog_peers.h"
 
 #include <csignal>

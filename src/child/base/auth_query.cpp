@@ -1,9 +1,9 @@
 #include "child/base/auth_query.h"
 
-#include "child/auth/auth_query_answer.h"
 #include "child/base/worker_state.h"
-#include "server/logins.h"
-#include "server/server_error.h"
+#include "child/login/auth_query_answer.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_error.h"
 
 #include <algorithm>
 #include <utility>

@@ -5,10 +5,10 @@
 // share a query that is not sent yet. Any node that is up can answer; the primary is tried first. Never blocks.
 #pragma once
 
-#include "child/auth/fetched_secrets.h"
-#include "child/auth/lookup_policy.h"
+#include "child/login/fetched_secrets.h"
+#include "child/login/lookup_policy.h"
 #include "common/event_loop.h"
-#include "server/node_connection.h"
+#include "pgclient/node_connection.h"
 
 #include <cstdint>
 #include <functional>

@@ -1,7 +1,7 @@
 #include "child/base/client_lookups.h"
 
-#include "child/auth/lookup_policy.h"
 #include "child/base/worker_state.h"
+#include "child/login/lookup_policy.h"
 
 #include <algorithm>
 #include <chrono>

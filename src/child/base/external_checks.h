@@ -5,10 +5,10 @@
 // need them.
 #pragma once
 
+#include "authenticator/login_question.h"
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
 #include "config/config.h"
-#include "external/login_question.h"
 
 #include <cstddef>
 #include <cstdint>

@@ -4,7 +4,7 @@
 #include "common/random.h"
 #include "common/timestamp.h"
 #include "config/config_loader.h"
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 #include "sql/setting_command.h"
 
 #include <utility>

@@ -1,7 +1,7 @@
 // asker.h: the state of the session that sends SHOW POOL_… or EXPLAIN ROUTE, as far as the answer depends on it.
 #pragma once
 
-#include "child/route/router.h"
+#include "child/routing/router.h"
 #include "child/state/parameter_set.h"
 #include "sql/catalog_facts.h"
 #include "sql/fingerprint.h"

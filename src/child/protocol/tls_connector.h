@@ -6,7 +6,7 @@
 
 #include "common/result.h"
 #include "common/tls_credentials.h"
-#include "server/server_tls.h"
+#include "pgclient/server_tls.h"
 
 #include <memory>
 #include <string>

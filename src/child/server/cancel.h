@@ -9,7 +9,7 @@
 #include "child/protocol/tls_opening.h"
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 
 #include <cstdint>
 #include <list>

@@ -1,8 +1,8 @@
 #include "child/server/login_to_server.h"
 
-#include "child/auth/auth_key_cache.h"
-#include "child/auth/auth_md5.h"
-#include "child/auth/auth_policy.h"
+#include "child/login/auth_key_cache.h"
+#include "child/login/auth_md5.h"
+#include "child/login/auth_policy.h"
 #include "child/protocol/wire.h"
 
 #include <algorithm>

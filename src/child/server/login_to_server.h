@@ -4,7 +4,7 @@
 // Takes messages and returns answers, without a socket or a clock. One object per login. No message is trusted.
 #pragma once
 
-#include "child/auth/auth_scram.h"
+#include "child/login/auth_scram.h"
 #include "child/state/parameter_set.h"
 #include "common/result.h"
 

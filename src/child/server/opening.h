@@ -5,7 +5,7 @@
 #include "child/server/login_to_server.h"
 #include "child/server/resolver.h"
 #include "common/event_loop.h"
-#include "server/asked_password.h"
+#include "pgclient/asked_password.h"
 
 #include <memory>
 #include <string>

@@ -1,5 +1,5 @@
 // admission.cpp: the limits on clients that are logging in ("at the door"), and ending slow logins to make room.
-#include "child/auth/door.h"
+#include "child/login/door.h"
 #include "child/protocol/wire.h"
 #include "child/session/serving_worker.h"
 #include "common/log.h"

@@ -10,7 +10,7 @@
 // order of the steps. The data members at the end make the decisions that need no socket, and have their own tests.
 #pragma once
 
-#include "child/auth/login.h"
+#include "child/login/login.h"
 #include "child/pool/waiter.h"
 #include "child/protocol/endpoint.h"
 #include "child/protocol/expectation.h"
@@ -20,8 +20,8 @@
 #include "child/protocol/startup.h"
 #include "child/protocol/tls_stream.h"
 #include "child/protocol/wire.h"
-#include "child/route/destination.h"
-#include "child/route/router.h"
+#include "child/routing/destination.h"
+#include "child/routing/router.h"
 #include "child/server/preparing.h"
 #include "child/session/interception.h"
 #include "child/state/client_settings.h"

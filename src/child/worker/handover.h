@@ -14,7 +14,7 @@
 #include "common/cpu_count.h"
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 
 #include <cstdint>
 #include <optional>

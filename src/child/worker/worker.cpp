@@ -6,8 +6,8 @@
 #include "common/log.h"
 #include "config/config_loader.h"
 #include "config/log_options.h"
-#include "main/handed_configuration.h"
-#include "server/environment.h"
+#include "ipc/handed_configuration.h"
+#include "pgclient/environment.h"
 
 #include <csignal>
 #include <sched.h>

@@ -9,7 +9,7 @@
 #include "child/worker/handover.h"
 #include "child/worker/processor_time.h"
 #include "common/event_loop.h"
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 #include "sql/statement_cache.h"
 
 #include <sched.h>

@@ -193,7 +193,7 @@ struct TimelineHistory {
     std::array<TimelineEnd, 64> ends{};
 };
 
-// A server's role and WAL position, as it reports them to cluster_admin_user (server/standing.h).
+// A server's role and WAL position, as it reports them to cluster_admin_user (pgclient/standing.h).
 struct ServerStanding {
     bool in_recovery = false;
     bool receives = false;      // it receives WAL from some server
@@ -234,7 +234,7 @@ struct NodeLogins {
     const LoginResult &of(LoginPurpose purpose) const { return results[static_cast<size_t>(purpose)]; }
 };
 
-// A server's answers to the table of conditions (cluster/conditions.h): names and answers, each ended by a zero byte.
+// A server's answers to the table of conditions (failover/conditions.h): names and answers, each ended by a zero byte.
 struct NodeAnswers {
     uint32_t size = 0;
     std::array<char, 4080> bytes{};

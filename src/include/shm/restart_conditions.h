@@ -1,5 +1,5 @@
 // restart_conditions.h: conditions under which a requested server restart is carried out. The request states them, and
-// they are checked when the restart is due (cluster/restart_policy.h).
+// they are checked when the restart is due (failover/restart_policy.h).
 #pragma once
 
 #include "shm/node_layout.h"

@@ -203,7 +203,7 @@ class SharedState {
     // The number of clients in this slot, summed over all live workers.
     uint32_t places_taken(int slot) const;
 
-    // -- Clients that have not logged in yet, and failed logins. See door_layout.h and child/auth/door.h.
+    // -- Clients that have not logged in yet, and failed logins. See door_layout.h and child/login/door.h.
     AddressCells cells_of(const PeerAddress &address) const;
     ClientsAtDoorShm &clients_at_door(int worker) const {
         return table<ClientsAtDoorShm>(layout_.clients_at_door)[worker];

@@ -7,8 +7,8 @@
 #pragma once
 
 #include "common/event_loop.h"
+#include "ipc/control_message.h"
 #include "main/agreement/agreed_text.h"
-#include "main/control_message.h"
 
 #include <cstdint>
 #include <optional>

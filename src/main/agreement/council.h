@@ -3,8 +3,8 @@
 #pragma once
 
 #include "common/unique_fd.h"
+#include "ipc/control_message.h"
 #include "main/agreement/agreement.h"
-#include "main/control_message.h"
 
 #include <cstdint>
 #include <string>

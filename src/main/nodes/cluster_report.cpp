@@ -1,9 +1,9 @@
 #include "main/nodes/cluster_report.h"
 
-#include "cluster/forecast.h"
-#include "cluster/restart_policy.h"
 #include "common/timestamp.h"
 #include "common/words.h"
+#include "failover/forecast.h"
+#include "failover/restart_policy.h"
 #include "shm/names.h"
 #include "shm/shared_state.h"
 

@@ -1,18 +1,18 @@
 #include "main/operations/cluster_operations.h"
 
-#include "cluster/cluster_facts.h"
-#include "cluster/operation.h"
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/words.h"
 #include "config/discovery_source.h"
+#include "failover/cluster_facts.h"
+#include "failover/operation.h"
+#include "failover/server_commands.h"
 #include "main/nodes/cluster_report.h"
 #include "main/process/child_process.h"
 #include "main/process/command_process.h"
 #include "main/process/lock_file.h"
 #include "main/process/outside_command.h"
 #include "main/process/service_start.h"
-#include "setup/server_commands.h"
 #include "shm/names.h"
 
 #include <algorithm>

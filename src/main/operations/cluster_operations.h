@@ -1,6 +1,6 @@
 // cluster_operations.h: the supervisor's side of failover, switchover, recovery and restart.
 //
-// Changing servers takes long and may block, so each operation runs in its own process (src/cluster), one at a time.
+// Changing servers takes long and may block, so each operation runs in its own process (src/failover), one at a time.
 // This class starts and reaps that process. It publishes the reports (Operation in shm/layout.h) and turns them into
 // node state, holds and history. failover_policy decides whether a failover is due. Supervisor only.
 //
@@ -8,10 +8,10 @@
 // cluster to a defined state by itself, and the next supervisor can run no operation until then.
 #pragma once
 
-#include "cluster/failover_policy.h"
-#include "cluster/operation.h"
 #include "common/event_loop.h"
 #include "config/config.h"
+#include "failover/failover_policy.h"
+#include "failover/operation.h"
 #include "main/agreement/agreed_text.h"
 #include "main/agreement/council.h"
 #include "main/nodes/node_table.h"

@@ -2,7 +2,7 @@
 // only.
 #pragma once
 
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 #include "shm/layout.h"
 
 #include <chrono>

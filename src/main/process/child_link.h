@@ -4,7 +4,7 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 
 #include <deque>
 #include <span>

@@ -2,7 +2,7 @@
 // an operation may use it, but never the supervisor.
 #pragma once
 
-#include "cluster/command_runner.h"
+#include "failover/command_runner.h"
 
 #include <string>
 #include <utility>

@@ -7,7 +7,7 @@
 #include "common/event_loop.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 
 namespace pgbalancer {
 

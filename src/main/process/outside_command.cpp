@@ -3,7 +3,7 @@
 #include "common/passed_descriptor.h"
 #include "common/private_socket.h"
 #include "common/words.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 #include "main/process/command_child.h"
 
 #include <algorithm>

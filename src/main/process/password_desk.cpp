@@ -7,7 +7,7 @@
 #include "common/random.h"
 #include "common/rights.h"
 #include "main/process/password_run.h"
-#include "server/asked_password.h"
+#include "pgclient/asked_password.h"
 
 #include <algorithm>
 #include <array>

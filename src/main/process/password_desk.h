@@ -1,8 +1,8 @@
 // password_desk.h: PasswordDesk, the process that runs password_command for all processes that log in to servers.
 //
 // It is a separate process, because the others must not start or wait for a command, and secrets do not belong in
-// shared memory. A process requests a password over a socket (server/asked_password.h). Concurrent requests for a login
-// share one run of the command. The password is cached until it expires or a server refuses it.
+// shared memory. A process requests a password over a socket (pgclient/asked_password.h). Concurrent requests for a
+// login share one run of the command. The password is cached until it expires or a server refuses it.
 #pragma once
 
 #include "common/event_loop.h"

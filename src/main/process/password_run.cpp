@@ -4,7 +4,7 @@
 #include "common/words.h"
 #include "main/process/command_child.h"
 #include "main/process/outside_command.h"
-#include "server/asked_password.h"
+#include "pgclient/asked_password.h"
 
 #include <algorithm>
 #include <array>

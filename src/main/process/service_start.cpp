@@ -1,8 +1,8 @@
 #include "main/process/service_start.h"
 
 #include "config.h"
+#include "failover/server_commands.h"
 #include "main/process/lock_file.h"
-#include "setup/server_commands.h"
 
 #include <algorithm>
 #include <array>

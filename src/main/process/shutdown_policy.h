@@ -7,7 +7,7 @@
 // itself; the supervisor waits up to kOperationGrace for that, so that a service manager does not kill the operation.
 #pragma once
 
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 
 #include <chrono>
 

@@ -6,8 +6,8 @@
 
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
+#include "ipc/control_channel.h"
 #include "main/agreement/council.h"
-#include "main/control_channel.h"
 #include "main/nodes/maintenance.h"
 #include "main/nodes/node_table.h"
 #include "main/operations/operations.h"

@@ -8,7 +8,7 @@
 
 #include "common/event_loop.h"
 #include "config/config.h"
-#include "server/libpq_handles.h"
+#include "pgclient/libpq_handles.h"
 
 #include <cstddef>
 #include <optional>
@@ -35,7 +35,7 @@ class SqlConnection {
         virtual bool on_sql_result(SqlConnection &connection, PGresult &result, size_t &room) = 0;
         // The whole answer has been delivered, and the connection is idle.
         virtual void on_sql_done(SqlConnection &connection) = 0;
-        // The connection has failed and is closed. `message` is libpq's, with the SQLSTATE (server/server_error.h).
+        // The connection has failed and is closed. `message` is libpq's, with the SQLSTATE (pgclient/server_error.h).
         virtual void on_sql_lost(SqlConnection &connection, const std::string &message) = 0;
 
       protected:

@@ -1,7 +1,7 @@
 #include "restapi/core/sql_requests.h"
 
 #include "common/clock.h"
-#include "server/server_error.h"
+#include "pgclient/server_error.h"
 
 #include <algorithm>
 #include <cstdlib>

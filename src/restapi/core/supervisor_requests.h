@@ -4,7 +4,7 @@
 
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 #include "restapi/core/api_call.h"
 #include "shm/shared_state.h"
 

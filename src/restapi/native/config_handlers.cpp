@@ -2,7 +2,7 @@
 #include "restapi/native/handlers.h"
 
 #include "config/config_loader.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 #include "restapi/core/api.h"
 #include "restapi/core/body_fields.h"
 #include "restapi/core/cluster_view.h"

@@ -1,7 +1,7 @@
 // GET failover/forecast: which standby would be promoted if the primary failed now, and what the failure would cost.
 #include "restapi/native/handlers.h"
 
-#include "cluster/forecast.h"
+#include "failover/forecast.h"
 #include "restapi/core/api.h"
 #include "restapi/core/cluster_view.h"
 #include "restapi/http/responses.h"

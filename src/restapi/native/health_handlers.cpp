@@ -1,11 +1,11 @@
 // Handlers for GET health and health/*, used by people, load balancers and Kubernetes.
 #include "restapi/native/handlers.h"
 
-#include "cluster/conditions.h"
-#include "cluster/forecast.h"
 #include "common/clock.h"
 #include "config.h"
 #include "config/size_text.h"
+#include "failover/conditions.h"
+#include "failover/forecast.h"
 #include "restapi/core/api.h"
 #include "restapi/core/cluster_view.h"
 #include "restapi/http/responses.h"

@@ -1,8 +1,8 @@
 // GET /metrics: all counters and gauges, summed over the workers at the time of the scrape.
 #include "restapi/native/handlers.h"
 
-#include "cluster/forecast.h"
 #include "config.h"
+#include "failover/forecast.h"
 #include "restapi/core/api.h"
 #include "restapi/core/cluster_view.h"
 #include "restapi/http/json.h"

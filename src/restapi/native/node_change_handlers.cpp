@@ -4,12 +4,12 @@
 
 #include "common/number_text.h"
 #include "common/timestamp.h"
+#include "pgclient/server_version.h"
 #include "restapi/core/api.h"
 #include "restapi/core/body_fields.h"
 #include "restapi/core/event_json.h"
 #include "restapi/http/responses.h"
 #include "restapi/native/node_json.h"
-#include "server/server_version.h"
 #include "shm/names.h"
 
 namespace pgbalancer {

@@ -2,12 +2,12 @@
 #include "restapi/native/handlers.h"
 
 #include "common/clock.h"
+#include "pgclient/lsn_text.h"
+#include "pgclient/server_version.h"
 #include "restapi/core/api.h"
 #include "restapi/core/cluster_view.h"
 #include "restapi/http/responses.h"
 #include "restapi/native/node_json.h"
-#include "server/lsn_text.h"
-#include "server/server_version.h"
 
 #include <algorithm>
 

@@ -1,7 +1,7 @@
 #include "restapi/native/node_json.h"
 
-#include "cluster/forecast.h"
 #include "common/number_text.h"
+#include "failover/forecast.h"
 #include "restapi/core/api.h"
 #include "restapi/http/responses.h"
 #include "shm/names.h"

@@ -2,11 +2,11 @@
 #include "restapi/native/handlers.h"
 
 #include "common/number_text.h"
+#include "pgclient/server_version.h"
 #include "restapi/core/api.h"
 #include "restapi/core/cluster_view.h"
 #include "restapi/http/responses.h"
 #include "restapi/native/done_reply.h"
-#include "server/server_version.h"
 #include "shm/names.h"
 
 namespace pgbalancer {

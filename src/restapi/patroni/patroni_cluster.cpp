@@ -1,6 +1,7 @@
 // Handlers of the Patroni face for the whole cluster: its members and its timeline history.
 #include "restapi/patroni/patroni_handlers.h"
 
+#include "pgclient/lsn_text.h"
 #include "restapi/core/api.h"
 #include "restapi/core/values.h"
 #include "restapi/http/responses.h"
@@ -8,7 +9,6 @@
 #include "restapi/patroni/patroni_face.h"
 #include "restapi/patroni/patroni_schedules.h"
 #include "restapi/patroni/status_json.h"
-#include "server/lsn_text.h"
 
 #include <algorithm>
 #include <vector>

@@ -2,7 +2,7 @@
 #include "restapi/patroni/patroni_handlers.h"
 
 #include "common/log.h"
-#include "main/control_channel.h"
+#include "ipc/control_channel.h"
 #include "restapi/core/api.h"
 #include "restapi/http/responses.h"
 #include "restapi/patroni/dynamic_config.h"

@@ -1,9 +1,9 @@
 #include "restapi/patroni/patroni_schedules.h"
 
+#include "pgclient/server_version.h"
 #include "restapi/core/api.h"
 #include "restapi/patroni/patroni_text.h"
 #include "restapi/patroni/status_json.h"
-#include "server/server_version.h"
 
 #include <algorithm>
 

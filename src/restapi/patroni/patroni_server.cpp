@@ -1,13 +1,13 @@
 // Handlers of the Patroni face that restart or reinitialize one server, or reload pgbalancer.
 #include "restapi/patroni/patroni_handlers.h"
 
-#include "cluster/restart_policy.h"
 #include "common/clock.h"
+#include "failover/restart_policy.h"
+#include "pgclient/server_version.h"
 #include "restapi/core/api.h"
 #include "restapi/patroni/member.h"
 #include "restapi/patroni/patroni_schedules.h"
 #include "restapi/patroni/patroni_text.h"
-#include "server/server_version.h"
 
 #include <algorithm>
 

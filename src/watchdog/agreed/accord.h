@@ -4,7 +4,7 @@
 // answered when it is committed and every instance that serves clients has applied it.
 #pragma once
 
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 #include "watchdog/agreed/agreed_state.h"
 #include "watchdog/engine/consensus.h"
 

@@ -3,7 +3,7 @@
 // Another release may have other requests and fields, so request kinds and fields are sent by name (peer_message.h).
 #pragma once
 
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 #include "watchdog/agreed/peer_message.h"
 
 #include <optional>

@@ -3,7 +3,7 @@
 #pragma once
 
 #include "common/result.h"
-#include "main/control_message.h"
+#include "ipc/control_message.h"
 #include "watchdog/engine/consensus.h"
 #include "watchdog/members/member_record.h"
 

@@ -1,0 +1,218 @@
+#include "child/login/auth_records.h"
+
+#include "common/edited_file.h"
+#include "common/typed_text.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <sys/stat.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr int kDeepestInclude = 10;
+// Limits the total number of includes. Files that include each other repeatedly multiply even within ten levels.
+constexpr int kMostIncludes = 1000;
+
+class RecordReader {
+  public:
+    explicit RecordReader(AuthFiles &files) : files_(files) {}
+
+    void read(std::string_view text, const std::string &name, std::vector<AuthRecord> &out) {
+        int next = 1;
+        while (!text.empty()) {
+            AuthRecord record{.file = name, .line = next, .text = {}, .fields = {}};
+            int lines = 0;
+            record.text = take_hba_line(text, lines);
+            next += lines;
+            if (record.text.find('\0') != std::string::npos) {
+                fail(std::move(record), "this line contains a zero byte; save the file as UTF-8", out);
+                return; // the rest of the file is not UTF-8 either
+            }
+            take(std::move(record), out);
+        }
+    }
+
+  private:
+    static void fail(AuthRecord at, std::string what, std::vector<AuthRecord> &out) {
+        at.error = std::move(what);
+        out.push_back(std::move(at));
+    }
+
+    void take(AuthRecord record, std::vector<AuthRecord> &out) {
+        HbaFields split = split_hba_line(with_plain_spaces(record.text, '"'));
+        if (split.fields.empty()) {
+            return;
+        }
+        const auto has_wrong_quotes = [](const HbaField &field) {
+            return std::ranges::any_of(field, [](const HbaToken &token) {
+                return !token.quoted && begins_with_typographic_quote(token.text);
+            });
+        };
+        if (std::ranges::any_of(split.fields, has_wrong_quotes)) {
+            fail(std::move(record), "this line contains typographic quotes; use \" instead", out);
+            return;
+        }
+        record.unterminated = split.unterminated;
+        bool good = true;
+        for (HbaField &field : split.fields) {
+            record.fields.push_back(with_files(std::move(field), record, good, out));
+        }
+        if (good && !take_include(record, out)) {
+            out.push_back(std::move(record));
+        }
+    }
+
+    // Returns the field with each @FILE replaced by that file's tokens. On an error, clears `good` and adds to `out`.
+    HbaField with_files(HbaField field, const AuthRecord &at, bool &good, std::vector<AuthRecord> &out) {
+        if (std::ranges::none_of(field, names_file)) {
+            return field;
+        }
+        HbaField whole;
+        for (HbaToken &token : field) {
+            if (!names_file(token)) {
+                whole.push_back(std::move(token));
+                continue;
+            }
+            std::vector<AuthRecord> records;
+            include(token.text.substr(1), at, false, records);
+            for (AuthRecord &record : records) {
+                if (!record.error.empty()) {
+                    good = false;
+                    out.push_back(std::move(record));
+                    continue;
+                }
+                for (HbaField &inner : record.fields) {
+                    std::ranges::move(inner, std::back_inserter(whole));
+                }
+            }
+        }
+        return whole;
+    }
+
+    static bool names_file(const HbaToken &token) {
+        return !token.quoted && token.text.size() > 1 && token.text.starts_with('@');
+    }
+
+    // Processes an include directive. Returns false if the record is not one.
+    bool take_include(const AuthRecord &record, std::vector<AuthRecord> &out) {
+        if (record.fields.size() != 2 || record.fields[0].empty() || record.fields[1].empty()) {
+            return false;
+        }
+        const std::string &what = record.fields[0].front().text;
+        const std::string &path = record.fields[1].front().text;
+        if (what == "include" || what == "include_if_exists") {
+            include(path, record, what != "include", out);
+            return true;
+        }
+        if (what == "include_dir") {
+            include_directory(path, record, out);
+            return true;
+        }
+        return false;
+    }
+
+    static std::string beside(const std::string &path, const AuthRecord &at) {
+        return (std::filesystem::path(at.file).parent_path() / path).lexically_normal().string();
+    }
+
+    void include(const std::string &named, const AuthRecord &at, bool may_be_missing, std::vector<AuthRecord> &out) {
+        const std::string path = beside(named, at);
+        if (depth_ == kDeepestInclude) {
+            fail(at, "could not open file \"" + path + "\": maximum nesting depth exceeded", out);
+            return;
+        }
+        if (++includes_ > kMostIncludes) {
+            if (includes_ == kMostIncludes + 1) {
+                fail(at, "more than " + std::to_string(kMostIncludes) + " files are included", out);
+            }
+            return;
+        }
+        const AuthFiles::Text file = files_.read(path);
+        if (file.missing && may_be_missing) {
+            return;
+        }
+        if (!file.error.empty()) {
+            fail(at, "could not open file \"" + path + "\": " + file.error, out);
+            return;
+        }
+        depth_++;
+        read(file.text, path, out);
+        depth_--;
+    }
+
+    void include_directory(const std::string &named, const AuthRecord &at, std::vector<AuthRecord> &out) {
+        const std::string path = beside(named, at);
+        auto names = files_.list(path);
+        if (!names) {
+            fail(at, "could not open directory \"" + path + "\": " + names.error().message, out);
+            return;
+        }
+        std::ranges::sort(*names);
+        for (const std::string &name : *names) {
+            if (name.size() > 5 && name.ends_with(".conf") && !name.starts_with('.')) {
+                include((std::filesystem::path(path) / name).string(), at, false, out);
+            }
+        }
+    }
+
+    AuthFiles &files_;
+    int depth_ = 0;
+    int includes_ = 0;
+};
+
+} // namespace
+
+AuthFiles::Text AuthFilesOnDisk::read(const std::string &path) {
+    struct stat status {};
+    if (stat(path.c_str(), &status) != 0) {
+        return {.text = {}, .error = strerror(errno), .missing = errno == ENOENT};
+    }
+    auto file = read_edited_file(path, kMaxAuthFileBytes);
+    if (!file) {
+        return {.text = {}, .error = file.error().message};
+    }
+    return {.text = std::string(file->text.view()), .error = {}};
+}
+
+Result<std::vector<std::string>> AuthFilesOnDisk::list(const std::string &directory) {
+    std::vector<std::string> names;
+    std::error_code error;
+    for (std::filesystem::directory_iterator at(directory, error), end; !error && at != end; at.increment(error)) {
+        std::error_code unknown;
+        if (!at->is_directory(unknown)) {
+            names.push_back(at->path().filename().string());
+        }
+    }
+    if (error) {
+        return Error{.message = error.message(), .sqlstate = {}};
+    }
+    return names;
+}
+
+void check_encoding(const AuthRecord &record, FileProblems &problems) {
+    const auto has = [&record](auto &&doubtful) {
+        return std::ranges::any_of(record.fields, [&](const HbaField &field) {
+            return std::ranges::any_of(field, doubtful, &HbaToken::text);
+        });
+    };
+    if (has([](const std::string &text) { return !is_utf8(text); })) {
+        problems.warnings.push_back(record.place() + ": this line is not valid UTF-8; save the file as UTF-8");
+    } else if (has([](const std::string &text) { return with_plain_spaces(text, '\0') != text; })) {
+        problems.warnings.push_back(
+            record.place() +
+            ": a quoted value contains a special Unicode space, such as a no-break space; use a plain space");
+    }
+}
+
+std::vector<AuthRecord> read_auth_records(std::string_view text, const std::string &name, AuthFiles &files) {
+    std::vector<AuthRecord> records;
+    RecordReader(files).read(text, name, records);
+    return records;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,323 @@
+#include "child/login/login.h"
+
+#include "child/login/auth_identity.h"
+#include "child/login/auth_password.h"
+#include "child/protocol/wire.h"
+#include "common/random.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr int kMaxEncryptionRequests = 2;  // one for TLS and one for GSSAPI, as in PostgreSQL
+constexpr uint32_t kCleartextPassword = 3; // AuthenticationCleartextPassword
+constexpr uint32_t kMaxPasswordLength = kMaxPasswordMessageBytes + 4;
+
+void append_negotiation(std::string &out, const StartupMessage &startup) {
+    MessageWriter w(out);
+    w.begin('v').u32(3 << 16).u32(static_cast<uint32_t>(startup.unknown_protocol_options.size()));
+    for (const auto &option : startup.unknown_protocol_options) {
+        w.string(option);
+    }
+    w.end();
+}
+
+// True if server_user_map maps this user only through `all`. The server usually checks a user name, by refusing a login
+// without a role of exactly that name. A name mapped through `all` never gets that check.
+bool is_mapped_as_anybody(const Config &config, const StartupMessage &startup) {
+    const bool has_database = !startup.replication || startup.replication_value == "database";
+    return config.server_user_for(has_database ? startup.database : std::string(), startup.user) != startup.user &&
+           std::ranges::find(config.server_user_map, startup.user, &ServerUserEntry::user) ==
+               config.server_user_map.end();
+}
+
+} // namespace
+
+void append_authentication(std::string &out, uint32_t code, std::string_view data) {
+    MessageWriter w(out);
+    w.begin('R').u32(code).bytes(data).end();
+}
+
+Login::Outcome Login::refuse(std::string sqlstate, std::string message, std::string log_detail) {
+    refusal_.sqlstate = std::move(sqlstate);
+    refusal_.message = std::move(message);
+    refusal_.log_detail = std::move(log_detail);
+    return Outcome::refused;
+}
+
+Login::Outcome Login::refuse_account(AuthError why) {
+    refusal_ = {{std::move(why)}, true};
+    return Outcome::refused;
+}
+
+Login::Outcome Login::take(std::string_view data, const Rules &rules, size_t &taken, std::string &out) {
+    if (!started_) {
+        return take_first_packet(data, rules, taken, out);
+    }
+    if (data.size() < kHeaderBytes) {
+        return Outcome::more;
+    }
+    const MessageHeader header = read_header(data.data());
+    if (header.type != 'p') {
+        return refuse("08P01", "expected password response, got message type " +
+                                   std::to_string(static_cast<unsigned char>(header.type)));
+    }
+    if (header.length < 4 || header.length > kMaxPasswordLength) {
+        return refuse("08P01", "invalid password response length");
+    }
+    if (data.size() < header.total()) {
+        return Outcome::more;
+    }
+    taken = header.total();
+    return take_answer(data.substr(kHeaderBytes, header.body()), rules, out);
+}
+
+// -- The first packet.
+
+Login::Outcome Login::take_first_packet(std::string_view data, const Rules &rules, size_t &taken, std::string &out) {
+    if (data.size() < 4) {
+        return Outcome::more;
+    }
+    const auto length = startup_length(data);
+    if (!length) {
+        const bool proxied = length.error().message == kProxyHeader;
+        return refuse(length.error().sqlstate, length.error().message,
+                      proxied ? " from an address that is not in proxy_protocol_networks" : "");
+    }
+    if (data.size() < *length) {
+        return Outcome::more;
+    }
+    taken = *length;
+    auto first = read_first_packet(data.substr(0, *length));
+    if (!first) {
+        return refuse(first.error().sqlstate, first.error().message);
+    }
+    if (const auto *request = std::get_if<EncryptionRequest>(&*first)) {
+        return take_encryption_request(*request, data.size() > *length, rules, out);
+    }
+    if (const auto *request = std::get_if<CancelRequest>(&*first)) {
+        cancel_request_ = *request;
+        return Outcome::cancels;
+    }
+    startup_ = std::move(std::get<StartupMessage>(*first));
+    started_ = true;
+    return Outcome::started;
+}
+
+Login::Outcome Login::take_encryption_request(EncryptionRequest request, bool more, const Rules &rules,
+                                              std::string &out) {
+    if (std::exchange(encryption_code_, request.code) == request.code || encrypted_ != nullptr) {
+        const Error why = unsupported_protocol(request.code); // the request is a repeat, or TLS is already active
+        return refuse(why.sqlstate, why.message);
+    }
+    if (++encryption_requests_ > kMaxEncryptionRequests) {
+        return refuse("08P01", "too many encryption requests");
+    }
+    const bool granted = request.of_ssl() && rules.offers_tls && !address_.is_local_socket();
+    if (!granted) {
+        out += 'N';
+    }
+    // Bytes that follow an encryption request are unencrypted, and an attacker may have injected them (CVE-2021-23214).
+    if (more) {
+        return refuse("08P01", request.of_ssl() ? "received unencrypted data after SSL request"
+                                                : "received unencrypted data after GSSAPI encryption request");
+    }
+    return granted ? Outcome::encrypts : Outcome::more;
+}
+
+// -- Authentication.
+
+Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
+    if (startup_.minor != 0 || !startup_.unknown_protocol_options.empty()) {
+        append_negotiation(out, startup_);
+    }
+    if (const std::string_view missing = missing_encryption(rules.config.ssl, address_, encrypted_.get());
+        !missing.empty()) {
+        return refuse_account({"28000", std::string(missing), {}, {}});
+    }
+    return decide(rules, out);
+}
+
+Login::Outcome Login::go_on(const std::string *host_name, const Rules &rules, std::string &out) {
+    if (host_name != nullptr) {
+        host_name_ = *host_name;
+    } else if (rules.members == nullptr) {
+        // Refuse instead of skipping the rule: a later rule could admit a client that this rule would reject.
+        return refuse_account(
+            {.sqlstate = "57P03",
+             .message = "role memberships are not loaded yet",
+             .detail = "A rule in pool_hba.conf needs the role memberships from the primary.",
+             .log_detail = "a pool_hba.conf rule uses +role or samerole, and the primary has not answered yet"});
+    }
+    return decide(rules, out);
+}
+
+// Chooses the authentication method, from pool_hba if it is enabled and otherwise from client_auth_method.
+Login::Outcome Login::decide(const Rules &rules, std::string &out) {
+    method_ = rules.config.client_auth_method;
+    if (rules.config.enable_pool_hba) {
+        if (const Outcome outcome = follow_rules(rules); outcome != Outcome::more) {
+            return outcome;
+        }
+    } else if (method_ == ClientAuthMethod::trust && !trust_allowed(address_, rules.config.allow_trust_remote)) {
+        return refuse_account(
+            {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
+    }
+    if (external_) {
+        append_authentication(out, kCleartextPassword);
+        return Outcome::more;
+    }
+    if (rules.asks_servers && method_ != ClientAuthMethod::trust && secret(rules) == nullptr) {
+        return Outcome::fetches;
+    }
+    return ask(rules, out);
+}
+
+Login::Outcome Login::follow_rules(const Rules &rules) {
+    static const EncryptedClient kNone;
+    const EncryptedClient &client = encrypted_ ? *encrypted_ : kNone;
+    const HbaRequest request{.address = address_,
+                             .database = startup_.database,
+                             .user = startup_.user,
+                             .replication = !startup_.replication                      ? Replication::none
+                                            : startup_.replication_value == "database" ? Replication::logical
+                                                                                       : Replication::physical,
+                             .tls = encrypted_ != nullptr,
+                             .client_cert_verified = client.certificate_verified,
+                             .client_cert_cn = client.certificate_cn,
+                             .client_cert_dn = client.certificate_dn,
+                             .host_name = host_name_ ? &*host_name_ : nullptr,
+                             .members = rules.members};
+    const auto [rule, match] = rules.hba.decide(request);
+    if (match == HbaMatch::no || (match == HbaMatch::yes && rule->method == HbaMethod::reject)) {
+        return refuse_account(hba_refusal(request, rule));
+    }
+    IdentityCheck identity{.match = match};
+    if (match == HbaMatch::yes) {
+        identity = rule->method == HbaMethod::peer
+                       ? check_peer(*rule, request, account_of_peer(rules.socket), rules.hba.maps())
+                       : check_certificate(*rule, request, rules.hba.maps());
+    }
+    switch (identity.match) {
+    case HbaMatch::no: return refuse_account(std::move(identity.refusal));
+    case HbaMatch::needs_host_name: return Outcome::asks_host_name;
+    case HbaMatch::needs_members:
+        return rules.members != nullptr && rules.members->too_many()
+                   ? refuse_account({"53400", kTooManyMembers, {}, {}})
+                   : Outcome::awaits_members;
+    case HbaMatch::yes: break;
+    }
+    switch (rule->method) {
+    case HbaMethod::password: method_ = ClientAuthMethod::password; break;
+    case HbaMethod::md5: method_ = ClientAuthMethod::md5; break;
+    case HbaMethod::scram_sha_256: method_ = ClientAuthMethod::scram_sha_256; break;
+    case HbaMethod::ldap:
+    case HbaMethod::pam: external_ = rule->external; break;
+    default: method_ = ClientAuthMethod::trust; break; // trust, peer and cert need no password
+    }
+    return Outcome::more;
+}
+
+Login::Outcome Login::go_on(const FetchedSecret &fetched, const Rules &rules, std::string &out) {
+    fetched_ = std::make_unique<FetchedSecret>(fetched);
+    return ask(rules, out);
+}
+
+Login::Outcome Login::ask(const Rules &rules, std::string &out) {
+    decision_ = decide_client_auth(method_, startup_.user, secret(rules));
+    if (fetched_ && !fetched_->secret) {
+        decision_.log_detail = fetched_->why_not;
+    }
+    if (method_ == ClientAuthMethod::md5 && secret(rules) == nullptr) {
+        const SecretKinds &listed = rules.passwords.kinds();
+        if (fetched_ ? !fetched_->hashes_are_md5
+                     : rules.keys.asks_by_scram(startup_.user, listed.verifiers, listed.others)) {
+            decision_.exchange = ClientAuthDecision::Exchange::sasl_scram;
+        }
+    }
+    switch (decision_.exchange) {
+    case ClientAuthDecision::Exchange::none: return Outcome::proven;
+    case ClientAuthDecision::Exchange::cleartext_password: append_authentication(out, kCleartextPassword); break;
+    case ClientAuthDecision::Exchange::md5_password:
+        random_bytes(salt_);
+        append_authentication(out, 5, {reinterpret_cast<const char *>(salt_.data()), salt_.size()});
+        break;
+    case ClientAuthDecision::Exchange::sasl_scram: {
+        const std::string_view end_point = encrypted_ ? std::string_view(encrypted_->end_point) : std::string_view();
+        scram_ = std::make_unique<ScramServer>(startup_.user, secret(rules), rules.keys, end_point);
+        std::string mechanisms;
+        if (!end_point.empty()) {
+            mechanisms.append(kScramPlusMechanism).push_back('\0');
+        }
+        mechanisms.append(kScramMechanism).append(2, '\0');
+        append_authentication(out, 10, mechanisms);
+        break;
+    }
+    }
+    return Outcome::more;
+}
+
+Login::Outcome Login::take_answer(std::string_view body, const Rules &rules, std::string &out) {
+    if (scram_) {
+        const bool first = !std::exchange(scram_started_, true);
+        auto answer = first ? scram_->on_initial_response(body) : scram_->on_response(body);
+        switch (answer.outcome) {
+        case ScramServer::Outcome::challenge: append_authentication(out, 11, answer.data); return Outcome::more;
+        case ScramServer::Outcome::refused:
+            if (decision_.doomed && !answer.error.log_detail.empty()) {
+                answer.error.log_detail = decision_.log_detail;
+            }
+            return refuse_account(std::move(answer.error));
+        case ScramServer::Outcome::accepted: append_authentication(out, 12, answer.data); return prove();
+        }
+    }
+    const auto read = read_password_message(body);
+    if (const auto *error = std::get_if<AuthError>(&read)) {
+        return refuse_account(*error);
+    }
+    const std::string_view password = std::get<std::string_view>(read);
+    if (external_) {
+        password_ = std::make_unique<const SecretText>(password);
+        checks_spelling_ = is_mapped_as_anybody(rules.config, startup_);
+        return Outcome::checks;
+    }
+    const std::string &user = startup_.user;
+    const Secret *expected = secret(rules);
+    const bool right = expected != nullptr && !decision_.doomed &&
+                       (decision_.exchange == ClientAuthDecision::Exchange::md5_password
+                            ? md5_response_matches(*expected, user, salt_, password)
+                            : password_matches(*expected, user, password, rules.keys));
+    return right ? prove() : refuse_account(password_authentication_failed(user, decision_.log_detail));
+}
+
+LoginQuestion Login::question() const {
+    return {.rule = *external_,
+            .client = address_.is_local_socket() ? std::string() : address_.text(),
+            .user = startup_.user,
+            .password = *password_,
+            .patience = {},
+            .checks_spelling = checks_spelling_};
+}
+
+Login::Outcome Login::go_on(const LoginAnswer &answer) {
+    const std::string method = std::holds_alternative<PamRule>(*external_) ? "PAM" : "LDAP";
+    return answer.right
+               ? Outcome::proven
+               : refuse_account({.sqlstate = "28000",
+                                 .message = method + " authentication failed for user \"" + startup_.user + "\"",
+                                 .detail = {},
+                                 .log_detail = answer.why_not});
+}
+
+// Finishes a login whose password was correct. As in PostgreSQL, the right to log in is checked after the password.
+Login::Outcome Login::prove() {
+    if (fetched_ && !fetched_->may_log_in) {
+        return refuse_account({"28000", "role \"" + startup_.user + "\" is not permitted to log in", {}, {}});
+    }
+    return Outcome::proven;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,141 @@
+// login.h: the state machine of a client's login, from the first packet to a verified user name.
+//
+// Login takes the client's input, and returns the reply and an Outcome. The session checks the connection limits
+// between the startup packet and authenticate(). The object is freed when the client has logged in. No I/O; a password
+// that is not cached costs a key derivation.
+#pragma once
+
+#include "authenticator/login_question.h"
+#include "child/login/auth_error.h"
+#include "child/login/auth_hba.h"
+#include "child/login/auth_key_cache.h"
+#include "child/login/auth_md5.h"
+#include "child/login/auth_passwd.h"
+#include "child/login/auth_policy.h"
+#include "child/login/auth_scram.h"
+#include "child/login/door.h"
+#include "child/login/fetched_secrets.h"
+#include "child/protocol/startup.h"
+#include "child/protocol/tls_stream.h"
+#include "common/auth_address.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+namespace pgbalancer {
+
+class Login {
+  public:
+    // The inputs that decide which clients may log in, and how.
+    struct Rules {
+        const Config &config;
+        const HbaRules &hba;
+        const PasswordFile &passwords;
+        KeyCache &keys;
+        bool asks_servers = false;            // use auth_query for users that are not in `passwords`
+        const RoleMembers *members = nullptr; // null if the role memberships are not known yet
+        int socket = -1;                      // the client's socket, for peer authentication
+        bool offers_tls = false;              // TLS is never offered on a Unix-domain socket, even if this is set
+    };
+    enum class Outcome : uint8_t {
+        more,           // more input from the client is needed
+        started,        // the startup packet has arrived; call authenticate()
+        encrypts,       // answer 'S', run the TLS handshake, then call encrypted()
+        cancels,        // the client has sent a cancel request, and will send nothing else
+        fetches,        // fetch the user's password with auth_query, then call go_on()
+        asks_host_name, // a pool_hba rule needs the client's host name; look it up, then call go_on()
+        awaits_members, // a rule needs the role memberships; call go_on() when they arrive or the wait times out
+        checks,         // LDAP or PAM must check the password; send question(), then call go_on()
+        proven,         // the client is authenticated
+        refused,
+    };
+    struct Refusal : AuthError {
+        bool of_account = false; // an authentication attempt has failed, which is to be logged
+    };
+
+    explicit Login(const PeerAddress &address) : address_(address) {}
+    // Creates the login of a client whose SSLRequest another worker has already read.
+    static std::unique_ptr<Login> after_request(const PeerAddress &address) {
+        auto login = std::make_unique<Login>(address);
+        login->encryption_requests_ = 1;
+        return login;
+    }
+
+    // Handles the client's next message if `data` holds all of it. `taken` receives its size, and `out` the reply.
+    Outcome take(std::string_view data, const Rules &rules, size_t &taken, std::string &out);
+    Outcome authenticate(const Rules &rules, std::string &out);
+    Outcome go_on(const FetchedSecret &fetched, const Rules &rules, std::string &out);
+    // `host_name` is null after Outcome::awaits_members, and empty if the client's address has no name.
+    Outcome go_on(const std::string *host_name, const Rules &rules, std::string &out);
+    Outcome go_on(const LoginAnswer &answer);
+    LoginQuestion question() const;
+    // Returns the password given to LDAP or PAM, which is correct once the login is proven. Null for other methods.
+    const SecretText *password_for_others() const { return password_.get(); }
+    // True if the user's password was looked up with auth_query.
+    bool is_known_to_server() const { return fetched_ != nullptr; }
+    // Records the completed TLS handshake. All further input from the client comes through TLS.
+    void encrypted(std::unique_ptr<const EncryptedClient> client) { encrypted_ = std::move(client); }
+
+    bool has_asked_for_encryption() const { return encryption_requests_ > 0; }
+
+    const PeerAddress &address() const { return address_; }
+    const StartupMessage &startup() const { return startup_; }
+    CancelRequest cancel_request() const { return cancel_request_; }
+    // If the refusal has no SQLSTATE, the connection is closed without a message.
+    const Refusal &refusal() const { return refusal_; }
+
+    // The client counts as logging in from enter() until leave_door() or the destruction of this object.
+    void enter(std::unique_ptr<const DoorPlace> place) { place_ = std::move(place); }
+    void leave_door() { place_.reset(); }
+    int64_t came_ms() const { return place_ ? place_->since_ms() : 0; }
+    // The refusal must not be sent to the client before `until_ms`.
+    void postpone_refusal(int64_t until_ms) { refusal_due_ms_ = until_ms; }
+    int64_t refusal_due_ms() const { return refusal_due_ms_; }
+    // Replaces the proxy's address with the client's address from the PROXY header.
+    void came_from(const PeerAddress &address) { address_ = address; }
+
+  private:
+    Outcome take_first_packet(std::string_view data, const Rules &rules, size_t &taken, std::string &out);
+    Outcome take_encryption_request(EncryptionRequest request, bool more, const Rules &rules, std::string &out);
+    Outcome ask(const Rules &rules, std::string &out);
+    Outcome decide(const Rules &rules, std::string &out);
+    Outcome follow_rules(const Rules &rules); // on Outcome::more, `method_` or `external_` says what to ask for
+    Outcome take_answer(std::string_view body, const Rules &rules, std::string &out);
+    Outcome prove();
+    const Secret *secret(const Rules &rules) const {
+        return fetched_ ? fetched_->secret ? &*fetched_->secret : nullptr : rules.passwords.find(startup_.user);
+    }
+    Outcome refuse(std::string sqlstate, std::string message, std::string log_detail = {});
+    Outcome refuse_account(AuthError why);
+
+    PeerAddress address_;
+    std::unique_ptr<const EncryptedClient> encrypted_; // null if the client does not use TLS
+    StartupMessage startup_;
+    CancelRequest cancel_request_{};
+    ClientAuthMethod method_{};
+    std::shared_ptr<const ExternalRule> external_; // null unless LDAP or PAM checks the password
+    std::unique_ptr<const SecretText> password_;
+    std::optional<std::string> host_name_;
+    ClientAuthDecision decision_;
+    Refusal refusal_;
+    // Allocated separately to keep a Login smaller than a Session. Otherwise each login would leave a gap in the heap.
+    std::unique_ptr<const DoorPlace> place_;
+    std::unique_ptr<const FetchedSecret> fetched_;
+    std::unique_ptr<ScramServer> scram_;
+    int64_t refusal_due_ms_ = 0;
+    Md5Salt salt_{};
+    uint32_t encryption_code_ = 0; // code of the last encryption request
+    int encryption_requests_ = 0;
+    bool started_ = false;
+    bool scram_started_ = false;
+    bool checks_spelling_ = false; // see LoginQuestion
+};
+
+void append_authentication(std::string &out, uint32_t code, std::string_view data = {});
+
+} // namespace pgbalancer

@@ -1,0 +1,161 @@
+// router.h: to which node a statement or batch goes, and why.
+//
+// Pure: the result depends on the statement's needs, the session, the nodes, the configuration and a random number. No
+// clock, no shared memory, no allocation. Any process may call it; workers do so once per Query or batch.
+//
+// The basic rule is that no transaction is ever open on a standby. A read runs on a standby as its own implicit
+// transaction, while the client's BEGIN, if any, stays deferred. The first statement that is not a plain read opens the
+// transaction on the primary. The session then stays on that server connection until the transaction ends, and needs no
+// routing. RouteSession records this (Tie) only for the counters and for EXPLAIN ROUTE.
+#pragma once
+
+#include "child/routing/topology.h"
+#include "config/config.h"
+#include "shm/route_reason.h"
+#include "shm/table_marks.h"
+#include "sql/classification.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <limits>
+
+namespace pgbalancer {
+
+inline constexpr TableKey kNoTable = kAllDatabases; // no table has that key
+
+// What a statement or batch requires of a node. Made by RoutingRules (routing_need.h).
+struct RoutingNeed {
+    bool standby = true;                     // the statement itself allows a standby to run it
+    RouteReason why = RouteReason::balanced; // the reason if `standby` is false
+    bool changes = false;                    // not proven to be a read, so its completion advances the session's mark
+    bool shows_now = false;                  // uses now() or the like, which must be the same throughout a transaction
+    bool several = false;                    // more than one statement
+    bool queries = false;                    // takes a snapshot: neither SHOW nor an empty query
+    bool hintable = true;                    // a hint may send the statement to a standby even if !standby
+    RoutingHint hint = RoutingHint::none;
+    uint16_t hint_node = 0;
+    bool ticket = false;    // a hint names a ticket; the caller reads it from the text and sets shown_lsn
+    uint64_t shown_lsn = 0; // a standby must have replayed the WAL up to here; see RouteSession
+    // With read_your_writes = table: the newest mark (time of a write) among the tables read, and its table.
+    int64_t table_mark_us = 0;
+    TableKey table = kNoTable;
+
+    // Adds another statement's need. A batch is one implicit transaction, so it needs what any of its statements needs.
+    void merge(const RoutingNeed &other);
+    bool operator==(const RoutingNeed &) const = default;
+};
+
+// Why a session must stay on its current server connection.
+enum class Tie : uint8_t { none, pinned, session_mode, transaction };
+
+// The kind of the client's deferred transaction, which no server knows of yet. Isolation levels above READ COMMITTED
+// need one snapshot for all statements; READ WRITE announces a write.
+enum class Announced : uint8_t {
+    no_transaction,
+    plain,    // BEGIN, also READ ONLY, at READ COMMITTED (or UNCOMMITTED)
+    isolated, // REPEATABLE READ, SERIALIZABLE or READ WRITE, from BEGIN, SET TRANSACTION or the session's default
+};
+
+// Where the redirect preference lists send a session's reads. Made once, at login (redirect_preference.h).
+struct RedirectTarget {
+    enum class Kind : uint8_t { none, primary, standby, node };
+    Kind kind = Kind::none;
+    uint16_t node_id = 0; // N of backend_*N
+    float ratio = 1;      // the share of choices that go to this target; the rest go to the other nodes
+};
+
+// A session's default_transaction_isolation.
+enum class DefaultIsolation : uint8_t {
+    read_committed,
+    repeatable_read, // a transaction block needs the primary
+    serializable,    // a standby refuses every statement
+};
+
+// What the router keeps in a session. Times are microseconds of the monotonic clock.
+struct RouteSession {
+    // The session's mark: when its latest possible write completed, or 0 if it has not written.
+    int64_t mark_us = 0;
+    // The highest fresh_until_us of the standbys that the session has read from. A less fresh standby is not used.
+    int64_t seen_us = 0;
+    // When the session last read from a standby, whose index is `read_from` (-1 if none). That standby may have shown
+    // data up to this time. So another standby must be fresh until then, or until `changed_us` if that is earlier.
+    int64_t read_us = 0;
+    // A standby must have replayed the WAL up to here (pgbalancer.ticket). 0 allows any standby, and the maximum none.
+    uint64_t shown_lsn = 0;
+    // When data may last have been changed through this pgbalancer. The maximum means just now, or not looked up.
+    int64_t changed_us = std::numeric_limits<int64_t>::max();
+    // When the session's role or database defaults last changed. A standby that is less fresh has the old settings.
+    int64_t defaults_us = 0;
+    int16_t read_from = -1;
+    RedirectTarget redirect;
+    uint32_t chosen_version = 0; // Topology::version() when `chosen` was set; the choice ends when the version changes
+    int16_t chosen = -1;         // index of the node chosen for the session or transaction, or -1
+    Tie tie = Tie::none;
+    Announced announced = Announced::no_transaction;
+    DefaultIsolation isolation = DefaultIsolation::read_committed;
+    bool wrote = false;                // the session may have written since its login
+    bool wrote_in_transaction = false; // the session may have written in an explicit transaction
+    bool chosen_by_preference = false; // a redirect preference list determined `chosen`
+    bool unnoted = false;              // since the last ticket, a statement was sent without a check for writes
+};
+
+// Random numbers for decide_route(): fast, but not cryptographically secure.
+class RouteDice {
+  public:
+    explicit RouteDice(uint64_t seed) : state_(seed) {}
+    uint64_t roll() { // splitmix64
+        uint64_t z = state_ += 0x9e3779b97f4a7c15;
+        z = (z ^ z >> 30) * 0xbf58476d1ce4e5b9;
+        z = (z ^ z >> 27) * 0x94d049bb133111eb;
+        return z ^ z >> 31;
+    }
+
+  private:
+    uint64_t state_;
+};
+
+// The parameters of Config that routing uses, converted to the units in which they are compared.
+struct LoadBalancing {
+    bool enabled = true;           // load_balance_mode
+    bool per_statement = false;    // statement_level_load_balance
+    bool prefer_lower_lag = false; // prefer_lower_delay_standby
+    bool fresh = true;             // read_your_writes is not off
+    bool by_table = true;          // read_your_writes = table
+    bool global = false;           // read_your_writes = global
+    LoadBalancePolicy policy = LoadBalancePolicy::random;
+    DisableOnWrite on_write = DisableOnWrite::transaction;
+    uint64_t max_lag_bytes = 0; // 0 means no limit
+    int64_t max_delay_us = 0;   // 0 means no limit
+
+    static LoadBalancing of(const Config &config);
+};
+
+struct Route {
+    int node = -1; // index in the node table; -1 if no primary has been known yet, so the session must wait
+    RouteReason reason = RouteReason::single;
+    // The node to keep for the session or transaction, or -1 if there is none; see note_route(). It differs from `node`
+    // if the chosen standby is not fresh enough, or lags too much, at the moment.
+    int16_t chosen = -1;
+    bool by_preference = false; // a redirect preference list determined `chosen`
+    TableKey table = kNoTable;  // the table that keeps the read on the primary
+};
+
+// Returns the route to the primary or to a standby that is up. With read_your_writes = global, `global_mark_us` is the
+// time of the newest write acknowledged to any session; otherwise it is 0. `random` picks among the eligible nodes.
+[[nodiscard]] Route decide_route(const RoutingNeed &need, const RouteSession &session, const Topology &nodes,
+                                 const LoadBalancing &how, int64_t global_mark_us, uint64_t random);
+
+// Records in the session the node that `route` has chosen, and how fresh the standby is that serves the statement.
+void note_route(RouteSession &session, const Route &route, const Topology &nodes);
+// Call when a real or deferred transaction ends. With statement_level_load_balance, this drops the chosen node.
+void note_transaction_end(RouteSession &session, const LoadBalancing &how);
+// Advances the session's mark. Call before the client learns that a write (RoutingNeed::changes) or its transaction has
+// completed. Read `now_us` from the clock after the server's answer; do not use the worker's cached time. With an
+// earlier time, a standby that lacks the write could count as fresh.
+inline void note_write(RouteSession &session, int64_t now_us, bool in_explicit_transaction) {
+    session.mark_us = std::max(session.mark_us, now_us);
+    session.wrote = true;
+    session.wrote_in_transaction |= in_explicit_transaction;
+}
+
+} // namespace pgbalancer

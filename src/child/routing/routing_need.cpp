@@ -1,0 +1,264 @@
+#include "child/routing/routing_need.h"
+
+#include "child/state/shown_settings.h"
+#include "common/pattern.h"
+#include "common/words.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+namespace {
+
+// A query with these effects is still a read; the effects only limit where it may run.
+constexpr uint32_t kReadEffects = kNow | kNodeBound | kShowsSetting;
+// A hint overrides these effects: its author knows the function, or wants that node's answer.
+constexpr uint32_t kHintableEffects = kReadEffects | kVolatile | kOpaque | kRunsCode | kSignalsBackend;
+
+// Returns the reason why a query with these effects must run on the primary.
+RouteReason why_not(uint32_t effects, bool facts_loaded, uint32_t effects_of_text) {
+    if ((effects & kLocks) != 0) {
+        return RouteReason::locks;
+    }
+    if ((effects & ~uint32_t{kNow}) == kShowsSetting) {
+        return RouteReason::not_shown;
+    }
+    if ((effects & (kPinTempObject | kNodeBound | kShowsSetting)) != 0 && (effects & (kVolatile | kOpaque)) == 0) {
+        return RouteReason::node_bound;
+    }
+    if ((effects & (kSetsSetting | kResets | kPinSetting | kNamesPrepared)) != 0 ||
+        (effects_of_text & kPinSession) != 0) {
+        return RouteReason::session;
+    }
+    const uint32_t of_calls = kVolatile | kOpaque;
+    if (!facts_loaded && (effects_of_text & of_calls) == 0) {
+        return RouteReason::facts_unknown;
+    }
+    return RouteReason::volatile_call;
+}
+
+// Returns the reason why a statement that is not a query must run on the primary.
+RouteReason reason_of(StatementKind kind) {
+    switch (kind) {
+    case StatementKind::unknown: return RouteReason::unreadable;
+    case StatementKind::begin:
+    case StatementKind::commit:
+    case StatementKind::rollback:
+    case StatementKind::savepoint:
+    case StatementKind::prepare_transaction:
+    case StatementKind::commit_prepared: return RouteReason::transaction;
+    case StatementKind::set:
+    case StatementKind::set_local:
+    case StatementKind::reset:
+    case StatementKind::discard:
+    case StatementKind::prepare:
+    case StatementKind::execute:
+    case StatementKind::deallocate:
+    case StatementKind::declare_cursor:
+    case StatementKind::fetch_or_close:
+    case StatementKind::listen:
+    case StatementKind::unlisten:
+    case StatementKind::notify: return RouteReason::session;
+    case StatementKind::lock: return RouteReason::locks;
+    default: return RouteReason::write;
+    }
+}
+
+// Whether a statement that is not a query can change what other sessions read.
+bool may_change(const Classification &what, uint32_t effects) {
+    switch (what.kind) {
+    case StatementKind::begin:
+    case StatementKind::commit:
+    case StatementKind::rollback:
+    case StatementKind::savepoint:
+    case StatementKind::set:
+    case StatementKind::set_local:
+    case StatementKind::reset:
+    case StatementKind::discard:
+    case StatementKind::prepare:
+    case StatementKind::deallocate:
+    case StatementKind::fetch_or_close:
+    case StatementKind::listen:
+    case StatementKind::unlisten:
+    case StatementKind::notify:
+    case StatementKind::lock:
+    case StatementKind::show: return false;
+    case StatementKind::declare_cursor: return (effects & (kOpaque | kVolatile | kLocks)) != 0;
+    default: return true;
+    }
+}
+
+// Packs a need into 32 bits for the statement cache. The result is never 0, which means "not cached".
+uint32_t packed(const RoutingNeed &need) {
+    return 1U << 31 | uint32_t{need.standby} << 30 | uint32_t{need.changes} << 29 | uint32_t{need.shows_now} << 28 |
+           uint32_t{need.hintable} << 27 | uint32_t{need.several} << 26 | uint32_t{need.queries} << 25 |
+           static_cast<uint32_t>(need.hint) << 23 | uint32_t{need.ticket} << 22 |
+           static_cast<uint32_t>(need.why) << 16 | need.hint_node;
+}
+RoutingNeed unpacked(uint32_t bits) {
+    return {.standby = (bits >> 30 & 1) != 0,
+            .why = static_cast<RouteReason>(bits >> 16 & 0x3f),
+            .changes = (bits >> 29 & 1) != 0,
+            .shows_now = (bits >> 28 & 1) != 0,
+            .several = (bits >> 26 & 1) != 0,
+            .queries = (bits >> 25 & 1) != 0,
+            .hintable = (bits >> 27 & 1) != 0,
+            .hint = static_cast<RoutingHint>(bits >> 23 & 3),
+            .hint_node = static_cast<uint16_t>(bits),
+            .ticket = (bits >> 22 & 1) != 0};
+}
+
+std::string_view without_schema(std::string_view name) { return name.substr(name.rfind('.') + 1); }
+
+// Strips surrounding space and final semicolons. pgpool's patterns may expect one semicolon, which the caller adds.
+std::string_view bare(std::string_view text) {
+    constexpr std::string_view kSpace = " \t\r\n\f\v";
+    const size_t first = text.find_first_not_of(kSpace);
+    const size_t last = text.find_last_not_of(" \t\r\n\f\v;");
+    return first == std::string_view::npos || last == std::string_view::npos || last < first
+               ? std::string_view()
+               : text.substr(first, last + 1 - first);
+}
+
+} // namespace
+
+RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded) {
+    RoutingNeed need{.hint = what.hint, .hint_node = what.hint_node, .ticket = what.hint_ticket};
+    need.shows_now = (effects & kNow) != 0;
+    need.several = what.kind == StatementKind::multiple;
+    need.queries = what.kind != StatementKind::show && what.kind != StatementKind::empty;
+    if (what.kind == StatementKind::show) {
+        need.standby = false; // need_of() allows a standby if the setting is equal on all nodes
+        need.why = RouteReason::not_shown;
+        return need;
+    }
+    if (what.only_queries) {
+        need.standby = (effects & ~uint32_t{kNow}) == 0;
+        need.why = need.standby ? RouteReason::balanced : why_not(effects, facts_loaded, what.effects);
+        need.changes = (effects & ~kReadEffects) != 0;
+        need.hintable = (effects & ~kHintableEffects) == 0;
+        return need;
+    }
+    need.standby = false;
+    need.hintable = false;
+    need.why = what.kind == StatementKind::multiple && (what.effects & kTransactionControl) != 0
+                   ? RouteReason::transaction
+                   : reason_of(what.kind);
+    need.changes = may_change(what, effects);
+    return need;
+}
+
+RoutingNeed unreadable_need() {
+    return {.standby = false, .why = RouteReason::unreadable, .changes = true, .hintable = false};
+}
+
+std::string describe_reason(const Route &route, const CatalogFacts &facts) {
+    std::string text(route_reason_text(route.reason));
+    if (const std::string_view table = facts.table_name(route.table); !table.empty()) {
+        text.append(": ").append(visible(table));
+    }
+    return text;
+}
+
+Announced announced_by(const Classification &begin, DefaultIsolation isolation) {
+    if (begin.access == TransactionAccess::read_write) {
+        return Announced::isolated;
+    }
+    switch (begin.isolation) {
+    case TransactionIsolation::repeatable_read:
+    case TransactionIsolation::serializable: return Announced::isolated;
+    case TransactionIsolation::unspecified:
+        return isolation == DefaultIsolation::read_committed ? Announced::plain : Announced::isolated;
+    default: return Announced::plain;
+    }
+}
+
+struct RoutingRules::Lists {
+    PatternList read_only_functions;
+    PatternList write_functions;
+    PatternList queries;
+
+    bool any_functions() const { return !read_only_functions.empty() || !write_functions.empty(); }
+
+    // Returns a query's need under the function lists. A call that the lists define as a write goes to the primary.
+    RoutingNeed judge(const Classification &what, uint32_t effects, const CatalogFacts &facts) const;
+};
+
+RoutingNeed RoutingRules::Lists::judge(const Classification &what, uint32_t effects, const CatalogFacts &facts) const {
+    const auto writes = [this](const std::string &name) {
+        return write_functions.matches(name) || write_functions.matches(without_schema(name));
+    };
+    RoutingNeed listed = routing_need(what, effects, facts.loaded());
+    listed.standby = false;
+    listed.why = RouteReason::function_list;
+    listed.changes = true;
+    listed.hintable = false;
+    if (!write_functions.empty() &&
+        (std::ranges::any_of(what.functions, writes) || std::ranges::any_of(what.builtins, writes))) {
+        return listed;
+    }
+    if (read_only_functions.empty() || what.functions.empty()) {
+        return routing_need(what, effects, facts.loaded());
+    }
+    // A listed read-only function needs no catalog facts. Any user function that is not listed counts as a write.
+    if (!std::ranges::all_of(what.functions,
+                             [this](const std::string &name) { return read_only_functions.matches(name); })) {
+        return listed;
+    }
+    Classification others = what;
+    others.functions.clear();
+    return routing_need(others, what.effects | facts.effects_of(others), facts.loaded());
+}
+
+RoutingRules::RoutingRules(const Config &config, uint32_t number)
+    : how_(LoadBalancing::of(config)),
+      lists_(new Lists{.read_only_functions = {config.read_only_function_list, Pattern::Case::matters},
+                       .write_functions = {config.write_function_list, Pattern::Case::matters},
+                       .queries = {config.primary_routing_query_pattern_list, Pattern::Case::ignored}}),
+      number_(number) {}
+
+RoutingRules::~RoutingRules() = default;
+RoutingRules::RoutingRules(RoutingRules &&) noexcept = default;
+RoutingRules &RoutingRules::operator=(RoutingRules &&) noexcept = default;
+
+RoutingNeed RoutingRules::need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
+                                  const ParameterSet *settings) const {
+    const uint32_t verdict = statement.verdict(facts, number_);
+    RoutingNeed need;
+    if (verdict != 0) {
+        need = unpacked(verdict);
+    } else {
+        const uint32_t effects = statement.effects(facts);
+        need = lists_->any_functions() && statement.what().only_queries
+                   ? lists_->judge(statement.what(), effects, facts)
+                   : routing_need(statement.what(), effects, facts.loaded());
+        statement.keep_verdict(facts, number_, packed(need));
+    }
+    if (need.why == RouteReason::not_shown && shows_the_same_everywhere(statement.what(), text, settings)) {
+        need.standby = true;
+        need.why = RouteReason::balanced;
+    }
+    if (need.standby && !lists_->queries.empty()) {
+        const std::string_view query = bare(text);
+        if (lists_->queries.matches(query) || lists_->queries.matches(std::string(query) + ";")) {
+            need.standby = false;
+            need.why = RouteReason::pattern;
+            need.hintable = false;
+        }
+    }
+    return need;
+}
+
+void RoutingRules::refuse_standbys(CachedStatement &statement, const CatalogFacts &facts) const {
+    RoutingNeed need = need_of(statement, facts, {}, nullptr);
+    need.standby = false;
+    need.why = RouteReason::refused;
+    need.hintable = false;
+    need.changes = true;
+    statement.keep_verdict(facts, number_, packed(need));
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,68 @@
+// routing_need.h: what a statement requires of a node, from its Classification, the catalog facts and the lists in the
+// configuration.
+//
+// The worker owns a RoutingRules, and builds it from the Config at startup and at each reload. need_of() runs for every
+// routed statement, and usually costs one lookup in the CachedStatement. Only primary_routing_query_pattern_list, if
+// set, is matched against the text each time. Otherwise pure; nothing blocks.
+#pragma once
+
+#include "child/routing/router.h"
+#include "child/state/parameter_set.h"
+#include "config/config.h"
+#include "sql/catalog_facts.h"
+#include "sql/statement_cache.h"
+
+#include <memory>
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+// Returns the need from the text and catalog facts, without the configured lists. `effects` is CachedStatement's.
+[[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded);
+// Returns the kind of transaction that this BEGIN starts in a session with the default level `isolation`.
+[[nodiscard]] Announced announced_by(const Classification &begin, DefaultIsolation isolation);
+// Returns the need of a FunctionCall, or of a message too large to be examined. Both go to the primary.
+[[nodiscard]] RoutingNeed unreadable_need();
+
+// Sets the need's table_mark_us and table. A mark of the whole database, or of all, counts as unknown_change_key().
+inline void add_table_marks(RoutingNeed &need, const TableSet &read, const CatalogFacts &facts,
+                            const TableMarksShm &marks) {
+    const bool known = facts.loaded() && !read.unknown();
+    need.table = facts.unknown_change_key();
+    need.table_mark_us = std::max(marks.of(kAllDatabases), marks.of(known ? need.table : facts.any_change_key()));
+    for (const TableKey key : read.keys()) {
+        if (const int64_t mark_us = marks.of(key); mark_us > need.table_mark_us) {
+            need.table_mark_us = mark_us;
+            need.table = key;
+        }
+    }
+}
+// The route's reason as users see it, with the name of its table: "read your writes: orders".
+[[nodiscard]] std::string describe_reason(const Route &route, const CatalogFacts &facts);
+
+class RoutingRules {
+  public:
+    // `number` must differ for each RoutingRules of a worker. It identifies the rules behind a statement's cached need.
+    RoutingRules(const Config &config, uint32_t number);
+    ~RoutingRules();
+    RoutingRules(RoutingRules &&) noexcept;
+    RoutingRules &operator=(RoutingRules &&) noexcept;
+
+    // `text` is the SQL of the Query or Parse, without its NUL. `settings` are the session's, or null if unknown.
+    [[nodiscard]] RoutingNeed need_of(CachedStatement &statement, const CatalogFacts &facts, std::string_view text,
+                                      const ParameterSet *settings) const;
+    // Records that a standby refused the statement. It goes to the primary until the catalog facts are read again.
+    void refuse_standbys(CachedStatement &statement, const CatalogFacts &facts) const;
+
+    const LoadBalancing &how() const { return how_; }
+
+  private:
+    struct Lists;
+
+    LoadBalancing how_;
+    std::unique_ptr<Lists> lists_;
+    uint32_t number_;
+};
+
+} // namespace pgbalancer

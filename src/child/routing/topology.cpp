@@ -1,0 +1,131 @@
+#include "child/routing/topology.h"
+
+#include "config/config.h"
+#include "shm/shared_state.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// pg_reload_conf() only sends a signal. The server's processes get this much time to apply the new settings.
+constexpr int64_t kReloadTakesUs = 1'000'000;
+
+} // namespace
+
+bool Topology::refresh(const SharedState &shared, const Config &config, bool force) {
+    const uint64_t nodes = shared.nodes_generation();
+    const uint64_t positions = shared.positions_generation();
+    const bool new_nodes = force || nodes != nodes_generation_;
+    if (!new_nodes && positions == positions_generation_) {
+        return false;
+    }
+    nodes_generation_ = nodes;
+    positions_generation_ = positions;
+    if (new_nodes) {
+        version_++;
+        read_nodes(shared, config);
+    }
+    positions_expected_ =
+        config.sr_check_period.count() > 0 && !(config.sr_check_user.empty() && config.health_check_user.empty());
+    read_positions(shared);
+    return true;
+}
+
+void Topology::read_nodes(const SharedState &shared, const Config &config) {
+    nodes_.resize(static_cast<size_t>(shared.node_count()));
+    const int primary = shared.primary_node();
+    has_primary_ = primary >= 0;
+    if (has_primary_) {
+        primary_ = primary;
+    }
+    standbys_ = 0;
+    for (int i = 0; i < size(); i++) {
+        RoutingNode &node = nodes_[static_cast<size_t>(i)];
+        NodeSnapshot snapshot;
+        if (!shared.read_node(i, snapshot)) {
+            node.up = false; // the entry is being written; the generation will change again
+            node.standby = false;
+            continue;
+        }
+        // Another node may reuse a removed node's id.
+        node.id = snapshot.status == NodeStatus::removed ? -1 : snapshot.id;
+        // A node that a reload has just added may not be in this process's configuration yet.
+        const auto place = static_cast<size_t>(i);
+        const bool balanced = place >= config.backends.size() || !config.backends[place].tags.noloadbalance();
+        node.weight = balanced ? snapshot.weight : 0;
+        node.up = snapshot.status == NodeStatus::up;
+        node.silent = node.silent && node.up;
+        node.refuses_logins = snapshot.refuses_logins;
+        node.standby = node.up && snapshot.role == NodeRole::standby && !snapshot.unconfirmed && i != primary_ &&
+                       (!isolated_ || config.no_quorum_reads);
+        // On a node that only refuses new connections, running work may finish, as on a draining node.
+        const bool quarantined = snapshot.status == NodeStatus::quarantined;
+        node.out = snapshot.status == NodeStatus::detached || (quarantined && !snapshot.refuses_logins) ||
+                   snapshot.status == NodeStatus::removed;
+        node.leaving = node.out || quarantined || snapshot.status == NodeStatus::draining;
+        standbys_ += node.standby ? 1 : 0;
+        // Without a primary, the old epoch stays: the standbys' positions relative to the last primary remain valid.
+        if (i == primary) {
+            primary_epoch_ = snapshot.epoch;
+        }
+    }
+}
+
+void Topology::read_positions(const SharedState &shared) {
+    NodePosition of_primary;
+    const bool primary_known = primary_ >= 0 && shared.read_position(primary_, of_primary) &&
+                               of_primary.epoch == primary_epoch_ && of_primary.lsn != 0;
+    timeline_ =
+        of_primary.epoch == primary_epoch_ && of_primary.timeline != 0 ? of_primary.timeline : shared.timeline();
+    for (int i = 0; i < size(); i++) {
+        RoutingNode &node = nodes_[static_cast<size_t>(i)];
+        NodePosition position;
+        const bool known = shared.read_position(i, position) && position.epoch == primary_epoch_;
+        node.fresh_until_us = known ? position.fresh_until_us : 0;
+        node.shown_lsn = known && position.timeline != 0 ? position.lsn : 0;
+        node.delay_us = known ? position.delay_us : -1;
+        node.lag_known = known && primary_known && position.lsn != 0;
+        node.lag_bytes = node.lag_known ? position.lag_bytes : 0;
+        compare_settings(node, position, of_primary, shared.server_reload_us());
+    }
+}
+
+void Topology::compare_settings(RoutingNode &node, const NodePosition &own, const NodePosition &primary,
+                                int64_t reload_us) {
+    const bool known = own.settings_digest != 0 && primary.settings_digest != 0;
+    const bool differ = positions_expected_ && node.standby && known && own.settings_digest != primary.settings_digest;
+    if (std::exchange(node.settings_differ, differ) != differ) {
+        version_++;
+    }
+    const bool outdated =
+        reload_us != 0 && std::min(own.settings_asked_us, primary.settings_asked_us) < reload_us + kReloadTakesUs;
+    // Without a primary the comparison may never come, and standbys are all that can answer.
+    node.settings_unknown = positions_expected_ && has_primary_ && (!known || outdated);
+}
+
+void Topology::note_server_reload() {
+    for (RoutingNode &node : nodes_) {
+        node.settings_unknown = positions_expected_;
+    }
+}
+
+int Topology::find_id(int id) const {
+    const auto found = std::ranges::find(nodes_, id, &RoutingNode::id);
+    return found == nodes_.end() ? -1 : static_cast<int>(found - nodes_.begin());
+}
+
+Topology Topology::of(std::vector<RoutingNode> nodes, int primary, bool positions_expected, uint32_t version) {
+    Topology topology;
+    topology.standbys_ = static_cast<int>(std::ranges::count_if(nodes, &RoutingNode::standby));
+    topology.nodes_ = std::move(nodes);
+    topology.primary_ = primary;
+    topology.has_primary_ = primary >= 0;
+    topology.positions_expected_ = positions_expected;
+    topology.version_ = version;
+    return topology;
+}
+
+} // namespace pgbalancer

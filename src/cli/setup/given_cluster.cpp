@@ -1,0 +1,236 @@
+#include "cli/setup/given_cluster.h"
+
+#include "cli/setup/same_server.h"
+#include "common/host_port.h"
+#include "common/words.h"
+#include "pgclient/blocking_login.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_error.h"
+
+#include <algorithm>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kServerPatience = 5s;
+
+std::string name_of_server(const ServerAddress &server) {
+    return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
+}
+
+Error no_cluster(std::string why) { return {.message = std::move(why), .sqlstate = {}}; }
+
+// Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
+void look_at_passwords(GivenCluster &cluster) {
+    const auto kinds = cluster.primary.ask(
+        "SELECT coalesce(bool_or(rolpassword LIKE 'md5%'), false) FROM pg_catalog.pg_authid WHERE rolcanlogin");
+    if (!kinds || !cluster.members.front().asked_by_superuser) {
+        return;
+    }
+    cluster.passwords =
+        kinds->front().front() == "t" ? ClientPasswords::from_servers_with_md5 : ClientPasswords::from_servers;
+    const auto without = cluster.primary.ask("SELECT rolname FROM pg_catalog.pg_authid "
+                                             "WHERE rolcanlogin AND rolpassword IS NULL ORDER BY 1 LIMIT 10");
+    for (const std::vector<std::string> &row : without ? *without : AnswerRows()) {
+        cluster.without_password.push_back(row.front());
+    }
+}
+
+class ClusterSearch {
+  public:
+    ClusterSearch(GivenLogin &login, const Config &present) : login_(login), present_(present) {}
+
+    Status ask_named() {
+        std::vector<ServerAddress> places = login_.servers();
+        for (size_t i = 0; i < places.size(); i++) {
+            auto link = login_.open(places[i]);
+            auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            if (!portrait) {
+                problems_ += "\n  " + name_of_server(places[i]) + ": " + portrait.error().message;
+                note_silence(places[i], portrait.error());
+                continue;
+            }
+            if (!seen_.empty() && seen_.front().portrait.cluster != portrait->cluster) {
+                return no_cluster(name_of_server(places[i]) + " belongs to a different cluster than " +
+                                  name_of_server(seen_.front().portrait.address));
+            }
+            const ServerAddress source = portrait->source;
+            add(std::move(*link), std::move(*portrait));
+            if (i + 1 == places.size() && !source.host.empty() && primary() == seen_.end()) {
+                places.push_back(source);
+            }
+        }
+        named_ = seen_.size();
+        return Ok{};
+    }
+
+    // Examines the configured nodes. If no named server could be examined, does so only if every named server is silent
+    // and is a configured node, because the other nodes then belong to its cluster.
+    void ask_configured() {
+        const auto is_silent = [&](const ServerAddress &named) {
+            return std::ranges::find(silent_, named, &SilentServer::address) != silent_.end();
+        };
+        if (seen_.empty() && !std::ranges::all_of(login_.servers(), [&](const ServerAddress &named) {
+                return is_silent(named) && is_configured(named);
+            })) {
+            return;
+        }
+        for (const BackendConfig &backend : present_.backends) {
+            const ServerAddress address{.host = backend.hostname, .port = backend.port};
+            auto link = is_silent(address) ? Result<ServerLink>(Error{}) : open(backend);
+            auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            if (portrait && (seen_.empty() || seen_.front().portrait.cluster == portrait->cluster)) {
+                add(std::move(*link), std::move(*portrait));
+            }
+        }
+    }
+
+    Result<GivenCluster> finish() {
+        const auto present = primary();
+        if (present == seen_.end()) {
+            return no_cluster("could not reach a primary:" + problems_);
+        }
+        if (const Status clear = check_choice(*present); !clear) {
+            return clear.error();
+        }
+        GivenCluster cluster;
+        cluster.members.push_back(present->portrait);
+        cluster.primary = std::move(present->link);
+        for (Seen &one : seen_) {
+            const bool is_former = !one.portrait.in_recovery && one.portrait.timeline < present->portrait.timeline;
+            if (one.portrait.in_recovery || is_former) {
+                (is_former ? cluster.former : cluster.members).push_back(std::move(one.portrait));
+            }
+        }
+        cluster.silent = std::move(silent_);
+        cluster.manager = cluster_manager_at(cluster.primary);
+        look_at_passwords(cluster);
+        return cluster;
+    }
+
+  private:
+    struct Seen {
+        ServerPortrait portrait;
+        ServerLink link;
+    };
+
+    void add(ServerLink link, ServerPortrait portrait) {
+        const bool is_known =
+            std::ranges::any_of(seen_, [&](const Seen &one) { return one.portrait.instance == portrait.instance; });
+        if (!is_known) {
+            seen_.push_back({.portrait = std::move(portrait), .link = std::move(link)});
+        }
+    }
+
+    void note_silence(const ServerAddress &server, const Error &error) {
+        if (classify_refusal(error.sqlstate) != ProbeOutcome::alive) {
+            silent_.push_back({.address = server, .reason = error.message});
+        }
+    }
+
+    bool is_configured(const ServerAddress &named) const {
+        return std::ranges::any_of(present_.backends, [&](const BackendConfig &backend) {
+            return lead_to_one_server(named, {.host = backend.hostname, .port = backend.port});
+        });
+    }
+
+    // Tries the given login first, and then pgbalancer's configured logins.
+    Result<ServerLink> open(const BackendConfig &backend) {
+        const ServerAddress address{.host = backend.hostname, .port = backend.port};
+        auto link = login_.open_unasked(address);
+        for (const LoginPurpose purpose : {LoginPurpose::operations, LoginPurpose::health}) {
+            if (link || classify_refusal(link.error().sqlstate) != ProbeOutcome::alive) {
+                break;
+            }
+            LoginAttempt attempt = log_in(backend, login_for(purpose, present_, backend), kServerPatience);
+            if (attempt.problem.empty()) {
+                link = ServerLink(std::move(attempt.connection), address);
+            }
+        }
+        if (!link) {
+            note_silence(address, link.error());
+        }
+        return link;
+    }
+
+    // Returns the primary with the highest timeline; the first one if several have that timeline.
+    std::vector<Seen>::iterator primary() {
+        auto found = seen_.end();
+        for (auto one = seen_.begin(); one != seen_.end(); ++one) {
+            if (!one->portrait.in_recovery &&
+                (found == seen_.end() || one->portrait.timeline > found->portrait.timeline)) {
+                found = one;
+            }
+        }
+        return found;
+    }
+
+    Status check_choice(const Seen &present) const {
+        for (size_t i = 0; i < seen_.size(); i++) {
+            const ServerPortrait &other = seen_[i].portrait;
+            if (other.in_recovery || &seen_[i] == &present) {
+                continue;
+            }
+            if (other.timeline == present.portrait.timeline && i < named_) {
+                return no_cluster("both " + name_of_server(present.portrait.address) + " and " +
+                                  name_of_server(other.address) + " are primaries");
+            }
+            if (other.asked_by_superuser && !present.portrait.asked_by_superuser) {
+                return no_cluster(name_of_server(present.portrait.address) + " has replaced " +
+                                  name_of_server(other.address) +
+                                  " as the primary, but does not accept this login as a superuser; give the new "
+                                  "primary in the connection string");
+            }
+        }
+        return Ok{};
+    }
+
+    GivenLogin &login_;
+    const Config &present_;
+    std::vector<Seen> seen_; // one entry per server
+    size_t named_ = 0;       // the first named_ entries of seen_ come from ask_named()
+    std::vector<SilentServer> silent_;
+    std::string problems_;
+};
+
+} // namespace
+
+Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present) {
+    ClusterSearch search(login, present);
+    if (Status named = search.ask_named(); !named) {
+        return named.error();
+    }
+    search.ask_configured();
+    return search.finish();
+}
+
+ServerAddress address_for_roles(const ServerPortrait &server) {
+    if (!server.address.host.starts_with('/')) {
+        return server.address;
+    }
+    std::string first;
+    for (std::string_view rest = server.listen_addresses; !rest.empty();) {
+        const std::string address(trimmed(take_until(rest, ',')));
+        if (address == "*" || address == "0.0.0.0" || address == "::" || address == "127.0.0.1" ||
+            address == "localhost") {
+            return {.host = "localhost", .port = server.address.port};
+        }
+        first = first.empty() ? address : first;
+    }
+    return {.host = first.empty() ? server.address.host : first, .port = server.address.port};
+}
+
+ServerAddress quickest_way(const ServerPortrait &server) {
+    const std::string name = "/.s.PGSQL." + std::to_string(server.address.port);
+    const auto there = std::ranges::find_if(server.socket_directories, [&](const std::string &directory) {
+        return directory.starts_with('/') && access((directory + name).c_str(), F_OK) == 0;
+    });
+    const bool is_quicker = server.sockets_for_all && there != server.socket_directories.end();
+    return is_quicker ? ServerAddress{.host = *there, .port = server.address.port} : server.address;
+}
+
+} // namespace pgbalancer

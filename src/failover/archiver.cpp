@@ -1,0 +1,160 @@
+#include "failover/archiver.h"
+
+#include "common/log.h"
+#include "common/number_text.h"
+#include "failover/altered_setting.h"
+
+#include <optional>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kArchiverLook = 20ms;
+constexpr auto kQuickArchiver = 1000ms;
+constexpr auto kArchiverReloadTime = 200ms;
+constexpr uint64_t kArchiverAttempts = 3; // PostgreSQL gives up on a segment after this many failures
+
+struct Archiving {
+    bool by_command = false;
+    bool by_standby_too = false; // archive_mode = always
+    std::string newest;          // status file of the newest segment that awaits archiving; empty if none does
+};
+
+struct ArchiverState {
+    uint64_t waiting = 0; // unarchived segments, up to and including Archiving::newest
+    uint64_t archived = 0;
+    uint64_t failed = 0;
+    bool idle = false;
+};
+
+// Switches to a new WAL segment, so that the archiver has to show whether it works. Returns nullopt if the server does
+// not archive, or if its archiving state cannot be read.
+std::optional<Archiving> start_archiving(Workbench &bench, int primary) {
+    const auto settings = bench.ask_row(primary,
+                                        "SELECT current_setting('archive_mode'), current_setting('archive_command'), "
+                                        "current_setting('archive_library', true)",
+                                        3);
+    if (!settings || (*settings)[0] == "off" || ((*settings)[1].empty() && (*settings)[2].empty())) {
+        return std::nullopt;
+    }
+    (void)bench.execute(primary, "SELECT pg_switch_wal()");
+    const auto newest = bench.ask_row(
+        primary, "SELECT max(name COLLATE \"C\") FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", 1);
+    if (!newest) {
+        return std::nullopt;
+    }
+    return Archiving{
+        .by_command = (*settings)[2].empty(), .by_standby_too = (*settings)[0] == "always", .newest = newest->front()};
+}
+
+// PostgreSQL 13 omits the archiver from pg_stat_activity. There it counts as idle if its last attempt failed.
+Result<ArchiverState> ask_archiver(Workbench &bench, int primary, const Archiving &archiving) {
+    const auto row = bench.ask_row(
+        primary,
+        "SELECT (SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name COLLATE \"C\" <= " +
+            sql_literal(archiving.newest) +
+            "), archived_count, failed_count, coalesce((SELECT bool_and(wait_event IS NOT DISTINCT FROM "
+            "'ArchiverMain') FROM pg_stat_activity WHERE backend_type = 'archiver'), "
+            "last_failed_time > coalesce(last_archived_time, '-infinity')) FROM pg_stat_archiver",
+        4);
+    if (!row) {
+        return row.error();
+    }
+    return ArchiverState{.waiting = number_or_zero<uint64_t>((*row)[0]),
+                         .archived = number_or_zero<uint64_t>((*row)[1]),
+                         .failed = number_or_zero<uint64_t>((*row)[2]),
+                         .idle = (*row)[3] == "t"};
+}
+
+Error archiver_error(const Workbench &bench, int primary, const std::string &what) {
+    return {.message = "the WAL archiver of " + bench.name(primary) + " " + what, .sqlstate = {}};
+}
+
+// Waits until the pending segments are archived. Fails after kArchiverAttempts failures, or after
+// failover_command_timeout, without progress.
+Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) {
+    Result<ArchiverState> now = ask_archiver(bench, primary, archiving);
+    while (now && now->waiting > 0) {
+        const ArchiverState before = *now;
+        bench.reporter.progress("waiting for the archiver of " + bench.name(primary) +
+                                ", segments left: " + std::to_string(before.waiting));
+        const auto fails = [&] { return now->failed >= before.failed + kArchiverAttempts; };
+        const auto changed = [&] {
+            now = ask_archiver(bench, primary, archiving);
+            return !now || now->waiting < before.waiting || fails() || !bench.reporter.supervisor_lives();
+        };
+        if (!await(changed, bench.config.failover_command_timeout, kArchiverLook)) {
+            return archiver_error(bench, primary, "did not archive a segment within failover_command_timeout");
+        }
+        if (!bench.reporter.supervisor_lives()) {
+            return Error{.message = "the supervisor has exited", .sqlstate = {}};
+        }
+        if (now && now->waiting >= before.waiting) {
+            return archiver_error(bench, primary, "keeps failing");
+        }
+    }
+    return now ? Status(Ok{}) : now.error();
+}
+
+// Waits for the running archive_command to end, because the archiver rereads its settings only between commands.
+Status await_present_command(Workbench &bench, int primary, const Archiving &archiving) {
+    const Result<ArchiverState> before = ask_archiver(bench, primary, archiving);
+    if (!before) {
+        return before.error();
+    }
+    const auto ended = [&] {
+        const Result<ArchiverState> now = ask_archiver(bench, primary, archiving);
+        return !now || now->idle || now->waiting == 0 || now->archived != before->archived ||
+               now->failed != before->failed || !bench.reporter.supervisor_lives();
+    };
+    if (!await(ended, bench.config.failover_command_timeout, kArchiverLook)) {
+        return archiver_error(bench, primary, "hangs in archive_command, and the shutdown would wait for it");
+    }
+    std::this_thread::sleep_for(kArchiverReloadTime);
+    return Ok{};
+}
+
+} // namespace
+
+Status await_archiver(Workbench &bench, int primary) {
+    const std::optional<Archiving> archiving = start_archiving(bench, primary);
+    return !archiving || archiving->by_standby_too ? Status(Ok{}) : await_backlog(bench, primary, *archiving);
+}
+
+// postgresql.auto.conf is restored before the restart, without a reload. So the pause ends when the server restarts,
+// even if the operation fails.
+Status pause_slow_archiver(Workbench &bench, int primary) {
+    const std::optional<Archiving> archiving = start_archiving(bench, primary);
+    const auto through = [&] {
+        const Result<ArchiverState> now = ask_archiver(bench, primary, *archiving);
+        return !now || now->waiting == 0;
+    };
+    if (!archiving || await(through, kQuickArchiver, kArchiverLook)) {
+        return Ok{};
+    }
+    const std::string name = "archive_command";
+    const Result<AlteredValue> original = altered_value(bench, primary, name);
+    if (!archiving->by_command || !original || !alter_setting(bench, primary, name, "")) {
+        (void)await_backlog(bench, primary, *archiving); // leaves fewer segments for the shutdown to wait for
+        return Ok{};
+    }
+    log_at(LogLevel::notice,
+           "%s archives WAL slowly or not at all; archive_command is disabled until the server has restarted",
+           bench.name(primary).c_str());
+    (void)reload_server(bench, primary);
+    Status paused = await_present_command(bench, primary, *archiving);
+    if (Status restored = alter_setting(bench, primary, name, *original); !restored) {
+        log_at(LogLevel::error, "%s archives no WAL until you correct archive_command in its postgresql.auto.conf: %s",
+               bench.name(primary).c_str(), restored.error().message.c_str());
+        return archiver_error(bench, primary, "is left with an empty archive_command in postgresql.auto.conf");
+    }
+    if (!paused) {
+        (void)reload_server(bench, primary);
+    }
+    return paused;
+}
+
+} // namespace pgbalancer

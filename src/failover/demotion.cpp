@@ -1,0 +1,317 @@
+#include "failover/demotion.h"
+
+#include "common/log.h"
+#include "common/number_text.h"
+#include "failover/following.h"
+#include "failover/promotion.h"
+#include "failover/recovery_targets.h"
+#include "failover/replication_login.h"
+#include "failover/replication_slots.h"
+#include "pgclient/lsn_text.h"
+
+#include <algorithm>
+#include <cstdio>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kDemotionLook = 10ms;
+constexpr auto kQuickLook = 2ms;  // short polling interval, because clients are waiting
+constexpr auto kOrderLook = 10ms; // must match the sleep in restart_script()
+constexpr auto kStreamTime = 30000ms;
+constexpr std::chrono::milliseconds kFirstPatience = 100ms;
+// After this time the old primary is polled too, because its WAL format may be unknown to ends_with_shutdown().
+constexpr auto kSuccessorAlone = 500ms;
+constexpr auto kCommandAlone = 1000ms; // after this time, the promotion need not wait for demote_command to end
+constexpr std::string_view kAdminShutdown = "57P01";
+constexpr uint64_t kEndBytes = 256; // more than the size of a shutdown checkpoint record
+
+// The line of pg_controldata's output that shows where a stopped server's last record, a checkpoint, begins.
+constexpr std::string_view kCheckpointLine = "Latest checkpoint location:";
+
+std::string checkpoint_in(const std::vector<std::string> &lines) {
+    for (const std::string &line : lines) {
+        if (line.starts_with(kCheckpointLine)) {
+            std::string location =
+                line.substr(std::min(line.find_first_not_of(' ', kCheckpointLine.size()), line.size()));
+            const bool good = location.find_first_not_of("0123456789ABCDEF/") == std::string::npos;
+            return good ? location : "";
+        }
+    }
+    return {};
+}
+
+// Returns a script that waits in the data directory for the file `order`, and restarts the server on "stop". It must
+// outlive the server. With logging_collector its output is discarded, because the inherited pipe ends with the server.
+std::string restart_script(const std::string &order, std::chrono::milliseconds patience,
+                           const std::string &bin_directory, bool collects_log) {
+    return "(setsid sh -c 'n=" + std::to_string(patience / kOrderLook) + "; while [ ! -s " + order +
+           " ]; do [ $n -gt 0 ] || exit; n=$((n - 1)); sleep 0.01; done; "
+           "read -r order <" +
+           order +
+           "; if [ $order = stop ]; then : >standby.signal; read -r pid <postmaster.pid; kill -INT $pid; fi; rm " +
+           order +
+           "; [ $order = stop ] || exit; while [ -e postmaster.pid ]; do sleep 0.01; done; "
+           "exec \"" +
+           bin_directory + "/pg_ctl\" -D \"$PWD\" -W restart' </dev/null " +
+           (collects_log ? ">/dev/null 2>&1" : ">&2") + " &)";
+}
+
+std::vector<unsigned char> from_hex(const std::string &text) {
+    std::vector<unsigned char> bytes;
+    for (size_t i = 0; i + 1 < text.size(); i += 2) {
+        bytes.push_back(static_cast<unsigned char>(number_or_zero<uint64_t>(text.substr(i, 2), 16)));
+    }
+    return bytes;
+}
+
+} // namespace
+
+Demotion::Demotion(Workbench &bench, int primary, int successor)
+    : bench_(bench), primary_(primary), successor_(successor),
+      means_(!bench.config.demote_command.empty() ? Means::command
+             : bench.config.switchover_via_sql    ? Means::sql
+                                                  : Means::none) {}
+
+Status Demotion::prepare() {
+    if (means_ == Means::none) {
+        return Ok{};
+    }
+    const auto login = replication_login(bench_, primary_, successor_);
+    if (!login) {
+        return login.error();
+    }
+    const auto address = bench_.address_for(primary_, successor_);
+    if (!address) {
+        return address.error();
+    }
+    const auto conninfo = redirect_conninfo(*login, *address, bench_.backend(primary_).application_name);
+    if (!conninfo) {
+        return conninfo.error();
+    }
+    const auto name = slot_after_demotion(bench_, primary_, successor_);
+    if (!name) {
+        return name.error();
+    }
+    if (Status cleared = clear_recovery_targets(bench_, primary_); !cleared) {
+        return cleared;
+    }
+    return set_primary(bench_, primary_, *conninfo,
+                       provide_slot(bench_, primary_, successor_, *name, HoldWal::when_used));
+}
+
+Status Demotion::ask_wal_layout() {
+    const auto row = bench_.ask_row(primary_,
+                                    "SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), "
+                                    "bytes_per_wal_segment, wal_block_size FROM pg_catalog.pg_control_init()",
+                                    3);
+    if (!row) {
+        return row.error();
+    }
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
+    wal_ = {.timeline = static_cast<uint32_t>(number_or_zero<uint64_t>((*row)[0].substr(0, 8), 16)),
+            .segment_bytes = number_or_zero<uint64_t>((*row)[1]),
+            .page_bytes = number_or_zero<uint64_t>((*row)[2])};
+    return Ok{};
+}
+
+Status Demotion::get_ready() {
+    if (Status known = ask_wal_layout(); !known || means_ != Means::sql) {
+        return known;
+    }
+    const auto row = bench_.ask_row(primary_,
+                                    "SELECT (SELECT setting FROM pg_catalog.pg_config() WHERE name = 'BINDIR'), "
+                                    "pg_catalog.current_setting('logging_collector'), "
+                                    "pg_catalog.current_setting('data_directory')",
+                                    3);
+    if (!row) {
+        return row.error();
+    }
+    const std::string order = "pgbalancer.order." + std::to_string(bench_.operation.started_us);
+    const auto patience = bench_.config.failover_command_timeout + bench_.config.switchover_drain_timeout;
+    const std::string script = restart_script(order, patience, (*row)[0], (*row)[1] == "on");
+    if (Status begun = bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(script));
+        !begun) {
+        return begun;
+    }
+    order_ = (*row)[2] + "/" + order;
+    return Ok{};
+}
+
+Result<Rows> Demotion::give_order(const std::string &text) {
+    return bench_.server(primary_).ask("COPY (SELECT " + sql_literal(text) + ") TO " + sql_literal(order_),
+                                       kStatementTime);
+}
+
+void Demotion::call_off() {
+    if (!order_.empty()) {
+        (void)give_order("stay");
+    }
+}
+
+Result<std::vector<std::string>> Demotion::run(std::string_view action, std::function<void()> meanwhile) {
+    return bench_.run({.parameter = "demote_command",
+                       .text = bench_.config.demote_command,
+                       .nodes = {.node = &bench_.backend(primary_),
+                                 .new_primary = &bench_.backend(successor_),
+                                 .old_primary = &bench_.backend(primary_)},
+                       .action = action,
+                       .timeout = bench_.config.failover_command_timeout,
+                       .meanwhile = std::move(meanwhile)});
+}
+
+Result<std::string> Demotion::stop(const std::function<void()> &successor_is_ready) {
+    switch (means_) {
+    case Means::sql: return restart_as_standby();
+    case Means::command: return stop_by_command(successor_is_ready);
+    case Means::none: break;
+    }
+    return flushed_position();
+}
+
+Result<std::string> Demotion::stop_by_command(const std::function<void()> &successor_is_ready) {
+    // Fallback for a command that does not print the last checkpoint. The server is stopped even if this query fails.
+    const Result<std::string> flushed = flushed_position();
+    const auto began = monotonic_now();
+    bool ready = false;
+    const auto lines = run("stop", [&] {
+        if (!ready && monotonic_now() - began >= kCommandAlone && successor_has_all()) {
+            ready = true;
+            successor_is_ready();
+        }
+    });
+    if (!lines) {
+        return lines.error();
+    }
+    const std::string checkpoint = checkpoint_in(*lines);
+    return checkpoint.empty() && flushed ? *flushed : checkpoint;
+}
+
+Result<std::string> Demotion::flushed_position() {
+    // All clients are held, so only the WAL flushed so far matters. The 1 is subtracted here, because PostgreSQL 13
+    // cannot subtract a number from an LSN.
+    const auto row =
+        bench_.ask_row(primary_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_flush_lsn(), '0/0')", 1);
+    return row ? Result<std::string>(lsn_text(number_or_zero<uint64_t>(row->front()) - 1)) : row.error();
+}
+
+Result<std::string> Demotion::restart_as_standby() {
+    const auto begun = give_order("stop");
+    // The server may end before it has answered.
+    if (!begun && !begun.error().sqlstate.empty() && begun.error().sqlstate != kAdminShutdown) {
+        return Error{.message = bench_.name(primary_) + ": " + begun.error().message, .sqlstate = {}};
+    }
+    asked_since_ = monotonic_now();
+    bool received = false;
+    Role role = Role::unknown;
+    const auto over = [&] {
+        received = successor_has_all();
+        if (!received && monotonic_now() - asked_since_ >= kSuccessorAlone) {
+            role = ask_role();
+        }
+        return received || role != Role::unknown;
+    };
+    if (!await(over, bench_.config.failover_command_timeout, kQuickLook) || role == Role::primary) {
+        return Error{.message = bench_.name(primary_) + " did not restart as a standby", .sqlstate = {}};
+    }
+    return received ? std::string() : checkpoint_;
+}
+
+// Returns true if the successor's WAL ends with a shutdown checkpoint, the old primary's last record. That record
+// cannot come from an earlier shutdown, because an online checkpoint followed prepare().
+bool Demotion::successor_has_all() {
+    const auto position =
+        bench_.ask_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')", 1);
+    const uint64_t end = position ? number_or_zero<uint64_t>(position->front()) : 0;
+    if (end == 0 || end == looked_up_to_ || wal_.segment_bytes == 0 || wal_.page_bytes == 0) {
+        return false;
+    }
+    looked_up_to_ = end;
+    // Only one WAL file is read, so a record that began in the previous file is not recognised.
+    const uint64_t in_file = (end - 1) % wal_.segment_bytes + 1;
+    const uint64_t size = std::min(in_file, kEndBytes);
+    const auto bytes =
+        bench_.ask_row(successor_,
+                       "SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/" + wal_file_before(end, wal_) +
+                           "', " + std::to_string(in_file - size) + ", " + std::to_string(size) + "), 'hex')",
+                       1);
+    return bytes && bytes->front().size() == 2 * size && ends_with_shutdown(from_hex(bytes->front()), end, wal_);
+}
+
+// A login during a server restart may never be answered, so the first attempts use a short timeout.
+Demotion::Role Demotion::ask_role() {
+    const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - asked_since_);
+    const auto answer = bench_.ask_row(
+        primary_, "SELECT pg_catalog.pg_is_in_recovery(), checkpoint_lsn FROM pg_catalog.pg_control_checkpoint()", 2,
+        std::clamp(waited / 4, kFirstPatience, kStatementTime));
+    if (!answer) {
+        return Role::unknown;
+    }
+    checkpoint_ = answer->back();
+    return answer->front() == "t" ? Role::standby : Role::primary;
+}
+
+Status Demotion::start() {
+    if (means_ == Means::command) {
+        if (const auto ended = run("start"); !ended) {
+            return ended.error();
+        }
+    }
+    asked_since_ = monotonic_now();
+    bool receives = false;
+    const auto over = [&] {
+        const Role role = ask_role();
+        came_back_as_primary_ = role == Role::primary;
+        receives = role == Role::standby && receives_from(bench_, primary_, successor_);
+        return receives || came_back_as_primary_ || bench_.is_lost(successor_);
+    };
+    (void)await(over, kStreamTime, kDemotionLook);
+    if (came_back_as_primary_) {
+        return stop_second_primary();
+    }
+    if (!receives) {
+        return Error{.message = bench_.name(primary_) + " is not streaming from the new primary; see that node's log",
+                     .sqlstate = {}};
+    }
+    return Ok{};
+}
+
+// pgbalancer sends no queries to a second primary, but clients that connect directly may write there.
+Error Demotion::stop_second_primary() {
+    const std::string fact = bench_.name(primary_) + " has come back as a primary instead of a standby";
+    log_at(LogLevel::error, "%s: two servers accept writes", fact.c_str());
+    const bool stopped = means_ == Means::command && run("stop");
+    return {.message = fact + (stopped ? ", and was stopped; recover the node"
+                                       : "; stop that server at once, then recover the node"),
+            .sqlstate = {}};
+}
+
+Status Demotion::resume() {
+    const auto timeout = bench_.config.failover_command_timeout;
+    if (means_ == Means::command) {
+        if (const auto ended = run("resume"); !ended) {
+            return ended.error();
+        }
+    }
+    asked_since_ = monotonic_now();
+    Role role = Role::unknown;
+    const auto answers = [&] {
+        role = ask_role();
+        return role != Role::unknown;
+    };
+    if (means_ == Means::sql && await(answers, timeout, kDemotionLook) && role == Role::standby) {
+        return promote_over_sql(bench_, primary_, timeout);
+    }
+    if (means_ == Means::sql && role == Role::primary) { // not stopped, but would be a standby after its next restart
+        return bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
+    }
+    if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionLook)) {
+        return Error{.message = bench_.name(primary_) + " did not return as the primary", .sqlstate = {}};
+    }
+    return Ok{};
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,120 @@
+#include "failover/failover_policy.h"
+
+#include "failover/succession_policy.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+constexpr std::chrono::milliseconds kFirstRetry = 1s;
+constexpr std::chrono::milliseconds kLongestRetry = 1min;
+
+PrimaryCondition condition_of(const NodeSnapshot &former, bool left_half_way) {
+    switch (former.status) {
+    case NodeStatus::down: return PrimaryCondition::down;
+    case NodeStatus::connecting:
+    case NodeStatus::starting: return PrimaryCondition::waited_for;
+    case NodeStatus::up:
+        if (former.role != NodeRole::standby) {
+            return PrimaryCondition::not_ours;
+        }
+        return left_half_way ? PrimaryCondition::down : PrimaryCondition::waited_for;
+    case NodeStatus::draining:
+    case NodeStatus::removed:
+    case NodeStatus::detached: return PrimaryCondition::not_ours;
+    // A quarantined server runs, but does not count as part of this cluster. So the cluster has no primary.
+    case NodeStatus::quarantined: return PrimaryCondition::down;
+    }
+    return PrimaryCondition::not_ours;
+}
+
+// For a cluster in which no primary was seen since the start. Any node not known to be a standby may be the primary.
+PrimaryCondition condition_of_unknown(std::span<const NodeSnapshot> nodes) {
+    bool down = false;
+    for (const NodeSnapshot &node : nodes) {
+        if (node.status == NodeStatus::up && node.role != NodeRole::standby) {
+            return PrimaryCondition::not_ours;
+        }
+        if (node.status == NodeStatus::connecting || node.status == NodeStatus::starting) {
+            return PrimaryCondition::waited_for;
+        }
+        down = down || node.status == NodeStatus::down;
+    }
+    return down ? PrimaryCondition::down : PrimaryCondition::waited_for;
+}
+
+} // namespace
+
+NodePermission NodePermission::of(const BackendConfig &backend) {
+    return {.allow_to_failover = backend.allow_to_failover,
+            .always_primary = backend.always_primary,
+            .nofailover = backend.tags.nofailover()};
+}
+
+PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const NodePermission> permissions,
+                         const PrimaryPast &past) {
+    const int former = past.former;
+    PrimaryView view;
+    view.known = former >= 0;
+    for (size_t i = 0; i < nodes.size(); i++) {
+        if (permissions[i].always_primary) {
+            return view;
+        }
+        // Quarantined nodes count too: a failover can check their history even where the health process cannot.
+        const bool answers = nodes[i].status == NodeStatus::up || nodes[i].status == NodeStatus::quarantined;
+        view.answering += answers ? 1 : 0;
+        const NodeFacts facts{.node = static_cast<int>(i),
+                              .status = nodes[i].status,
+                              .role = nodes[i].role,
+                              .allowed = permissions[i].allow_to_failover,
+                              .nofailover = permissions[i].nofailover,
+                              .refuses_logins = nodes[i].refuses_logins};
+        view.standby = view.standby || (facts.node != former && promotion_bar(facts, {}).empty());
+    }
+    if (past.primary >= 0) {
+        view.condition = PrimaryCondition::present;
+    } else if (former < 0) {
+        view.condition = condition_of_unknown(nodes);
+    } else if (permissions[static_cast<size_t>(former)].allow_to_failover) {
+        view.condition = condition_of(nodes[static_cast<size_t>(former)], past.left_half_way);
+    }
+    return view;
+}
+
+std::optional<std::chrono::nanoseconds> PrimaryWatch::look(const PrimaryView &view, std::chrono::nanoseconds now,
+                                                           const FailoverSettings &settings) {
+    if (std::exchange(answering_, view.answering) < view.answering || view.condition == PrimaryCondition::present) {
+        retry_delay_ = 0ms;
+        retry_at_ = 0ns;
+    }
+    if (view.condition == PrimaryCondition::present || view.condition == PrimaryCondition::not_ours) {
+        lost_since_.reset();
+        down_since_.reset();
+        return std::nullopt;
+    }
+    lost_since_ = lost_since_.value_or(now);
+    if (view.condition == PrimaryCondition::down) {
+        down_since_ = down_since_.value_or(now);
+    } else {
+        down_since_.reset();
+    }
+    if (!view.standby) {
+        return std::nullopt;
+    }
+    // A primary that repeatedly fails and returns gets no more time than a primary that is starting up.
+    const auto latest = *lost_since_ + std::max(settings.startup_grace, settings.confirm_time);
+    const auto due = view.known && down_since_ ? std::min(*down_since_ + settings.confirm_time, latest) : latest;
+    return std::max(due, retry_at_);
+}
+
+void PrimaryWatch::failed(std::chrono::nanoseconds now) {
+    retry_delay_ = std::clamp(2 * retry_delay_, kFirstRetry, kLongestRetry);
+    retry_at_ = now + retry_delay_;
+}
+
+} // namespace pgbalancer

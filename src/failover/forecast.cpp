@@ -1,0 +1,267 @@
+#include "failover/forecast.h"
+
+#include "common/clock.h"
+#include "common/system_error.h"
+#include "config/discovery_source.h"
+#include "failover/cluster_facts.h"
+#include "failover/failover_policy.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+// A standby counts as keeping up if it had all WAL at most this long before the primary's last sample.
+constexpr int64_t kLevelUs = 1000000;
+constexpr auto kUsualPromotion = 500ms;
+constexpr uint64_t kReplayBytesPerMs = 64 << 10; // 64 MB/s
+constexpr int kMeasured = 5;
+
+class Forecaster {
+  public:
+    Forecaster(const SharedState &shared, const Config &config) : shared_(shared), config_(config) {}
+
+    Forecast forecast() {
+        // A node that a reload has just added may not be in this process's configuration yet.
+        const int count = std::min(shared_.node_count(), static_cast<int>(config_.backends.size()));
+        const int primary = shared_.primary_node();
+        result_.lost = primary < 0;
+        result_.primary = primary < 0 ? shared_.former_primary() : primary;
+        result_.primary = result_.primary < count ? result_.primary : -1;
+        const std::vector<Problem> problems = find_problems(last_answers(shared_, config_));
+        for (int node = 0; node < count; node++) {
+            note_problems(nodes_.emplace_back(last_seen(node)), problems, false);
+        }
+        SuccessionRules rules = rules_of(shared_, config_, result_.primary);
+        rules.system_identifier = shared_.system_identifier();
+        rules.timeline = shared_.timeline();
+        result_.succession = decide_succession(nodes_, rules);
+        result_.obstacle = why_not_begun();
+        if (result_.obstacle.empty()) {
+            result_.obstacle = result_.succession.obstacle;
+        }
+        if (result_.obstacle.empty()) {
+            result_.obstacle = obstacle_of(problems, result_.primary, kHindersEveryFailover);
+        }
+        if (result_.obstacle.empty()) {
+            result_.obstacle = missing_program();
+        }
+        if (shared_.in_maintenance()) {
+            // Other obstacles are listed first, because ending maintenance mode would not remove them.
+            const std::string maintenance = "maintenance mode is on: " + std::string(kMaintenanceMeaning);
+            result_.obstacle += (result_.obstacle.empty() ? "" : "; ") + maintenance;
+        }
+        if (!result_.obstacle.empty()) {
+            result_.succession.successor = -1;
+        } else {
+            result_.obstacle = why_no_writes();
+        }
+        for (const Problem &problem : problems) {
+            // A problem that prevents a failover is already reported, with its standby or as the obstacle.
+            if (!problem.prevents(kHindersFailoverTo | kHindersEveryFailover) &&
+                (problem.hinders & ~(kHindersRecovery | kHindersRestart)) != 0) {
+                result_.remarks.push_back(nodes_[static_cast<size_t>(problem.node)].name + ": " + problem.text());
+            }
+        }
+        if (const std::string_view doubt = warning_of(rules.doubt); !doubt.empty()) {
+            result_.remarks.emplace_back(doubt);
+        }
+        for (const NodeFacts &node : nodes_) {
+            NodeLogins logins;
+            const bool known = node.status != NodeStatus::removed && shared_.read_logins(node.node, logins);
+            if (const std::string remark = known ? login_remark(logins) : std::string(); !remark.empty()) {
+                result_.remarks.push_back(node.name + ": " + remark);
+            }
+            if (const std::string remark = synchronous_remark(shared_, config_, node.node); !remark.empty()) {
+                result_.remarks.push_back(node.name + ": " + remark);
+            }
+        }
+        Operation last;
+        if (shared_.read_operation(shared_.last_operation(), last) && last.kind == OperationKind::failover &&
+            last.state == OperationState::failed) {
+            result_.remarks.push_back("the last failover failed: " + std::string(last.message.view()));
+        }
+        estimate_wait();
+        return std::move(result_);
+    }
+
+  private:
+    // Returns the node's facts from its last answer to kStandingQuestion, updated with newer WAL positions.
+    NodeFacts last_seen(int node) {
+        NodeFacts facts = facts_of(shared_, config_, node);
+        NodeLogins logins;
+        if (!shared_.read_logins(node, logins)) {
+            facts.complaint = "the node has not been checked yet";
+            return facts;
+        }
+        NodeSnapshot snapshot;
+        if (shared_.read_node(node, snapshot) && snapshot.refuses_logins) {
+            facts.complaint = snapshot.last_error.view();
+            return facts;
+        }
+        const LoginResult &login = logins.of(LoginPurpose::operations);
+        facts.answered =
+            logins.standing_monotonic_us != 0 && login.state != LoginVerdict::refused &&
+            (facts.status == NodeStatus::up || facts.status == NodeStatus::quarantined || is_taken_out(facts.status));
+        if (!facts.answered) {
+            facts.complaint = login.is_bad() ? std::string(login.error.view()) : "the node has not been checked yet";
+            return facts;
+        }
+        facts.standing = logins.standing;
+        if (facts.role != NodeRole::unknown) { // the role may have changed since the server's answer
+            facts.standing.in_recovery = facts.role == NodeRole::standby;
+        }
+        NodePosition position;
+        if (shared_.read_position(node, position) && position.lsn != 0 &&
+            position.sampled_monotonic_us > logins.standing_monotonic_us) {
+            facts.standing.replayed_lsn = position.lsn;
+            facts.standing.received_lsn = std::max(position.received_lsn, position.lsn);
+            facts.standing.may_have_more = facts.standing.may_have_more && position.received_lsn == 0;
+        }
+        facts.level = is_level(position);
+        return facts;
+    }
+
+    bool is_level(const NodePosition &standby) const {
+        NodePosition primary;
+        return !result_.lost && result_.primary >= 0 && standby.received_until_us != 0 &&
+               shared_.read_position(result_.primary, primary) && standby.epoch == primary.epoch &&
+               primary.sampled_monotonic_us - standby.received_until_us <= kLevelUs;
+    }
+
+    // Returns why a failover would not even be started, or an empty text if it would be.
+    std::string why_not_begun() const {
+        if (!config_.backend_discovery.empty()) {
+            return std::string(kOthersDecide);
+        }
+        std::vector<NodeSnapshot> snapshots(nodes_.size());
+        std::vector<NodePermission> permissions;
+        for (size_t i = 0; i < nodes_.size(); i++) {
+            const BackendConfig &backend = config_.backends[i];
+            snapshots[i].status = nodes_[i].status;
+            snapshots[i].role = nodes_[i].role;
+            permissions.push_back(NodePermission::of(backend));
+            if (backend.always_primary && !backend.removed) {
+                return nodes_[i].name + " is never replaced as the primary: its flag is ALWAYS_PRIMARY";
+            }
+        }
+        if (!result_.lost && result_.primary >= 0) {
+            snapshots[static_cast<size_t>(result_.primary)].status = NodeStatus::down;
+        }
+        const PrimaryView view = view_primary(snapshots, permissions, {.primary = -1, .former = result_.primary});
+        if (result_.primary >= 0 && !permissions[static_cast<size_t>(result_.primary)].allow_to_failover) {
+            return nodes_[static_cast<size_t>(result_.primary)].name +
+                   " would not be replaced: its flag is DISALLOW_TO_FAILOVER";
+        }
+        if (view.condition == PrimaryCondition::not_ours) {
+            return "the primary was detached by an operator, or its role is unknown";
+        }
+        return view.standby ? std::string() : "no standby is available for promotion" + bars();
+    }
+
+    // Any eligible standby is promoted if it turns out to have the most WAL, so each of them must be able to take
+    // writes.
+    std::string why_no_writes() const {
+        const NodeFacts &successor = nodes_[static_cast<size_t>(result_.succession.successor)];
+        if (!successor.no_writes.empty()) {
+            return successor.name + " would be promoted, but " + successor.no_writes;
+        }
+        for (const Assessment &assessment : result_.succession.nodes) {
+            const NodeFacts &node = nodes_[static_cast<size_t>(assessment.node)];
+            if (assessment.eligible && !node.no_writes.empty()) {
+                return node.name + " would be promoted if it had the most WAL, but " + node.no_writes;
+            }
+        }
+        return {};
+    }
+
+    // Returns an error text if failover_command starts with an absolute path that is not executable. Does not run it.
+    std::string missing_program() const {
+        const std::string &command = config_.failover_command;
+        const std::string program = command.substr(0, command.find_first_of(" \t"));
+        const bool path = program.starts_with('/') && program.find_first_of("'\"\\$%;&|<>()`") == std::string::npos;
+        return path && access(program.c_str(), X_OK) != 0 ? system_error("failover_command cannot run", program).message
+                                                          : std::string();
+    }
+
+    std::string bars() const {
+        std::string text;
+        for (const Assessment &assessment : result_.succession.nodes) {
+            text += (text.empty() ? ": " : "; ") + nodes_[static_cast<size_t>(assessment.node)].name + ": " +
+                    assessment.reason;
+        }
+        return text;
+    }
+
+    void estimate_wait() {
+        ForecastWait &wait = result_.wait;
+        wait.confirmation = config_.failover_confirm_time;
+        if (result_.primary >= 0) {
+            const BackendConfig &backend = config_.backends[static_cast<size_t>(result_.primary)];
+            auto delay = backend.health_check_retry_delay;
+            for (int retry = 0; retry < backend.health_check_max_retries; retry++) {
+                wait.detection += delay;
+                delay = std::min(2 * delay, std::max(backend.health_check_period, backend.health_check_retry_delay));
+            }
+            wait.silent_detection = wait.detection + backend.health_check_period +
+                                    backend.health_check_timeout * (backend.health_check_max_retries + 1);
+        }
+        std::chrono::microseconds held{0};
+        const uint64_t last = shared_.last_operation();
+        for (uint64_t id = last; id > 0 && id + kOperationEntries > last && wait.measured < kMeasured; id--) {
+            Operation operation;
+            if (shared_.read_operation(id, operation) && operation.kind == OperationKind::failover &&
+                operation.state == OperationState::succeeded) {
+                held += std::chrono::microseconds(operation.hold_us);
+                wait.measured++;
+            }
+        }
+        wait.promotion = wait.measured == 0
+                             ? kUsualPromotion
+                             : std::chrono::duration_cast<std::chrono::milliseconds>(held / wait.measured);
+        if (const Assessment *successor = result_.succession.find(result_.succession.successor)) {
+            wait.replay = std::chrono::milliseconds(successor->replay_bytes / kReplayBytesPerMs);
+        }
+    }
+
+    const SharedState &shared_;
+    const Config &config_;
+    std::vector<NodeFacts> nodes_;
+    Forecast result_;
+};
+
+} // namespace
+
+Forecast forecast_failover(const SharedState &shared, const Config &config) {
+    return Forecaster(shared, config).forecast();
+}
+
+std::string synchronous_remark(const SharedState &shared, const Config &config, int node) {
+    const auto place = static_cast<size_t>(node);
+    const bool contradicts = place < config.backends.size() && config.backends[place].tags.nosync() &&
+                             !config.backends[place].removed && shared.is_synchronous(node);
+    return contradicts ? "commits wait for this standby although it has the tag nosync; check synchronous_standby_names"
+                       : "";
+}
+
+std::string login_remark(const NodeLogins &logins, bool details) {
+    std::string text;
+    for (const LoginPurpose purpose : kLoginPurposes) {
+        const LoginResult &result = logins.of(purpose);
+        if (result.is_bad()) {
+            const std::string user(name_of(purpose));
+            text += (text.empty() ? "" : "; ") +
+                    (result.state == LoginVerdict::refused ? "the server refuses the login of " + user
+                                                           : "the server rejects a query that " + user + " needs") +
+                    (details ? ": " + std::string(result.error.view()) : std::string());
+        }
+    }
+    return text;
+}
+
+} // namespace pgbalancer

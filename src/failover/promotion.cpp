@@ -1,0 +1,241 @@
+#include "failover/promotion.h"
+
+#include "common/log.h"
+#include "failover/following.h"
+#include "failover/restore_command.h"
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kPromotionLook = 2ms; // short polling interval, because clients are waiting
+constexpr int kLooksPerNudge = 10;
+constexpr auto kBriefRestore = 500ms; // a working restore_command may take this long
+constexpr auto kRejoinTime = 10000ms;
+constexpr auto kClockMargin = 10ms; // subtracted from the lease, in case a clock is adjusted meanwhile
+
+// Whether to reload the standby while waiting. Right after the primary's crash the standby may sleep for
+// wal_retrieve_retry_interval, and would see the promotion request only afterwards. A reload wakes it.
+enum class Nudge { no, yes };
+
+Error lost_lead(Workbench &bench, int node) {
+    return {.message = bench.name(node) + " was not promoted: this pgbalancer is no longer the leader", .sqlstate = {}};
+}
+
+// Requests the promotion only within the leader's lease, while no other pgbalancer can lead. The server checks the
+// deadline against its own clock, because the request may be delayed in transit for any length of time.
+Status ask_within_lease(Workbench &bench, int node) {
+    while (bench.leads()) {
+        const auto clock = bench.ask_row(node, "SELECT extract(epoch FROM pg_catalog.clock_timestamp())", 1);
+        if (!clock) {
+            return clock.error();
+        }
+        const auto left = std::chrono::duration<double>(bench.lease_left() - kClockMargin);
+        const auto asked =
+            bench.ask_row(node,
+                          "SELECT CASE WHEN extract(epoch FROM pg_catalog.clock_timestamp()) < " + clock->front() +
+                              " + " + std::to_string(left.count()) + " THEN pg_catalog.pg_promote(false) END",
+                          1);
+        if (!asked) {
+            return asked.error();
+        }
+        if (!asked->front().empty()) {
+            return Ok{};
+        }
+    }
+    return lost_lead(bench, node);
+}
+
+Status ask_to_promote(Workbench &bench, int node) {
+    const Status asked =
+        bench.asks_leave ? ask_within_lease(bench, node) : bench.execute(node, "SELECT pg_catalog.pg_promote(false)");
+    if (!asked) {
+        return Error{.message = asked.error().message + " (see cluster_admin_user)",
+                     .sqlstate = asked.error().sqlstate};
+    }
+    return Ok{};
+}
+
+// Waits until a standby that was asked to promote has left recovery.
+class PromotionWait {
+  public:
+    PromotionWait(Workbench &bench, int node, std::chrono::milliseconds timeout, Nudge nudge)
+        : bench_(bench), node_(node), timeout_(timeout), nudge_(nudge), restore_(bench, node) {}
+
+    Status run() {
+        Status promoted = await_end();
+        if (noticed_hang_) {
+            put_back_restore_command(bench_, node_);
+        }
+        return promoted;
+    }
+
+  private:
+    enum class Event { timeout, promoted, lost, hangs, primary_is_back };
+
+    Status await_end() {
+        Event event = await_event();
+        if (event == Event::hangs) {
+            noticed_hang_ = true;
+            log_at(LogLevel::warning, "%s, and cannot leave recovery", restore_.cause().c_str());
+            bench_.reporter.progress(restore_.cause());
+            if (Status asked = bypass_command(); !asked) {
+                return asked;
+            }
+            event = await_event();
+        }
+        if (event == Event::promoted) {
+            return Ok{};
+        }
+        if (event == Event::primary_is_back || (event == Event::timeout && waits_for_command())) {
+            return withdraw();
+        }
+        // No withdrawal is needed for a lost standby: it has forgotten the request when it comes back.
+        return Error{.message =
+                         bench_.name(node_) + " was asked to become the primary, but " +
+                         (event == Event::lost ? "stopped responding"
+                                               : "did not finish within " + std::to_string(timeout_.count()) + " ms"),
+                     .sqlstate = {}};
+    }
+
+    Event await_event() {
+        Event event = Event::timeout;
+        const auto happened = [&] {
+            if (has_left_recovery()) {
+                event = Event::promoted;
+                return true;
+            }
+            restore_.look();
+            event = bench_.is_lost(node_)                      ? Event::lost
+                    : waits_for_command() && primary_is_back() ? Event::primary_is_back
+                    : restore_.hangs() && !noticed_hang_       ? Event::hangs
+                                                               : Event::timeout;
+            return event != Event::timeout;
+        };
+        (void)await(happened, timeout_, kPromotionLook);
+        return event;
+    }
+
+    bool has_left_recovery() {
+        const bool nudges = nudge_ == Nudge::yes && looks_++ % kLooksPerNudge == 0;
+        const auto row = bench_.ask_row(node_,
+                                        nudges ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
+                                               : "SELECT pg_catalog.pg_is_in_recovery()",
+                                        1);
+        return row && row->front() == "f";
+    }
+
+    bool waits_for_command() const { return restore_.running_for() >= kBriefRestore; }
+
+    bool primary_is_back() const {
+        const int old_primary = bench_.operation.old_primary;
+        if (bench_.operation.kind != OperationKind::failover || old_primary < 0 || old_primary == node_) {
+            return false;
+        }
+        const NodeSnapshot seen = bench_.snapshot(old_primary);
+        return seen.status == NodeStatus::up && seen.role == NodeRole::primary;
+    }
+
+    // Restarts the standby without its restore_command. If that is impossible, the wait continues: the command may end.
+    Status bypass_command() {
+        if (!restore_.can_bypass()) {
+            log_at(LogLevel::warning, "cannot restart %s to bypass its restore_command: restart_command is not set",
+                   bench_.name(node_).c_str());
+            return Ok{};
+        }
+        Status restarted = restore_.set_aside();
+        restarted = restarted ? restore_.restart() : restarted;
+        if (!restarted) {
+            log_at(LogLevel::warning, "%s: %s", restore_.cause().c_str(), restarted.error().message.c_str());
+        }
+        if (has_left_recovery()) {
+            return Ok{};
+        }
+        if (restarted && primary_is_back()) {
+            bench_.reporter.release();
+            return withdrawn(true);
+        }
+        if (const Status asked = ask_to_promote(bench_, node_); !asked) {
+            return Error{.message = restore_.cause() + "; " + (restarted ? asked : restarted).error().message,
+                         .sqlstate = {}};
+        }
+        return Ok{};
+    }
+
+    // Withdraws the promotion request by restarting the standby. Otherwise the standby would become a primary whenever
+    // its restore_command ends, perhaps while the old primary runs.
+    Status withdraw() {
+        noticed_hang_ = true;
+        const bool back = primary_is_back();
+        if (back) {
+            bench_.reporter.release();
+            (void)restore_.set_aside(); // lets the restarted standby connect to the primary
+        }
+        if (const Status restarted = restore_.restart(); !restarted) {
+            return Error{.message = restore_.cause() +
+                                    ", and may become a primary when that command ends: " + restarted.error().message,
+                         .sqlstate = {}};
+        }
+        // If the promotion completed at the last moment while the old primary is in use, the node gets quarantined.
+        return !back && has_left_recovery() ? Status(Ok{}) : withdrawn(back);
+    }
+
+    Error withdrawn(bool primary_is_back) {
+        if (primary_is_back) {
+            const auto receives = [this] { return receives_from(bench_, node_, bench_.operation.old_primary); };
+            (void)await(receives, kRejoinTime, kPromotionLook);
+        }
+        return {.message =
+                    restore_.cause() + ", and was not promoted" + (primary_is_back ? "; the primary is back" : ""),
+                .sqlstate = std::string(kPromotionWithdrawn)};
+    }
+
+    Workbench &bench_;
+    int node_;
+    std::chrono::milliseconds timeout_;
+    Nudge nudge_;
+    RestoreWatch restore_;
+    int looks_ = 0;
+    bool noticed_hang_ = false;
+};
+
+Status promote_by_command(Workbench &bench, int node) {
+    if (bench.asks_leave && (!bench.reporter.await_leave(node) || !bench.leads())) {
+        return lost_lead(bench, node);
+    }
+    const int old_primary = bench.operation.old_primary;
+    const BackendConfig *old = old_primary < 0 ? nullptr : &bench.backend(old_primary);
+    const auto timeout = bench.config.failover_command_timeout;
+    RestoreWatch restore(bench, node);
+    const auto ended = bench.run({.parameter = "failover_command",
+                                  .text = bench.config.failover_command,
+                                  .nodes = {.node = old, .new_primary = &bench.backend(node), .old_primary = old},
+                                  .timeout = timeout,
+                                  .meanwhile = [&] { restore.look(); }});
+    // A command such as pg_ctl promote waits for the promotion, and fails when it gives up.
+    if (!ended && !restore.hangs()) {
+        return ended.error();
+    }
+    return PromotionWait(bench, node, timeout, Nudge::no).run();
+}
+
+} // namespace
+
+Status promote_over_sql(Workbench &bench, int node, std::chrono::milliseconds timeout) {
+    if (bench.asks_leave && !bench.reporter.await_leave(node)) {
+        return lost_lead(bench, node);
+    }
+    if (Status asked = ask_to_promote(bench, node); !asked) {
+        return asked;
+    }
+    return PromotionWait(bench, node, timeout, Nudge::yes).run();
+}
+
+Status promote(Workbench &bench, int node) {
+    return bench.config.failover_command.empty() ? promote_over_sql(bench, node, bench.config.failover_command_timeout)
+                                                 : promote_by_command(bench, node);
+}
+
+} // namespace pgbalancer

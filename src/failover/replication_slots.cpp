@@ -1,0 +1,166 @@
+#include "failover/replication_slots.h"
+
+#include "common/log.h"
+#include "common/number_text.h"
+#include "failover/failover_slots.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kSlotsTime = 2000ms; // short timeout, because the operation can do without these answers
+constexpr std::string_view kOwnSlotPrefix = "pgbalancer_";
+
+constexpr const char *kIdleSlots =
+    " FROM pg_catalog.pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND NOT active";
+
+struct SlotUser {
+    int node = -1;
+    bool standby = false;
+    // The slot that a standby uses on the primary. For the primary, the slot that it would use as a standby.
+    std::string slot;
+};
+
+// Returns the slot of each server that answers and has the primary's system identifier.
+std::vector<SlotUser> slot_users(Workbench &bench, int primary) {
+    const ServerAddress address = bench.address(primary);
+    const std::string question =
+        "SELECT s.system_identifier, pg_catalog.pg_is_in_recovery(), CASE WHEN pg_catalog.pg_is_in_recovery() "
+        "THEN (SELECT slot_name FROM pg_catalog.pg_stat_wal_receiver WHERE status = 'streaming' AND sender_host = " +
+        sql_literal(address.host) + " AND sender_port = " + std::to_string(address.port) +
+        ") ELSE pg_catalog.current_setting('primary_slot_name') END FROM pg_catalog.pg_control_system() s";
+    std::vector<int> nodes = {primary};
+    for (int node = 0; node < bench.node_count(); node++) {
+        const NodeStatus status = bench.snapshot(node).status;
+        const bool changes = node == bench.operation.node || node == bench.operation.old_primary;
+        if (node != primary && status != NodeStatus::removed && (changes || status != NodeStatus::down)) {
+            nodes.push_back(node);
+        }
+    }
+    std::vector<ServerSession::Question> questions;
+    questions.reserve(nodes.size());
+    for (const int node : nodes) {
+        questions.push_back({.server = &bench.server(node), .statement = question});
+    }
+    ServerSession::ask_all(questions, kSlotsTime);
+    std::vector<SlotUser> users;
+    std::string cluster;
+    for (size_t i = 0; i < nodes.size(); i++) {
+        const auto &answer = questions[i].answer;
+        if (!answer || answer->size() != 1 || answer->front().size() != 3) {
+            continue;
+        }
+        const auto &row = answer->front();
+        cluster = nodes[i] == primary ? row[0] : cluster;
+        if (row[0] == cluster) {
+            users.push_back({.node = nodes[i], .standby = row[1] == "t", .slot = row[2]});
+        }
+    }
+    return users;
+}
+
+// An active slot is not proof of another standby: its WAL sender may not have noticed yet that its standby is gone.
+bool is_used_by_another(Workbench &bench, int node, int source, const std::string &name) {
+    const auto active =
+        bench.ask_row(source,
+                      "SELECT pg_catalog.count(*) FROM pg_catalog.pg_replication_slots WHERE active AND slot_name = " +
+                          sql_literal(name),
+                      1);
+    return active && active->front() != "0" &&
+           std::ranges::any_of(slot_users(bench, source), [&](const SlotUser &user) {
+               return user.standby && user.node != node && user.slot == name;
+           });
+}
+
+} // namespace
+
+Result<std::string> slot_name(Workbench &bench, int node) {
+    auto row = bench.ask_row(node, "SELECT pg_catalog.current_setting('primary_slot_name')", 1);
+    return row ? Result<std::string>(std::move(row->front())) : row.error();
+}
+
+Result<std::string> slot_after_demotion(Workbench &bench, int primary, int successor) {
+    const auto own = bench.ask_row(
+        primary,
+        "SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE slot_name = s.name) THEN '' "
+        "ELSE s.name END FROM (SELECT pg_catalog.current_setting('primary_slot_name') AS name) s",
+        1);
+    if (!own) {
+        return own.error();
+    }
+    return own->front().empty() ? slot_name(bench, successor) : Result<std::string>(own->front());
+}
+
+std::string provide_slot(Workbench &bench, int node, int source, const std::string &name, HoldWal hold) {
+    if (name.empty()) {
+        return {};
+    }
+    std::string own = is_used_by_another(bench, node, source, name)
+                          ? std::string(kOwnSlotPrefix) + std::to_string(bench.backend(node).id)
+                          : name;
+    const std::string is_it = "slot_name = " + sql_literal(own);
+    // Drop an existing slot whose WAL has been removed, because no standby can use it.
+    (void)bench.execute(source, "SELECT pg_catalog.pg_drop_replication_slot(slot_name)" + std::string(kIdleSlots) +
+                                    " AND wal_status = 'lost' AND " + is_it);
+    const Status made = bench.execute(
+        source, "SELECT pg_catalog.pg_create_physical_replication_slot(" + sql_literal(own) + ", " +
+                    (hold == HoldWal::now ? "true" : "false") +
+                    ") WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE " + is_it + ")");
+    if (!made && !made.error().sqlstate.empty()) { // no SQLSTATE means no answer, so the slot may exist
+        log_at(LogLevel::warning, "%s will stream without a replication slot: %s", bench.name(node).c_str(),
+               made.error().message.c_str());
+        return {};
+    }
+    return own;
+}
+
+Status set_slot(Workbench &bench, int node, const std::string &name) {
+    const Result<std::string> present = slot_name(bench, node);
+    if (!present) {
+        return present.error();
+    }
+    return *present == name ? Status(Ok{})
+                            : bench.execute(node, "ALTER SYSTEM SET primary_slot_name = " + sql_literal(name));
+}
+
+void drop_unused_slot(Workbench &bench, int source, const std::string &name) {
+    if (!name.empty()) {
+        (void)bench.execute(source, "SELECT pg_catalog.pg_drop_replication_slot(slot_name)" + std::string(kIdleSlots) +
+                                        " AND restart_lsn IS NULL AND slot_name = " + sql_literal(name));
+    }
+}
+
+void tidy_slots(Workbench &bench, int primary) {
+    const std::vector<SlotUser> users = slot_users(bench, primary);
+    for (const SlotUser &standby : users) {
+        if (!standby.standby) {
+            continue;
+        }
+        drop_stale_failover_slots(bench, standby.node, primary);
+        const auto idle =
+            bench.server(standby.node)
+                .ask("SELECT slot_name, pg_catalog.pg_wal_lsn_diff(greatest("
+                     "pg_catalog.pg_last_wal_receive_lsn(), pg_catalog.pg_last_wal_replay_lsn()), restart_lsn)" +
+                         std::string(kIdleSlots),
+                     kSlotsTime);
+        for (const auto &slot : idle ? *idle : Rows()) {
+            const std::string &name = slot[0];
+            if (std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
+                (void)bench.execute(standby.node, "SELECT pg_catalog.pg_drop_replication_slot(slot_name)" +
+                                                      std::string(kIdleSlots) +
+                                                      " AND slot_name = " + sql_literal(name));
+            } else if (number_or_zero<uint64_t>(slot[1]) > 0) {
+                log_at(LogLevel::warning,
+                       "%s keeps %s bytes of WAL for the replication slot \"%s\", which is not in use; drop the slot "
+                       "if it is not needed",
+                       bench.name(standby.node).c_str(), slot[1].c_str(), name.c_str());
+            }
+        }
+    }
+}
+
+} // namespace pgbalancer

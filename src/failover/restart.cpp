@@ -1,0 +1,193 @@
+#include "failover/restart.h"
+
+#include "common/number_text.h"
+#include "failover/altered_setting.h"
+#include "failover/archiver.h"
+#include "failover/condition_survey.h"
+#include "failover/restart_policy.h"
+#include "failover/wal_senders.h"
+
+#include <optional>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kRestartLook = 5ms; // short polling interval, because clients are waiting
+constexpr std::chrono::milliseconds kFirstAnswerTime = 100ms;
+// How long to wait for the restart to begin after restart_command ends. The command may only have requested it.
+constexpr auto kBeginTime = 5s;
+// A worker may still start a transaction on the standby until the current turn of its event loop ends.
+constexpr auto kTurnTime = 25ms;
+
+constexpr const char *kFactsQuestion =
+    "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('server_version_num'), "
+    "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE pending_restart), "
+    "extract(epoch FROM pg_catalog.pg_postmaster_start_time())";
+
+struct ServerState {
+    RestartFacts facts;
+    std::string start_time;
+};
+
+class Restart {
+  public:
+    explicit Restart(Workbench &bench)
+        : bench_(bench), node_(bench.operation.node), is_primary_(node_ == bench.operation.old_primary) {}
+
+    int run() {
+        bench_.reporter.progress(5, "checking " + bench_.name(node_));
+        const Result<ServerState> before = ask(kStatementTime);
+        if (const std::string why = why_not(before); !why.empty()) {
+            return bench_.reporter.fail("not restarted: " + why);
+        }
+        if (before) {
+            start_time_ = before->start_time;
+            bench_.reporter.progress(10, "preparing " + bench_.name(node_));
+            if (const Status ready = prepare(); !ready) {
+                return bench_.reporter.fail("not restarted: " + ready.error().message);
+            }
+        }
+        const int exit_code = hold_and_restart();
+        if (before && is_primary_ && exit_code != 0) {
+            (void)reload_server(bench_, node_); // re-enables the archive_command that prepare() may have disabled
+        }
+        return exit_code;
+    }
+
+  private:
+    // Does the slow parts of the shutdown in advance, while clients still work. Fails only if a slow archiver cannot be
+    // paused and the restart is not forced. Other failures just make the stop take longer.
+    Status prepare() {
+        if (is_primary_) {
+            if (Status paused = pause_slow_archiver(bench_, node_); !paused && !bench_.force) {
+                return paused;
+            }
+        }
+        (void)bench_.server(node_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
+        if (is_primary_) {
+            limit_senders_at_shutdown(bench_, node_);
+        }
+        return Ok{};
+    }
+
+    int hold_and_restart() {
+        bench_.reporter.hold(30, "waiting for transactions to end");
+        if (!await_idle() && !bench_.force) {
+            return bench_.reporter.fail("not restarted: transactions on " + bench_.name(node_) +
+                                        " did not end within switchover_drain_timeout");
+        }
+        if (!bench_.reporter.supervisor_lives()) {
+            return bench_.reporter.fail("not restarted: the supervisor has exited");
+        }
+        bench_.reporter.progress(50, "restarting " + bench_.name(node_));
+        return restart();
+    }
+
+    Result<ServerState> ask(std::chrono::milliseconds patience) {
+        const auto row = bench_.ask_row(node_, kFactsQuestion, 4, patience);
+        if (!row) {
+            return row.error();
+        }
+        return ServerState{.facts = {.pending = (*row)[2] == "t",
+                                     .role = (*row)[0] == "t" ? NodeRole::standby : NodeRole::primary,
+                                     .version = number_or_zero<int32_t>((*row)[1])},
+                           .start_time = (*row)[3]};
+    }
+
+    // Returns why the restart is refused, or "". A server that is down is restarted only if no conditions are given.
+    std::string why_not(const Result<ServerState> &state) {
+        const RestartConditions &conditions = bench_.restart.conditions;
+        if (!state && conditions != RestartConditions{}) {
+            return state.error().message;
+        }
+        if (std::string unmet = state ? unmet_condition(conditions, state->facts) : ""; !unmet.empty()) {
+            return unmet;
+        }
+        std::vector<Problem> problems = survey_conditions(bench_, std::span(&node_, state ? 1 : 0));
+        for (const Problem &problem : problems) {
+            if (problem.node == node_ && problem.warning && (problem.hinders & kHindersRestart) != 0) {
+                warnings_ += "; " + problem.text();
+            }
+        }
+        // Force may stop a server that cannot start again, but never a server in the wrong data directory.
+        std::erase_if(problems, [&](const Problem &problem) {
+            return (bench_.force || !state) && problem.condition != "restart_directory";
+        });
+        return obstacle_of(problems, node_, kHindersRestart);
+    }
+
+    bool await_idle() {
+        const auto began = monotonic_now();
+        const auto idle = [&] {
+            return is_primary_ ? (bench_.shared.hold() & kHoldRestart) != 0 && bench_.shared.all_held()
+                               : monotonic_now() - began >= kTurnTime && bench_.shared.leases(node_).none();
+        };
+        // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
+        return await(idle, bench_.config.switchover_drain_timeout, kRestartLook) ||
+               (!is_primary_ && bench_.shared.leases(node_).active == 0);
+    }
+
+    int restart() {
+        const auto began = monotonic_now();
+        const int primary = bench_.operation.old_primary;
+        const std::optional<BackendConfig> source =
+            primary < 0 ? std::nullopt : std::optional(bench_.as_source(primary));
+        const auto ended =
+            bench_.run({.parameter = "restart_command",
+                        .text = bench_.config.restart_command,
+                        .nodes = {.node = &bench_.backend(node_), .new_primary = source ? &*source : nullptr},
+                        .timeout = bench_.restart.patience});
+        if (!ended) {
+            return bench_.reporter.fail(ended.error().message);
+        }
+        bench_.reporter.progress(80, "waiting for " + bench_.name(node_) + " to accept connections");
+        const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
+        return finish(await_return(std::max(bench_.restart.patience - passed, 0ms)));
+    }
+
+    // Waits until the server has restarted. Returns the result of the last query, which may be an error.
+    Result<ServerState> await_return(std::chrono::milliseconds patience) {
+        const auto began = monotonic_now();
+        Result<ServerState> now = Error{};
+        const auto is_back = [&] {
+            // A login during a server restart may never be answered, so the first attempts use a short timeout.
+            const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
+            now = ask(std::clamp(waited / 4, kFirstAnswerTime, kStatementTime));
+            return (now && (now->start_time != start_time_ || waited >= kBeginTime)) ||
+                   !bench_.reporter.supervisor_lives();
+        };
+        (void)await(is_back, patience, kRestartLook);
+        return now;
+    }
+
+    int finish(const Result<ServerState> &now) {
+        const std::string name = bench_.name(node_);
+        if (!now || now->start_time == start_time_) {
+            return bench_.reporter.fail(
+                now ? name + " was not restarted, although restart_command succeeded"
+                    : name + " does not accept connections after the restart: " + now.error().message);
+        }
+        if (is_primary_) {
+            if (now->facts.role != NodeRole::primary) {
+                return bench_.reporter.fail(name + " was the primary, and has come back as a standby");
+            }
+            bench_.reporter.promoted(node_);
+        }
+        return bench_.reporter.succeed(name + " was restarted" + warnings_);
+    }
+
+    Workbench &bench_;
+    int node_;
+    bool is_primary_;
+    std::string warnings_;   // each warning is preceded by "; "
+    std::string start_time_; // the postmaster's start time before the restart; empty if the server did not answer
+};
+
+} // namespace
+
+int run_restart(Workbench &bench) { return Restart(bench).run(); }
+
+} // namespace pgbalancer

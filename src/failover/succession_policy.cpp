@@ -1,0 +1,378 @@
+#include "failover/succession_policy.h"
+
+#include "shm/names.h"
+
+#include <algorithm>
+#include <tuple>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr uint64_t kWalPageBytes = 8192;
+// A replay backlog that is larger by at most this much costs only a moment, so other criteria decide first.
+constexpr uint64_t kShortReplayBytes = 16 << 20;
+// Between otherwise equal standbys, a smaller difference in replay backlog is random and is ignored.
+constexpr uint64_t kReplayNoiseBytes = 1 << 20;
+
+std::string bytes_text(uint64_t bytes) { return std::to_string(bytes) + " bytes"; }
+
+uint64_t missing_bytes(uint64_t received_lsn, uint64_t primary_lsn) {
+    return primary_lsn > received_lsn ? primary_lsn - received_lsn : 0;
+}
+
+struct Contender {
+    const NodeFacts *facts;
+    uint32_t timeline;
+    uint64_t received_lsn;
+    uint64_t replay_bytes;
+};
+
+// A Holder is a synchronous node, which may have commits that other nodes lack. If it has not answered, or has not
+// replayed all its WAL, it keeps the maximum position.
+struct Holder {
+    const NodeFacts *facts;
+    uint32_t timeline = UINT32_MAX;
+    uint64_t received_lsn = UINT64_MAX;
+};
+
+bool is_ahead(const Holder &one, const Contender &other) {
+    return std::tuple(one.timeline, one.received_lsn) > std::tuple(other.timeline, other.received_lsn);
+}
+
+// Returns why a quarantined node may not be promoted, or an empty text if it has the cluster's history after all.
+std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
+    if (node.status != NodeStatus::quarantined) {
+        return {};
+    }
+    const ServerStanding &standing = node.standing;
+    if (!standing.in_recovery) {
+        return "the node runs as a primary, but is not this cluster's primary";
+    }
+    if (rules.system_identifier != 0 && standing.system_identifier != rules.system_identifier) {
+        return "the node belongs to another cluster";
+    }
+    if (rules.force && rules.wanted == node.node) {
+        return {};
+    }
+    if (standing.timeline < rules.timeline) {
+        return "the standby is on timeline " + std::to_string(standing.timeline) + ", but the cluster is on timeline " +
+               std::to_string(rules.timeline);
+    }
+    // The standby may have been disconnected long before the primary was lost. A standby that stayed connected has all
+    // WAL up to the primary's last sampled position.
+    const uint64_t missing = missing_bytes(standing.received_lsn, rules.primary_lsn);
+    return missing <= kWalPageBytes ? std::string()
+                                    : "the standby lacks " + bytes_text(missing) + " of the primary's WAL";
+}
+
+// Returns true if the node has diverged. An unconfirmed standby is judged by where the cluster left its timeline.
+bool has_left_history(const NodeFacts &node, const SuccessionRules &rules) {
+    const ServerStanding &standing = node.standing;
+    if (node.diverged || !node.unconfirmed || !node.answered || !standing.in_recovery) {
+        return node.diverged;
+    }
+    const auto end = std::ranges::find(rules.timeline_ends, standing.timeline, &TimelineEnd::timeline);
+    return standing.timeline < rules.timeline && !rules.timeline_ends.empty() &&
+           (end == rules.timeline_ends.end() || standing.received_lsn > end->lsn);
+}
+
+class Judge {
+  public:
+    Judge(std::span<const NodeFacts> nodes, const SuccessionRules &rules) : nodes_(nodes), rules_(rules) {}
+
+    Succession decide() {
+        find_level();
+        for (const NodeFacts &node : nodes_) {
+            if (node.status == NodeStatus::removed) {
+                continue;
+            }
+            if (node.synchronous && !node.diverged) {
+                note_holder(node);
+            }
+            if (node.node != rules_.old_primary) {
+                assess(node);
+            }
+        }
+        const auto left = std::ranges::find_if(result_.nodes, &Assessment::has_left);
+        if (left != result_.nodes.end() && !rules_.orderly) {
+            result_.successor = left->node;
+            narrow([](const Contender &) { return false; },
+                   [](const Contender &) { return std::string("another standby has already been promoted"); });
+        } else if (contenders_.empty()) {
+            result_.obstacle =
+                std::string(rules_.orderly && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
+                (complaints_.empty() ? "" : ": " + complaints_);
+        } else {
+            choose();
+        }
+        return std::move(result_);
+    }
+
+  private:
+    Assessment &assessment_of(const Contender &contender) {
+        return *std::ranges::find(result_.nodes, contender.facts->node, &Assessment::node);
+    }
+
+    void find_level() {
+        for (const NodeFacts &node : nodes_) {
+            if (is_level(node)) {
+                level_lsn_ = std::max({level_lsn_, node.standing.received_lsn, rules_.primary_lsn});
+            }
+        }
+    }
+    bool is_level(const NodeFacts &node) const {
+        return node.answered && node.standing.in_recovery && (node.level || (rules_.orderly && node.standing.receives));
+    }
+    uint64_t received_by(const NodeFacts &node) const {
+        return is_level(node) ? std::max(level_lsn_, node.standing.received_lsn) : node.standing.received_lsn;
+    }
+
+    void note_holder(const NodeFacts &node) {
+        Holder holder{.facts = &node};
+        // The old primary is a holder until its standbys have its WAL. Ignore its answer, which a forecast still has.
+        if (node.answered && !node.standing.may_have_more && node.node != rules_.old_primary) {
+            holder.timeline = node.standing.timeline;
+            holder.received_lsn = received_by(node);
+        }
+        holders_.push_back(holder);
+    }
+
+    void assess(const NodeFacts &node) {
+        Assessment &assessment = result_.nodes.emplace_back(Assessment{.node = node.node});
+        const ServerStanding &standing = node.standing;
+        assessment.is_there = node.answered && standing.in_recovery &&
+                              (rules_.system_identifier == 0 || standing.system_identifier == rules_.system_identifier);
+        const std::string bar = promotion_bar(node, rules_);
+        if (!bar.empty()) {
+            assessment.reason = bar;
+            if (rules_.wanted < 0 || node.node == rules_.wanted || !rules_.orderly) {
+                complain(node, bar);
+            }
+            return;
+        }
+        if (!node.standing.in_recovery) {
+            assessment.has_left = true;
+            assessment.reason = "the node has already been promoted";
+            return;
+        }
+        if (rules_.wanted >= 0 && node.node != rules_.wanted) {
+            assessment.reason = "an operator has chosen another standby";
+            return;
+        }
+        const uint64_t received = received_by(node);
+        const uint64_t replayed = node.standing.replayed_lsn;
+        assessment.eligible = true;
+        assessment.uncertain = node.standing.may_have_more;
+        assessment.lost_bytes = rules_.orderly ? 0 : missing_bytes(received, rules_.primary_lsn);
+        assessment.replay_bytes =
+            node.standing.received_lsn > replayed && replayed != 0 ? node.standing.received_lsn - replayed : 0;
+        if (assessment.uncertain) {
+            complain(node, "the standby may have more WAL than it reports");
+        }
+        // An uncertain standby's backlog is unknown. It counts as the largest, because the standby would already have
+        // finished a small backlog.
+        contenders_.push_back({.facts = &node,
+                               .timeline = node.standing.timeline,
+                               .received_lsn = received,
+                               .replay_bytes = assessment.uncertain ? UINT64_MAX : assessment.replay_bytes});
+    }
+
+    void complain(const NodeFacts &node, const std::string &why) {
+        complaints_ += (complaints_.empty() ? "" : "; ") + node.name + ": " + why;
+    }
+
+    // A synchronous commit is acknowledged when any `num_sync` holders have received it. So the contender has every
+    // commit if fewer than `num_sync` holders are ahead of it. Received WAL is enough, because a promotion replays it
+    // first.
+    bool has_every_commit(const Contender &contender) const {
+        const auto ahead = std::ranges::count_if(holders_, [&](const Holder &holder) {
+            return holder.facts != contender.facts && is_ahead(holder, contender);
+        });
+        return ahead == 0 || static_cast<uint64_t>(ahead) < rules_.num_sync;
+    }
+    bool is_close_enough(const Contender &contender) const {
+        return rules_.require_lag_below == 0 ||
+               missing_bytes(contender.received_lsn, rules_.primary_lsn) <= rules_.require_lag_below;
+    }
+
+    // Keeps the contenders for which `stays` is true. For each other contender, records `why` as the reason.
+    template <class Stays, class Why> void narrow(Stays stays, Why why) {
+        std::erase_if(contenders_, [&](const Contender &contender) {
+            const bool out = !stays(contender);
+            if (out) {
+                assessment_of(contender).reason = why(contender);
+            }
+            return out;
+        });
+    }
+
+    void choose() {
+        const bool alone = contenders_.size() == 1;
+        const uint32_t timeline = std::ranges::max_element(contenders_, {}, &Contender::timeline)->timeline;
+        narrow([&](const Contender &c) { return c.timeline == timeline; },
+               [&](const Contender &c) {
+                   return "the standby is on timeline " + std::to_string(c.timeline) +
+                          ", but another standby is on timeline " + std::to_string(timeline);
+               });
+        spare_long_replay();
+        const uint64_t received = most_received();
+        narrow([&](const Contender &c) { return c.received_lsn == received; },
+               [&](const Contender &c) {
+                   return "the standby has received " + bytes_text(received - c.received_lsn) +
+                          " less WAL than another standby";
+               });
+        const std::string merit = alone                    ? "the only standby that can be promoted"
+                                  : contenders_.size() > 1 ? choose_of_equals()
+                                                           : "the standby has received the most WAL";
+        const Contender &chosen = contenders_.front();
+        accept(chosen);
+        assessment_of(chosen).reason = result_.successor < 0 ? result_.obstacle : merit;
+    }
+
+    // Reduces contenders with equal received WAL to a single one. Returns the reason why that standby was chosen.
+    std::string choose_of_equals() {
+        std::string merit = "tied with another standby, and listed first";
+        const auto decide_by = [&](const char *by, auto stays, auto why) {
+            const size_t before = contenders_.size();
+            narrow(stays, why);
+            merit = contenders_.size() < before ? std::string("the standby has as much WAL as any other, and ") + by
+                                                : merit;
+        };
+        const auto decide_by_replay = [&](uint64_t tolerance) {
+            const uint64_t least = std::ranges::min_element(contenders_, {}, &Contender::replay_bytes)->replay_bytes;
+            decide_by(
+                "has less WAL left to replay", [=](const Contender &c) { return c.replay_bytes - least <= tolerance; },
+                [](const Contender &) {
+                    return std::string("the standby has more WAL left to replay than another standby");
+                });
+        };
+        const auto takes_writes = [](const Contender &c) { return c.facts->no_writes.empty(); };
+        if (std::ranges::any_of(contenders_, takes_writes)) {
+            decide_by("would accept writes", takes_writes, [](const Contender &c) { return c.facts->no_writes; });
+        }
+        decide_by_replay(kShortReplayBytes);
+        const auto weight_of = [](const Contender &c) { return c.facts->weight; };
+        const double weight = weight_of(*std::ranges::max_element(contenders_, {}, weight_of));
+        decide_by(
+            "has the higher weight", [&](const Contender &c) { return weight_of(c) == weight; },
+            [](const Contender &) { return std::string("another standby has as much WAL and a higher weight"); });
+        decide_by_replay(kReplayNoiseBytes);
+        const NodeFacts *first = contenders_.front().facts;
+        narrow([&](const Contender &c) { return c.facts == first; },
+               [&](const Contender &) {
+                   return "tied with node " + std::to_string(first->id) + ", which is listed first";
+               });
+        return merit;
+    }
+
+    uint64_t most_received() const {
+        return std::ranges::max_element(contenders_, {}, &Contender::received_lsn)->received_lsn;
+    }
+
+    // Prefers a standby with less WAL if it has every acknowledged commit and much less to replay. The standby with
+    // more WAL may then be unable to follow, but that is better than making all clients wait for its replay. A nosync
+    // standby is never preferred in this way. It still counts as a holder, because it may be the only one with a
+    // commit.
+    void spare_long_replay() {
+        if (rules_.num_sync == 0 || rules_.doubt != SynchronousDoubt::none || holders_.empty() || rules_.orderly) {
+            return;
+        }
+        const uint64_t received = most_received();
+        uint64_t least = UINT64_MAX;
+        for (const Contender &c : contenders_) {
+            least = c.received_lsn == received ? std::min(least, c.replay_bytes) : least;
+        }
+        const auto spares = [&](const Contender &c) {
+            return !c.facts->nosync && c.received_lsn < received && c.replay_bytes < least &&
+                   least - c.replay_bytes > kShortReplayBytes && has_every_commit(c) && is_close_enough(c);
+        };
+        if (std::ranges::any_of(contenders_, spares)) {
+            narrow(spares, [](const Contender &) {
+                return std::string("another standby has every acknowledged commit and much less WAL left to replay");
+            });
+        }
+    }
+
+    void accept(const Contender &chosen) {
+        const std::string &name = chosen.facts->name;
+        const bool careful = !rules_.force && !rules_.orderly;
+        if (careful && !is_close_enough(chosen)) {
+            result_.obstacle = name + " is the most advanced standby, but lacks " +
+                               bytes_text(missing_bytes(chosen.received_lsn, rules_.primary_lsn)) +
+                               " of the primary's WAL; failover_require_lag_below is " +
+                               std::to_string(rules_.require_lag_below);
+        } else if (careful && !has_every_commit(chosen)) {
+            std::string others;
+            for (const Holder &holder : holders_) {
+                if (holder.facts != chosen.facts && is_ahead(holder, chosen)) {
+                    others += (others.empty() ? "" : ", ") + holder.facts->name;
+                }
+            }
+            result_.obstacle = name + " may lack commits that were confirmed only by " + others +
+                               "; to accept their loss, run pgbalancer ctl promote " +
+                               std::to_string(chosen.facts->id) + " --force" +
+                               (complaints_.empty() ? "" : " (" + complaints_ + ")");
+        } else {
+            result_.successor = chosen.facts->node;
+        }
+    }
+
+    std::span<const NodeFacts> nodes_;
+    const SuccessionRules &rules_;
+    uint64_t level_lsn_ = 0;
+    std::vector<Contender> contenders_;
+    std::vector<Holder> holders_;
+    std::string complaints_; // the rejected or uncertain nodes with their reasons, for the obstacle message
+    Succession result_;
+};
+
+} // namespace
+
+bool may_succeed(const NodeFacts &node) {
+    return (node.status == NodeStatus::up && node.role != NodeRole::primary) ||
+           (node.status == NodeStatus::quarantined && node.role == NodeRole::standby);
+}
+
+std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules) {
+    const bool wanted = node.node == rules.wanted;
+    if (!may_succeed(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
+        return "the node is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
+    }
+    if (has_left_history(node, rules) && !(wanted && rules.force)) {
+        return "the node has diverged from the cluster's history";
+    }
+    if (node.answered) {
+        // A server that has left recovery is past the other bars.
+        if (std::string doubt = doubt_of(node, rules); !doubt.empty() || !node.standing.in_recovery) {
+            return doubt;
+        }
+    } else if (!node.complaint.empty()) {
+        return node.complaint;
+    } else if (node.refuses_logins || node.role != NodeRole::standby) {
+        return node.refuses_logins ? "the node refuses new connections" : "the node is not known to be a standby";
+    } else if (node.status == NodeStatus::quarantined && wanted && !rules.force) {
+        return "the node is quarantined";
+    }
+    if (!node.allowed && !wanted) {
+        return "the node's flag is DISALLOW_TO_FAILOVER";
+    }
+    if (node.nofailover && !(wanted && rules.force)) {
+        return "the node has the tag nofailover";
+    }
+    if (node.answered && !node.standing.may_promote && !rules.by_command) {
+        return "permission denied for function pg_promote (see cluster_admin_user)";
+    }
+    return wanted && rules.force ? std::string() : node.obstacle;
+}
+
+const Assessment *Succession::find(int node) const {
+    const auto found = std::ranges::find(nodes, node, &Assessment::node);
+    return found == nodes.end() ? nullptr : &*found;
+}
+
+Succession decide_succession(std::span<const NodeFacts> nodes, const SuccessionRules &rules) {
+    return Judge(nodes, rules).decide();
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,91 @@
+// conditions.h: the facts about a server that can hinder a failover, a switchover, a recovery or a restart.
+//
+// A condition is one row of the table in src/failover/condition_table.cpp: what is asked, which operations it hinders,
+// the message and the hint. The health process asks every server and stores the answers in shared memory. Health and
+// the forecast judge those answers; the operations, `init` and `check --online` ask again. Nothing here does I/O.
+#pragma once
+
+#include "config/config.h"
+#include "shm/shared_state.h"
+
+#include <map>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// Bit flags for the operations that a node's problem hinders.
+enum Hindrance : unsigned {
+    kHindersFailoverTo = 1 << 0,          // a failover does not promote this standby
+    kHindersWritesAfterFailover = 1 << 1, // a failover may promote this standby, but clients could not write then
+    kHindersSwitchoverTo = 1 << 2,        // a switchover does not promote this standby
+    kHindersSwitchoverFrom = 1 << 3,      // this primary cannot become a standby
+    kHindersFollowing = 1 << 4,           // this standby cannot follow another primary
+    kHindersRecovery = 1 << 5,
+    kHindersRestart = 1 << 6,
+    kHindersCommits = 1 << 7,       // commits on this primary wait now
+    kHindersEveryFailover = 1 << 8, // no failover can begin; reported as a problem of the primary
+};
+
+// A server's answers by condition name. A missing key means no answer. An empty value means NULL or an empty text.
+using Answers = std::map<std::string, std::string, std::less<>>;
+
+struct AskedNode {
+    bool present = false; // the server answers and belongs to this cluster
+    NodeRole role = NodeRole::unknown;
+    Answers answers = {}; // a server that is down keeps its last answers
+};
+
+struct AskedCluster {
+    const Config &config;
+    const SharedState *shared = nullptr; // null in a command-line tool, which has no shared memory
+    int primary = -1;                    // index of the primary, or of the one that was lost; -1 = not known
+    std::vector<AskedNode> nodes = {};   // same order as config.backends
+};
+
+struct Problem {
+    int node = -1; // index in config.backends
+    std::string_view condition;
+    unsigned hinders = 0;
+    bool warning = false; // the problem is reported to the operator, but does not stop an operation
+    std::string message;  // without the node's name
+    std::string hint;
+
+    bool prevents(unsigned hindrances) const { return !warning && (hinders & hindrances) != 0; }
+    std::string text() const { return hint.empty() ? message : message + " (" + hint + ")"; }
+};
+
+// Selects the conditions that a query includes in addition to the cheap ones that any user may read.
+struct QuestionScope {
+    bool superuser = true;
+    bool costly = true;
+};
+// Returns one SQL statement for all conditions in `scope`. Each result row is a condition's name and its answer.
+std::string conditions_question(const BackendConfig &server, QuestionScope scope);
+Answers read_answers(std::span<const std::vector<std::string>> rows);
+// The role that the server had when it answered.
+NodeRole role_in(const Answers &answers);
+
+// Returns true if the server is a standby without primary_conninfo, which therefore reads only the archive.
+bool has_no_source(const Answers &answers);
+
+// The answers that the health process has stored.
+AskedCluster last_answers(const SharedState &shared, const Config &config);
+Answers last_answers(const SharedState &shared, int node);
+// Writes the answers to shared memory, omitting those that do not fit. Only the health process may call this.
+void store_answers(SharedState &shared, int node, const Answers &answers);
+
+// Returns all problems, ordered by node and then by table row. A problem lists only the operations that pgbalancer may
+// perform on that node in its current role.
+std::vector<Problem> find_problems(const AskedCluster &cluster);
+
+// The texts of the node's problems that prevent one of `hindrances`, joined; empty if there is none.
+std::string obstacle_of(std::span<const Problem> problems, int node, unsigned hindrances);
+
+// The problems that make health `degraded`: commits wait now, or a failover would not work as configured.
+inline constexpr unsigned kDegradesHealth =
+    kHindersCommits | kHindersFailoverTo | kHindersFollowing | kHindersEveryFailover;
+
+} // namespace pgbalancer

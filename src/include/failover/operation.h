@@ -1,0 +1,46 @@
+// operation.h: the process of an operation: failover, switchover, recovery or restart, from its first step to its last.
+//
+// The supervisor forks one process for each operation. Only this process changes servers, with SQL or the operator's
+// commands, and it may block. It reports each step over the control channel, and the supervisor updates nodes and
+// sessions accordingly. If the supervisor dies, the operation continues to the nearest defined state: back to the old
+// primary if no standby has been promoted yet, else to the end.
+#pragma once
+
+#include "common/unique_fd.h"
+#include "config/config.h"
+#include "failover/command_runner.h"
+#include "shm/restart_conditions.h"
+#include "shm/shared_state.h"
+
+#include <chrono>
+#include <string>
+
+namespace pgbalancer {
+
+// The options of a restart request.
+struct RestartTerms {
+    RestartConditions conditions = {};
+    std::chrono::milliseconds patience{0}; // time within which the server must accept connections again
+};
+
+struct OperationContext {
+    Config config;
+    SharedState *shared; // the segment, mapped before the fork; outlives the process
+    UniqueFd control;    // socketpair to the supervisor
+    Operation operation; // `node` is -1 if it is yet to be chosen; `old_primary` is the last primary, or -1 if unknown
+    // Accept the loss of writes; in a recovery, of the writes that only this server has. A restart aborts the
+    // transactions that do not end in time.
+    bool force = false;
+    CommandRunner &commands;
+    uint64_t system_identifier = 0; // the cluster's system identifier; 0 if unknown
+    uint32_t timeline = 0;          // the latest timeline seen on a primary of the cluster
+    RestartTerms restart = {};      // used only by a restart
+    bool asks_leave = false;        // other pgbalancers have to agree before a server is promoted
+    bool resumes = false;           // resumes an agreed promotion of `operation.node`, which may already be complete
+    std::string obstacle = {};      // if not empty, the operation fails at once with this message
+};
+
+// Runs the operation, reports its outcome to the supervisor, and returns the process's exit code.
+int run_operation(OperationContext context);
+
+} // namespace pgbalancer

@@ -1,0 +1,80 @@
+#include "pgclient/standing.h"
+
+#include "common/number_text.h"
+
+namespace pgbalancer {
+
+// The timeline is also read from the WAL file names, because a newly received timeline may show only there. A restarted
+// standby first replays its pg_wal, and has no receive position until that replay ends.
+const char *const kStandingQuestion =
+    "SELECT pg_catalog.pg_is_in_recovery(), "
+    "pg_catalog.pg_wal_lsn_diff(greatest(pg_catalog.pg_last_wal_receive_lsn(), pg_catalog.pg_last_wal_replay_lsn()), "
+    "'0/0'), "
+    "greatest(w.received_tli, (SELECT timeline_id FROM pg_catalog.pg_control_checkpoint()), "
+    "(SELECT max(('x' || substr(name, 1, 8))::bit(32)::int) FROM pg_catalog.pg_ls_waldir() "
+    "WHERE name ~ '^[0-9A-F]{24}$')), "
+    "w.pid IS NOT NULL, (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
+    "pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_last_wal_receive_lsn() IS NULL "
+    "AND pg_catalog.current_setting('primary_conninfo') <> '', "
+    "pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_replay_lsn(), '0/0'), "
+    "pg_catalog.has_function_privilege('pg_catalog.pg_promote(boolean, integer)', 'EXECUTE') "
+    "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
+
+// Each line of the history file has a timeline, its end LSN and a reason. The next timeline's file gives the end time.
+const char *const kTimelinesQuestion =
+    "WITH now AS (SELECT substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) AS tli), "
+    "ends AS (SELECT n, split_part(line, E'\\t', 1)::int8 AS tli, split_part(line, E'\\t', 2)::pg_lsn AS lsn, "
+    "split_part(line, E'\\t', 3) AS reason FROM now, regexp_split_to_table("
+    "pg_catalog.pg_read_file('pg_wal/' || tli || '.history', 0, 1000000, true), E'\\n') WITH ORDINALITY l(line, n) "
+    "WHERE line ~ '^[0-9]+\\t'), "
+    "files AS (SELECT n, tli, lsn, reason, "
+    "coalesce(lpad(upper(to_hex(lead(tli) OVER (ORDER BY n))), 8, '0'), (SELECT tli FROM now)) AS next FROM ends) "
+    "SELECT tli, pg_catalog.pg_wal_lsn_diff(lsn, '0/0'), "
+    "(1000000 * date_part('epoch', (pg_catalog.pg_stat_file('pg_wal/' || next || '.history', "
+    "true)).modification))::int8, "
+    "reason FROM files ORDER BY n DESC LIMIT 64";
+
+namespace {
+
+enum TimelineColumn : size_t { kEndedTimeline, kEndLsn, kEndTime, kEndReason, kTimelineColumns };
+
+enum StandingColumn : size_t {
+    kStandingInRecovery,
+    kStandingReceived,
+    kStandingTimeline,
+    kStandingReceives,
+    kStandingSystemIdentifier,
+    kStandingMayHaveMore,
+    kStandingReplayed,
+    kStandingMayPromote,
+    kStandingColumns
+};
+
+} // namespace
+
+std::optional<ServerStanding> read_standing(std::span<const std::string> row) {
+    if (row.size() != kStandingColumns || (row[kStandingInRecovery] != "t" && row[kStandingInRecovery] != "f")) {
+        return std::nullopt;
+    }
+    return ServerStanding{.in_recovery = row[kStandingInRecovery] == "t",
+                          .receives = row[kStandingReceives] == "t",
+                          .may_have_more = row[kStandingMayHaveMore] == "t",
+                          .may_promote = row[kStandingMayPromote] == "t",
+                          .timeline = number_or_zero<uint32_t>(row[kStandingTimeline]),
+                          .system_identifier = number_or_zero<uint64_t>(row[kStandingSystemIdentifier]),
+                          .received_lsn = number_or_zero<uint64_t>(row[kStandingReceived]),
+                          .replayed_lsn = number_or_zero<uint64_t>(row[kStandingReplayed])};
+}
+
+TimelineEnd read_timeline_end(std::span<const std::string> row) {
+    TimelineEnd end;
+    if (row.size() == kTimelineColumns) {
+        end.timeline = number_or_zero<uint32_t>(row[kEndedTimeline]);
+        end.lsn = number_or_zero<uint64_t>(row[kEndLsn]);
+        end.time_us = number_or_zero<int64_t>(row[kEndTime]);
+        end.reason.set(row[kEndReason]);
+    }
+    return end;
+}
+
+} // namespace pgbalancer
