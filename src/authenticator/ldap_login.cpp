@@ -344,7 +344,7 @@ std::vector<std::string> words_of(std::string_view text) {
 
 // Returns host:port of each LDAP server in the DNS SRV records of base_dn's domain.
 Result<std::vector<std::string>> servers_of_domain(const std::string &base_dn) {
-    const auto failed = [](const std::string &why) { return Error{.message = why, .sqlstate = {}}; };
+    const auto failed = [](const std::string &why) { return Error{why}; };
     char *found = nullptr;
     if (ldap_dn2domain(base_dn.c_str(), &found) != LDAP_SUCCESS || found == nullptr) {
         return failed("could not extract domain name from ldapbasedn");
@@ -382,13 +382,13 @@ Result<std::vector<std::string>> uris_of(const LdapRule &rule) {
 Status read_ldap_url(const std::string &url, LdapRule &rule) {
     LDAPURLDesc *parsed = nullptr;
     if (ldap_url_parse(url.c_str(), &parsed) != LDAP_URL_SUCCESS) {
-        return Error{.message = "could not parse LDAP URL \"" + url + "\"", .sqlstate = {}};
+        return Error{"could not parse LDAP URL \"" + url + "\""};
     }
     const std::unique_ptr<LDAPURLDesc, decltype([](LDAPURLDesc *u) { ldap_free_urldesc(u); })> parts(parsed);
     const auto text = [](const char *part) { return std::string(part != nullptr ? part : ""); };
     rule.scheme = text(parts->lud_scheme);
     if (rule.scheme != "ldap" && rule.scheme != "ldaps") {
-        return Error{.message = "unsupported LDAP URL scheme: " + rule.scheme, .sqlstate = {}};
+        return Error{"unsupported LDAP URL scheme: " + rule.scheme};
     }
     if (parts->lud_host != nullptr) {
         rule.servers = parts->lud_host;

@@ -123,7 +123,7 @@ std::span<const char *const>::iterator find_command_with_words(std::span<const c
     return arguments.end();
 }
 
-Error usage_error(const std::string &message) { return Error{.message = message, .sqlstate = {}}; }
+Error usage_error(const std::string &message) { return Error{message}; }
 
 // `words` are the arguments that are not options. `with_words` is a following command that takes its own, or empty.
 Result<Command> read_command(std::span<char *const> words, const std::string &with_words) {

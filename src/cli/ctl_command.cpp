@@ -35,14 +35,14 @@ Result<ControlMessage> ask(ControlChannel &channel, const CtlRequest &request) {
         text = std::move(*sealed);
     }
     if (!channel.send(ControlType::request, std::as_bytes(std::span(&request.body, 1)), text.get())) {
-        return Error{.message = "could not send the request to pgbalancer", .sqlstate = {}};
+        return Error{"could not send the request to pgbalancer"};
     }
     for (;;) {
         pollfd readable{.fd = channel.fd(), .events = POLLIN, .revents = 0};
         (void)poll(&readable, 1, -1);
         auto received = channel.receive();
         if (!received) {
-            return Error{.message = "pgbalancer exited before it answered", .sqlstate = {}};
+            return Error{"pgbalancer exited before it answered"};
         }
         if (*received) {
             return std::move(**received);

@@ -54,7 +54,7 @@ Exit code: 0 success, 1 refused or failed, 2 invalid request, 3 pgbalancer is no
 
 namespace {
 
-Error usage(const std::string &message) { return Error{.message = message, .sqlstate = {}}; }
+Error usage(const std::string &message) { return Error{message}; }
 
 enum Needs : uint8_t { kNothing, kNode, kNodeOrNot, kNodeAndWeight, kMode, kSettings, kNames, kOnOrOff, kSchedule };
 

@@ -29,7 +29,7 @@ Exit code: 0 the client may log in, 1 the client is refused, 2 the test could no
 )";
 
 Result<ImaginedClient> parse_hba_test(std::span<const std::string> words) {
-    const auto failure = [](std::string why) { return Error{.message = std::move(why), .sqlstate = {}}; };
+    const auto failure = [](std::string why) { return Error{std::move(why)}; };
     if (words.size() < 3) {
         return failure("hba-test needs a user, a database and an address");
     }

@@ -47,7 +47,7 @@ struct ImportWords {
 Result<ImportWords> parse_import(std::span<const std::string> words) {
     constexpr std::string_view kAccept = "--accept=";
     constexpr std::string_view kDirectory = "--output-directory=";
-    const auto failure = [](std::string why) { return Error{.message = std::move(why), .sqlstate = {}}; };
+    const auto failure = [](std::string why) { return Error{std::move(why)}; };
     ImportWords parsed;
     std::vector<std::string> files;
     for (const std::string &word : words) {
@@ -144,7 +144,7 @@ class ImportedFiles {
 
     Status write(const ImportedConfiguration &made) {
         if (mkdir(directory_.c_str(), 0755) != 0 && errno != EEXIST) {
-            return Error{.message = directory_ + ": " + strerror(errno), .sqlstate = {}};
+            return Error{directory_ + ": " + strerror(errno)};
         }
         Status written = write_new(configuration(), made.text);
         if (written && made.pool_passwd) {
@@ -158,11 +158,10 @@ class ImportedFiles {
 
   private:
     Status write_new(const std::string &path, std::string_view text) {
-        const Status written = access(path.c_str(), F_OK) == 0
-                                   ? Status(Error{.message = "the file already exists", .sqlstate = {}})
-                                   : replace_edited_file(path, text);
+        const Status written = access(path.c_str(), F_OK) == 0 ? Status(Error{"the file already exists"})
+                                                               : replace_edited_file(path, text);
         if (!written) {
-            return Error{.message = path + ": " + written.error().message, .sqlstate = {}};
+            return Error{path + ": " + written.error().message};
         }
         written_.push_back(path);
         return Ok{};

@@ -26,7 +26,7 @@ namespace {
 
 constexpr size_t kLongestRole = 50; // leaves room for the suffix "_admin"
 
-Error init_error(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
+Error init_error(std::string text) { return {.message = std::move(text)}; }
 
 bool is_plain_name(const std::string &name) {
     return !name.empty() && name.size() <= kLongestRole && std::ranges::all_of(name, [](char c) {

@@ -30,7 +30,7 @@ using namespace std::chrono_literals;
 constexpr auto kServerPatience = 5s;
 constexpr size_t kMostFileBytes = 1 << 18;
 
-Error stop(std::string why) { return {.message = std::move(why), .sqlstate = {}}; }
+Error stop(std::string why) { return {.message = std::move(why)}; }
 
 // Builds a connection string from cluster_admin_user, as set by an earlier run. It is used if the command line gives
 // none, so the user needs no superuser login of their own.

@@ -45,7 +45,7 @@ struct PasswdRequest {
     bool help = false;
 };
 
-Error passwd_error(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
+Error passwd_error(std::string text) { return {.message = std::move(text)}; }
 
 Result<PasswdRequest> parse_passwd(std::span<const std::string> words) {
     PasswdRequest request;

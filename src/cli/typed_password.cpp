@@ -33,9 +33,8 @@ class NoEcho {
 
 Result<SecretText> ask_on_terminal(const std::string &user, bool twice) {
     if (isatty(STDIN_FILENO) == 0) {
-        return Error{.message = "a password is needed for " + user +
-                                ", but there is no terminal for a prompt; set PGPASSWORD or use ~/.pgpass",
-                     .sqlstate = {}};
+        return Error{"a password is needed for " + user +
+                     ", but there is no terminal for a prompt; set PGPASSWORD or use ~/.pgpass"};
     }
     const NoEcho silence;
     std::array<char, 4096> typed{};
@@ -43,8 +42,7 @@ Result<SecretText> ask_on_terminal(const std::string &user, bool twice) {
     const int failed = EVP_read_pw_string_min(typed.data(), 0, typed.size() - 1, prompt.c_str(), twice ? 1 : 0);
     SecretText password(typed.data());
     wipe(typed.data(), typed.size());
-    return failed != 0 ? Result<SecretText>(
-                             Error{.message = "could not read the password; nothing was changed", .sqlstate = {}})
+    return failed != 0 ? Result<SecretText>(Error{"could not read the password; nothing was changed"})
                        : std::move(password);
 }
 

@@ -47,8 +47,7 @@ Result<Secret> parse_verifier(std::string_view rest) {
     const char *end = iterations->data() + iterations->size();
     const auto [parsed, code] = std::from_chars(iterations->data(), end, verifier.iterations);
     if (code == std::errc::result_out_of_range || (code == std::errc() && verifier.iterations > kMaxScramIterations)) {
-        return Error{"SCRAM-SHA-256 verifier with more than " + std::to_string(kMaxScramIterations) + " iterations",
-                     ""};
+        return Error{"SCRAM-SHA-256 verifier with more than " + std::to_string(kMaxScramIterations) + " iterations"};
     }
     const auto salt_bytes = base64_decode(*salt);
     const auto stored_key = base64_decode_key(*stored);
@@ -65,7 +64,7 @@ Result<Secret> parse_verifier(std::string_view rest) {
 
 Result<Secret> plain(std::string_view password) {
     if (password.empty()) {
-        return Error{"empty password", ""};
+        return Error{"empty password"};
     }
     return Secret(PlainSecret{SecretText(password)});
 }
@@ -81,8 +80,7 @@ Result<Secret> parse_secret(std::string_view text) {
     }
     if (text.starts_with("AES")) {
         return Error{"AES-encrypted passwords are not supported: use a SCRAM-SHA-256 verifier (write TEXT before a "
-                     "clear-text password that begins with AES)",
-                     ""};
+                     "clear-text password that begins with AES)"};
     }
     const bool has_its_size = text.starts_with("md5") && text.size() == 3 + 32;
     if (has_its_size && lower_hex(text.substr(3))) {
@@ -90,8 +88,7 @@ Result<Secret> parse_secret(std::string_view text) {
     }
     if (has_its_size || seems_md5(text)) {
         return Error{"malformed md5 hash: expected 32 lower-case hexadecimal digits (write TEXT before a clear-text "
-                     "password that begins with md5)",
-                     ""};
+                     "password that begins with md5)"};
     }
     return plain(text);
 }

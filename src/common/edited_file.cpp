@@ -29,7 +29,7 @@ bool write_whole(int fd, std::string_view text) {
 } // namespace
 
 Result<EditedFile> read_edited_file(const std::string &path, size_t most_bytes) {
-    const auto failure = [](std::string why) { return Error{.message = std::move(why), .sqlstate = {}}; };
+    const auto failure = [](std::string why) { return Error{std::move(why)}; };
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
@@ -65,7 +65,7 @@ Status replace_edited_file(const std::string &path, std::string_view text) {
     std::string temporary = path + ".XXXXXX";
     const UniqueFd fd(mkostemp(temporary.data(), O_CLOEXEC)); // mode 0600
     if (!fd) {
-        return Error{.message = strerror(errno), .sqlstate = {}};
+        return Error{strerror(errno)};
     }
     struct stat old {};
     const bool keeps_owner = stat(path.c_str(), &old) != 0 || (fchown(fd.get(), old.st_uid, old.st_gid) == 0 &&
@@ -73,7 +73,7 @@ Status replace_edited_file(const std::string &path, std::string_view text) {
     if (!keeps_owner || !write_whole(fd.get(), text) || rename(temporary.c_str(), path.c_str()) != 0) {
         const int error = errno;
         unlink(temporary.c_str());
-        return Error{.message = strerror(error), .sqlstate = {}};
+        return Error{strerror(error)};
     }
     return Ok{};
 }

@@ -48,7 +48,7 @@ Result<std::optional<std::string>> read_file_text(const std::string &path) {
         }
         text.append(chunk, n < 0 ? 0 : static_cast<size_t>(n));
     }
-    return Error{.message = "\"" + path + "\" is too large", .sqlstate = {}};
+    return Error{"\"" + path + "\" is too large"};
 }
 
 Status replace_file(const std::string &path, std::string_view text, mode_t mode) {

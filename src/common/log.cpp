@@ -5,10 +5,10 @@
 #include "common/words.h"
 
 #include <algorithm>
-#include <cstdarg>
 #include <cstdio>
 #include <cstring>
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <span>
 #include <syslog.h>
 #include <unistd.h>
@@ -121,14 +121,9 @@ void log_set_role(std::string_view role, int number) {
 int log_descriptor() { return sink.destination == LogDestination::syslog ? -1 : sink.fd; }
 
 // Each message becomes one line: text from a peer must not forge a second line, or control the reader's terminal.
-void log_write(LogLevel level, const char *format, ...) {
+void log_detail::write_line(LogLevel level, fmt::string_view format, fmt::format_args args) {
     char message[4000];
-    va_list args;
-    va_start(args, format);
-    const int size = vsnprintf(message, sizeof message, format, args);
-    va_end(args);
-    const std::string_view text(message,
-                                std::clamp<size_t>(size < 0 ? 0 : static_cast<size_t>(size), 0, sizeof message - 1));
+    const std::string_view text(message, fmt::vformat_to_n(message, sizeof message - 1, format, args).out);
     char line[4096];
     if (sink.destination == LogDestination::syslog) {
         const size_t used = copy_visible(text, line);

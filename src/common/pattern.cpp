@@ -34,12 +34,12 @@ Result<Pattern> Pattern::compile(const std::string &expression, Case how) {
     // Compile the expression alone first, so that an unbalanced parenthesis cannot pair with those added below.
     regex_t alone;
     if (const auto complaint = compile_into(alone, expression, flags)) {
-        return Error{.message = *complaint, .sqlstate = {}};
+        return Error{*complaint};
     }
     regfree(&alone);
     auto compiled = std::make_unique<Compiled>();
     if (const auto complaint = compile_into(compiled->regex, "^(" + expression + ")$", flags)) {
-        return Error{.message = *complaint, .sqlstate = {}};
+        return Error{*complaint};
     }
     return Pattern(std::unique_ptr<Compiled, Free>(compiled.release()));
 }

@@ -14,7 +14,7 @@
 namespace pgbalancer {
 
 Error listen_error(const std::string &name, const std::string &why) {
-    return Error{.message = "could not listen on " + name + ": " + why, .sqlstate = {}};
+    return Error{"could not listen on " + name + ": " + why};
 }
 
 namespace {

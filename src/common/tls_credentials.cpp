@@ -22,9 +22,7 @@ using PrivateKey = CHandle<EVP_PKEY, EVP_PKEY_free>;
 
 constexpr size_t kMostFileBytes = 16 << 20; // lists of authorities may be long
 
-Error file_error(const std::string &path, const std::string &what) {
-    return Error{.message = path + ": " + what, .sqlstate = {}};
-}
+Error file_error(const std::string &path, const std::string &what) { return Error{path + ": " + what}; }
 
 Result<EditedFile> read_pem(const std::string &path) {
     auto file = read_edited_file(path, kMostFileBytes);
@@ -195,7 +193,7 @@ Result<TlsContext> make_tls_context() {
     ERR_clear_error();
     TlsContext context(SSL_CTX_new(TLS_method()));
     if (!context || SSL_CTX_set_min_proto_version(context.get(), TLS1_2_VERSION) != 1) {
-        return Error{.message = "could not set up TLS (" + tls_problem() + ")", .sqlstate = {}};
+        return Error{"could not set up TLS (" + tls_problem() + ")"};
     }
     SSL_CTX_set_options(context.get(), SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
     return context;

@@ -59,8 +59,7 @@ std::string absolute(const std::string &path) {
 
 Result<std::string> read_file(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
-    return file ? Result(std::string(file->text.view()))
-                : Error{.message = "cannot read the file: " + file.error().message, .sqlstate = {}};
+    return file ? Result(std::string(file->text.view())) : Error{"cannot read the file: " + file.error().message};
 }
 
 // A default that its own row refuses is a defect of the table, found by the first test that loads anything.

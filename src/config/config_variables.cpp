@@ -30,7 +30,7 @@ ConfigVariable variable_of(std::string_view variable, std::string_view value) {
 Result<std::string> value_in(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
     if (!file) {
-        return Error{.message = "cannot read \"" + printable(path) + "\": " + file.error().message, .sqlstate = {}};
+        return Error{"cannot read \"" + printable(path) + "\": " + file.error().message};
     }
     std::string_view text = file->text.view();
     while (text.ends_with('\n') || text.ends_with('\r')) {

@@ -11,13 +11,13 @@ namespace pgbalancer {
 Result<std::string> configuration_line(std::string_view name, const std::optional<std::string> &value) {
     const auto ref = find_parameter(name);
     if (!ref) {
-        return Error{.message = unknown_parameter_message(name), .sqlstate = {}};
+        return Error{unknown_parameter_message(name)};
     }
     if (!value) {
         return ref->name() + "\n";
     }
     if (has_control_character(*value)) {
-        return Error{.message = ref->name() + ": the value has a control character", .sqlstate = {}};
+        return Error{ref->name() + ": the value has a control character"};
     }
     const Backslashes backslashes = keeps_backslashes(*ref->parameter) ? Backslashes::keep : Backslashes::escape;
     return ref->name() + " = " + conf_quoted(*value, backslashes) + "\n";

@@ -10,7 +10,7 @@ namespace {
 
 constexpr std::string_view kPatroni = "patroni:";
 
-Error complaint(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
+Error complaint(std::string text) { return {.message = std::move(text)}; }
 
 // Checks only the basic form. Other faults of the URL appear when a request is made.
 Status check_url(std::string_view url) {

@@ -21,14 +21,13 @@ Result<std::optional<int>> read_own_number(const std::string &path) {
     }
     const auto file = read_edited_file(path, kMostBytes);
     if (!file) {
-        return Error{.message = "\"" + path + "\" cannot be read: " + file.error().message, .sqlstate = {}};
+        return Error{"\"" + path + "\" cannot be read: " + file.error().message};
     }
     const std::string_view text = file->text.view();
     const auto number = parse_number_of(Numbered::peer, text.substr(0, text.find_last_not_of(" \t\r\n") + 1));
     return number ? Result(number)
-                  : Error{.message = "\"" + path + "\" must contain a number from 0 to " +
-                                     std::to_string(highest_number(Numbered::peer)) + " and nothing else",
-                          .sqlstate = {}};
+                  : Error{"\"" + path + "\" must contain a number from 0 to " +
+                          std::to_string(highest_number(Numbered::peer)) + " and nothing else"};
 }
 
 int recognise_own_number(const std::vector<PeerConfig> &peers) {

@@ -70,7 +70,7 @@ Result<ArchiverState> ask_archiver(Workbench &bench, int primary, const Archivin
 }
 
 Error archiver_error(const Workbench &bench, int primary, const std::string &what) {
-    return {.message = "the WAL archiver of " + bench.name(primary) + " " + what, .sqlstate = {}};
+    return {.message = "the WAL archiver of " + bench.name(primary) + " " + what};
 }
 
 // Waits until the pending segments are archived. Fails after kArchiverAttempts failures, or after
@@ -90,7 +90,7 @@ Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) 
             return archiver_error(bench, primary, "did not archive a segment within failover_command_timeout");
         }
         if (!bench.reporter.supervisor_lives()) {
-            return Error{.message = "the supervisor has exited", .sqlstate = {}};
+            return Error{"the supervisor has exited"};
         }
         if (now && now->waiting >= before.waiting) {
             return archiver_error(bench, primary, "keeps failing");
@@ -142,13 +142,13 @@ Status pause_slow_archiver(Workbench &bench, int primary) {
         return Ok{};
     }
     log_at(LogLevel::notice,
-           "%s archives WAL slowly or not at all; archive_command is disabled until the server has restarted",
-           bench.name(primary).c_str());
+           "{} archives WAL slowly or not at all; archive_command is disabled until the server has restarted",
+           bench.name(primary));
     (void)reload_server(bench, primary);
     Status paused = await_present_command(bench, primary, *archiving);
     if (Status restored = alter_setting(bench, primary, name, *original); !restored) {
-        log_at(LogLevel::error, "%s archives no WAL until you correct archive_command in its postgresql.auto.conf: %s",
-               bench.name(primary).c_str(), restored.error().message.c_str());
+        log_at(LogLevel::error, "{} archives no WAL until you correct archive_command in its postgresql.auto.conf: {}",
+               bench.name(primary), restored.error().message);
         return archiver_error(bench, primary, "is left with an empty archive_command in postgresql.auto.conf");
     }
     if (!paused) {

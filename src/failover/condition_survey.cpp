@@ -45,7 +45,7 @@ std::string warn_of(Workbench &bench, std::span<const Problem> problems, int nod
     std::string messages;
     for (const Problem &problem : problems) {
         if (problem.node == node && (problem.hinders & hindrances) != 0) {
-            log_at(LogLevel::warning, "%s: %s", bench.name(node).c_str(), problem.text().c_str());
+            log_at(LogLevel::warning, "{}: {}", bench.name(node), problem.text());
             messages += "; " + problem.message;
         }
     }

@@ -202,7 +202,7 @@ Result<std::string> Demotion::restart_as_standby() {
     const auto begun = give_order("stop");
     // The server may end before it has answered.
     if (!begun && !begun.error().sqlstate.empty() && begun.error().sqlstate != kAdminShutdown) {
-        return Error{.message = bench_.name(primary_) + ": " + begun.error().message, .sqlstate = {}};
+        return Error{bench_.name(primary_) + ": " + begun.error().message};
     }
     asked_since_ = monotonic_now();
     bool received = false;
@@ -215,7 +215,7 @@ Result<std::string> Demotion::restart_as_standby() {
         return received || role != Role::unknown;
     };
     if (!await(over, bench_.config.failover_command_timeout, kQuickLook) || role == Role::primary) {
-        return Error{.message = bench_.name(primary_) + " did not restart as a standby", .sqlstate = {}};
+        return Error{bench_.name(primary_) + " did not restart as a standby"};
     }
     return received ? std::string() : checkpoint_;
 }
@@ -273,8 +273,7 @@ Status Demotion::start() {
         return stop_second_primary();
     }
     if (!receives) {
-        return Error{.message = bench_.name(primary_) + " is not streaming from the new primary; see that node's log",
-                     .sqlstate = {}};
+        return Error{bench_.name(primary_) + " is not streaming from the new primary; see that node's log"};
     }
     return Ok{};
 }
@@ -282,11 +281,10 @@ Status Demotion::start() {
 // pgbalancer sends no queries to a second primary, but clients that connect directly may write there.
 Error Demotion::stop_second_primary() {
     const std::string fact = bench_.name(primary_) + " has come back as a primary instead of a standby";
-    log_at(LogLevel::error, "%s: two servers accept writes", fact.c_str());
+    log_at(LogLevel::error, "{}: two servers accept writes", fact);
     const bool stopped = means_ == Means::command && run("stop");
     return {.message = fact + (stopped ? ", and was stopped; recover the node"
-                                       : "; stop that server at once, then recover the node"),
-            .sqlstate = {}};
+                                       : "; stop that server at once, then recover the node")};
 }
 
 Status Demotion::resume() {
@@ -309,7 +307,7 @@ Status Demotion::resume() {
         return bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
     }
     if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionLook)) {
-        return Error{.message = bench_.name(primary_) + " did not return as the primary", .sqlstate = {}};
+        return Error{bench_.name(primary_) + " did not return as the primary"};
     }
     return Ok{};
 }

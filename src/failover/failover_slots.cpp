@@ -41,8 +41,7 @@ Status await_copy(Workbench &bench, int successor, const std::string &name, cons
         return false;
     };
     if (!await(settled, timeout, kCopyLook)) {
-        return Error{.message = bench.name(successor) + " has no up-to-date copy of the failover slot \"" + name + "\"",
-                     .sqlstate = {}};
+        return Error{bench.name(successor) + " has no up-to-date copy of the failover slot \"" + name + "\""};
     }
     return answered;
 }
@@ -68,7 +67,7 @@ Status await_failover_slots(Workbench &bench, int primary, int successor, std::c
             " AND confirmed_flush_lsn IS NOT NULL AND to_jsonb(s) ->> 'invalidation_reason' IS NULL",
         kStatementTime);
     if (!slots) {
-        return Error{.message = bench.name(primary) + ": " + slots.error().message, .sqlstate = {}};
+        return Error{bench.name(primary) + ": " + slots.error().message};
     }
     const auto deadline = monotonic_now() + timeout;
     for (const auto &slot : *slots) {
@@ -91,11 +90,11 @@ void drop_stale_failover_slots(Workbench &bench, int standby, int primary) {
             continue;
         }
         if (const Status dropped = drop_even_if_active(bench, standby, name); dropped) {
-            log_at(LogLevel::notice, "%s: dropped the failover slot \"%s\", because the primary now has that slot",
-                   bench.name(standby).c_str(), name.c_str());
+            log_at(LogLevel::notice, "{}: dropped the failover slot \"{}\", because the primary now has that slot",
+                   bench.name(standby), name);
         } else {
-            log_at(LogLevel::warning, "could not drop the outdated failover slot \"%s\" on %s", name.c_str(),
-                   dropped.error().message.c_str());
+            log_at(LogLevel::warning, "could not drop the outdated failover slot \"{}\" on {}", name,
+                   dropped.error().message);
         }
     }
 }

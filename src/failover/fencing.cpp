@@ -88,10 +88,9 @@ Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
     std::string problem = "demote_command is not set";
     if (has_command) {
         if (!bench.leads()) {
-            return Error{.message = primary + " was not stopped: this pgbalancer is no longer the leader",
-                         .sqlstate = {}};
+            return Error{primary + " was not stopped: this pgbalancer is no longer the leader"};
         }
-        log_at(LogLevel::warning, "%s; stopping the old primary before a standby is promoted", alive.c_str());
+        log_at(LogLevel::warning, "{}; stopping the old primary before a standby is promoted", alive);
         bench.reporter.progress(20, "stopping " + primary);
         const auto stopped = run_demote_command(bench, successor, "stop");
         if (stopped) {
@@ -100,12 +99,12 @@ Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
         problem = stopped.error().message;
     }
     if (bench.config.failover_require_stop && !bench.force) {
-        return Error{.message = alive + "; failover_require_stop is on, and " + problem, .sqlstate = {}};
+        return Error{alive + "; failover_require_stop is on, and " + problem};
     }
     log_at(LogLevel::warning,
-           "%s; the old primary is replaced without being stopped, and may still accept writes from direct "
-           "connections: %s",
-           alive.c_str(), problem.c_str());
+           "{}; the old primary is replaced without being stopped, and may still accept writes from direct "
+           "connections: {}",
+           alive, problem);
     return has_command;
 }
 
@@ -114,8 +113,7 @@ void resume_living_primary(Workbench &bench, int successor) {
         return;
     }
     if (const auto resumed = run_demote_command(bench, successor, "resume"); !resumed) {
-        log_at(LogLevel::error, "%s: %s", bench.name(bench.operation.old_primary).c_str(),
-               resumed.error().message.c_str());
+        log_at(LogLevel::error, "{}: {}", bench.name(bench.operation.old_primary), resumed.error().message);
     }
 }
 

@@ -71,14 +71,14 @@ void await_followers(Workbench &bench, std::vector<Follower> &told, int new_prim
 // Restarts the standby without its hanging restore_command. A recovery does not, as it may be automatic and repeated.
 void bypass_restore_command(Workbench &bench, Follower &follower) {
     follower.noticed_hang = true;
-    log_at(LogLevel::warning, "%s, and cannot follow the new primary", follower.restore.cause().c_str());
+    log_at(LogLevel::warning, "{}, and cannot follow the new primary", follower.restore.cause());
     if (bench.operation.kind == OperationKind::recovery || !follower.restore.can_bypass()) {
         return;
     }
     Status restarted = follower.restore.set_aside();
     restarted = restarted ? follower.restore.restart() : restarted;
     if (!restarted) {
-        log_at(LogLevel::warning, "%s: %s", follower.restore.cause().c_str(), restarted.error().message.c_str());
+        log_at(LogLevel::warning, "{}: {}", follower.restore.cause(), restarted.error().message);
     }
 }
 
@@ -104,7 +104,7 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         return row.error();
     }
     if (row->front() != "t") {
-        return Error{.message = bench.name(node) + " is not a standby", .sqlstate = {}};
+        return Error{bench.name(node) + " is not a standby"};
     }
     const std::string &conninfo = (*row)[1];
     const bool recovery = bench.operation.kind == OperationKind::recovery;
@@ -112,9 +112,9 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         const std::string fact =
             bench.name(node) + " gets its WAL only from the archive, so its configuration is not changed";
         if (recovery) {
-            return Error{.message = fact, .sqlstate = {}};
+            return Error{fact};
         }
-        log_at(LogLevel::notice, "%s", fact.c_str());
+        log_at(LogLevel::notice, "{}", fact);
         return false;
     }
     const auto source = address_in(conninfo);
@@ -133,7 +133,7 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
     const auto redirected =
         redirect_conninfo(*login, *address, conninfo.empty() ? bench.backend(node).application_name : "");
     if (!redirected) {
-        return Error{.message = bench.name(node) + ": " + redirected.error().message, .sqlstate = {}};
+        return Error{bench.name(node) + ": " + redirected.error().message};
     }
     const std::string slot = provide_slot(bench, node, new_primary, row->back(), HoldWal::now);
     if (Status set = set_primary(bench, node, *redirected, slot); !set) {

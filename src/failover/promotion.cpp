@@ -21,7 +21,7 @@ constexpr auto kClockMargin = 10ms; // subtracted from the lease, in case a cloc
 enum class Nudge { no, yes };
 
 Error lost_lead(Workbench &bench, int node) {
-    return {.message = bench.name(node) + " was not promoted: this pgbalancer is no longer the leader", .sqlstate = {}};
+    return {.message = bench.name(node) + " was not promoted: this pgbalancer is no longer the leader"};
 }
 
 // Requests the promotion only within the leader's lease, while no other pgbalancer can lead. The server checks the
@@ -79,7 +79,7 @@ class PromotionWait {
         Event event = await_event();
         if (event == Event::hangs) {
             noticed_hang_ = true;
-            log_at(LogLevel::warning, "%s, and cannot leave recovery", restore_.cause().c_str());
+            log_at(LogLevel::warning, "{}, and cannot leave recovery", restore_.cause());
             bench_.reporter.progress(restore_.cause());
             if (Status asked = bypass_command(); !asked) {
                 return asked;
@@ -93,11 +93,9 @@ class PromotionWait {
             return withdraw();
         }
         // No withdrawal is needed for a lost standby: it has forgotten the request when it comes back.
-        return Error{.message =
-                         bench_.name(node_) + " was asked to become the primary, but " +
-                         (event == Event::lost ? "stopped responding"
-                                               : "did not finish within " + std::to_string(timeout_.count()) + " ms"),
-                     .sqlstate = {}};
+        return Error{bench_.name(node_) + " was asked to become the primary, but " +
+                     (event == Event::lost ? "stopped responding"
+                                           : "did not finish within " + std::to_string(timeout_.count()) + " ms")};
     }
 
     Event await_event() {
@@ -141,14 +139,14 @@ class PromotionWait {
     // Restarts the standby without its restore_command. If that is impossible, the wait continues: the command may end.
     Status bypass_command() {
         if (!restore_.can_bypass()) {
-            log_at(LogLevel::warning, "cannot restart %s to bypass its restore_command: restart_command is not set",
-                   bench_.name(node_).c_str());
+            log_at(LogLevel::warning, "cannot restart {} to bypass its restore_command: restart_command is not set",
+                   bench_.name(node_));
             return Ok{};
         }
         Status restarted = restore_.set_aside();
         restarted = restarted ? restore_.restart() : restarted;
         if (!restarted) {
-            log_at(LogLevel::warning, "%s: %s", restore_.cause().c_str(), restarted.error().message.c_str());
+            log_at(LogLevel::warning, "{}: {}", restore_.cause(), restarted.error().message);
         }
         if (has_left_recovery()) {
             return Ok{};
@@ -158,8 +156,7 @@ class PromotionWait {
             return withdrawn(true);
         }
         if (const Status asked = ask_to_promote(bench_, node_); !asked) {
-            return Error{.message = restore_.cause() + "; " + (restarted ? asked : restarted).error().message,
-                         .sqlstate = {}};
+            return Error{restore_.cause() + "; " + (restarted ? asked : restarted).error().message};
         }
         return Ok{};
     }
@@ -174,9 +171,8 @@ class PromotionWait {
             (void)restore_.set_aside(); // lets the restarted standby connect to the primary
         }
         if (const Status restarted = restore_.restart(); !restarted) {
-            return Error{.message = restore_.cause() +
-                                    ", and may become a primary when that command ends: " + restarted.error().message,
-                         .sqlstate = {}};
+            return Error{restore_.cause() +
+                         ", and may become a primary when that command ends: " + restarted.error().message};
         }
         // If the promotion completed at the last moment while the old primary is in use, the node gets quarantined.
         return !back && has_left_recovery() ? Status(Ok{}) : withdrawn(back);

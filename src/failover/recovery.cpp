@@ -56,7 +56,7 @@ class Recovery {
         const std::string &command = bench_.config.recovery_command;
         const std::vector<Problem> problems = survey_conditions(bench_, std::span(&node_, 1));
         if (const std::string obstacle = obstacle_of(problems, node_, kHindersRecovery); !obstacle.empty()) {
-            return Error{.message = "not recovered: " + obstacle, .sqlstate = {}};
+            return Error{"not recovered: " + obstacle};
         }
         const auto address = bench_.address_for(node_, primary_);
         const bool is_told_address = command.find("%H") != std::string::npos || names_server_command(command);
@@ -67,7 +67,7 @@ class Recovery {
         // updates that file.
         const auto checkpoint = bench_.server(primary_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
         if (!checkpoint) {
-            return Error{.message = bench_.name(primary_) + ": " + checkpoint.error().message, .sqlstate = {}};
+            return Error{bench_.name(primary_) + ": " + checkpoint.error().message};
         }
         bench_.reporter.progress(0, "recovering " + bench_.name(node_) + " from " + bench_.name(primary_));
         note_slot();
@@ -142,8 +142,7 @@ class Recovery {
             return (settled && receives_from(bench_, node_, primary_)) || !bench_.reporter.supervisor_lives();
         };
         if (!await(receives, kRecoveredStreamTime, kRecoveryLook)) {
-            return Error{.message = bench_.name(node_) + " is not streaming from the primary; see that node's log",
-                         .sqlstate = {}};
+            return Error{bench_.name(node_) + " is not streaming from the primary; see that node's log"};
         }
         return Ok{};
     }

@@ -29,13 +29,12 @@ Status clear_recovery_targets(Workbench &bench, int node) {
     const auto in_force = bench.server(node).ask(
         "SELECT name, setting, source FROM pg_settings WHERE " + std::string(kIsTarget), kStatementTime);
     if (!in_force) {
-        return Error{.message = bench.name(node) + ": " + in_force.error().message, .sqlstate = {}};
+        return Error{bench.name(node) + ": " + in_force.error().message};
     }
     for (const auto &target : *in_force) {
         if (target.back() == "command line") {
-            return Error{.message = bench.name(node) + " would not stay a standby: " + target.front() +
-                                    " is set on its command line; restart it without that option",
-                         .sqlstate = {}};
+            return Error{bench.name(node) + " would not stay a standby: " + target.front() +
+                         " is set on its command line; restart it without that option"};
         }
     }
     // Only a superuser may read pg_file_settings. For other users, the active settings are used instead.
@@ -47,8 +46,8 @@ Status clear_recovery_targets(Workbench &bench, int node) {
             return cleared;
         }
         log_at(LogLevel::notice,
-               "%s: %s = '%s' would stop the server from following the primary; changed the setting to '%s'",
-               bench.name(node).c_str(), name.c_str(), target.at(1).c_str(), harmless.c_str());
+               "{}: {} = '{}' would stop the server from following the primary; changed the setting to '{}'",
+               bench.name(node), name, target.at(1), harmless);
     }
     return Ok{};
 }

@@ -16,7 +16,7 @@ Result<ConninfoOptions> conninfo_at(Workbench &bench, int node) {
     }
     auto options = options_in(row->front());
     if (!options) {
-        return Error{.message = bench.name(node) + ": " + options.error().message, .sqlstate = {}};
+        return Error{bench.name(node) + ": " + options.error().message};
     }
     return options;
 }
@@ -55,15 +55,12 @@ Result<std::string> replication_login(Workbench &bench, int node, int source) {
         set_option(*model, "user", bench.config.replication_user);
         set_option(*model, "password", bench.config.replication_password);
     } else if (model->empty()) {
-        return Error{.message =
-                         bench.name(node) + " has no primary_conninfo: set replication_user and replication_password",
-                     .sqlstate = {}};
+        return Error{bench.name(node) + " has no primary_conninfo: set replication_user and replication_password"};
     } else if (!may_lend_login(bench.config, conninfo_of(*model))) {
         log_at(LogLevel::warning,
-               "%s gets the replication login of %s, which contains the password of cluster_admin_user; set "
-               "replication_user and "
-               "replication_password to avoid that",
-               bench.name(node).c_str(), bench.name(source).c_str());
+               "{} gets the replication login of {}, which contains the password of cluster_admin_user; set "
+               "replication_user and replication_password to avoid that",
+               bench.name(node), bench.name(source));
     }
     return conninfo_of(*model);
 }

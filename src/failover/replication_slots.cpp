@@ -111,8 +111,8 @@ std::string provide_slot(Workbench &bench, int node, int source, const std::stri
                     (hold == HoldWal::now ? "true" : "false") +
                     ") WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE " + is_it + ")");
     if (!made && !made.error().sqlstate.empty()) { // no SQLSTATE means no answer, so the slot may exist
-        log_at(LogLevel::warning, "%s will stream without a replication slot: %s", bench.name(node).c_str(),
-               made.error().message.c_str());
+        log_at(LogLevel::warning, "{} will stream without a replication slot: {}", bench.name(node),
+               made.error().message);
         return {};
     }
     return own;
@@ -155,9 +155,9 @@ void tidy_slots(Workbench &bench, int primary) {
                                                       " AND slot_name = " + sql_literal(name));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {
                 log_at(LogLevel::warning,
-                       "%s keeps %s bytes of WAL for the replication slot \"%s\", which is not in use; drop the slot "
+                       "{} keeps {} bytes of WAL for the replication slot \"{}\", which is not in use; drop the slot "
                        "if it is not needed",
-                       bench.name(standby.node).c_str(), slot[1].c_str(), name.c_str());
+                       bench.name(standby.node), slot[1], name);
             }
         }
     }

@@ -18,12 +18,12 @@ constexpr int kPatienceMs = 5000;
 } // namespace
 
 void Reporter::progress(int percent, std::string_view phase) {
-    log_at(LogLevel::info, "%.*s", static_cast<int>(phase.size()), phase.data());
+    log_at(LogLevel::info, "{}", phase);
     report(OperationStep::progress, percent, -1, phase);
 }
 
 void Reporter::hold(int percent, std::string_view phase) {
-    log_at(LogLevel::info, "%.*s", static_cast<int>(phase.size()), phase.data());
+    log_at(LogLevel::info, "{}", phase);
     report(OperationStep::hold, percent, -1, phase);
 }
 

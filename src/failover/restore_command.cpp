@@ -78,8 +78,8 @@ Status RestoreWatch::set_aside() {
             return set;
         }
     }
-    log_at(LogLevel::warning, "%s: restore_command is disabled in postgresql.auto.conf for this operation",
-           bench_->name(node_).c_str());
+    log_at(LogLevel::warning, "{}: restore_command is disabled in postgresql.auto.conf for this operation",
+           bench_->name(node_));
     // Wait for the reload, because a crash restart keeps the postmaster's loaded settings. The postmaster reads the
     // files before it signals its children, so a new value in this session proves that the postmaster has it.
     const auto reloaded = [this] {
@@ -99,7 +99,7 @@ Status RestoreWatch::begin_restart() {
         return is_standby.error();
     }
     if (is_standby->front() != "t") {
-        return Error{.message = "cannot restart the server: its promotion is almost complete", .sqlstate = {}};
+        return Error{"cannot restart the server: its promotion is almost complete"};
     }
     // pg_promote() leaves its request in the file `promote` until the startup process looks for it.
     (void)bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f promote'");
@@ -111,10 +111,10 @@ Status RestoreWatch::begin_restart() {
         return ended ? Status(Ok{}) : ended.error();
     }
     if (!restarts_after_crash_) {
-        return Error{.message = "cannot restart the server: restart_command is not set", .sqlstate = {}};
+        return Error{"cannot restart the server: restart_command is not set"};
     }
-    log_at(LogLevel::warning, "restarting %s by terminating one of its processes; its log will report a crash",
-           bench_->name(node_).c_str());
+    log_at(LogLevel::warning, "restarting {} by terminating one of its processes; its log will report a crash",
+           bench_->name(node_));
     const Status ended = bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'kill -QUIT $PPID'");
     // A lost connection, which has no SQLSTATE, is the expected result.
     return ended || ended.error().sqlstate.empty() ? Status(Ok{}) : ended;
@@ -130,7 +130,7 @@ Status RestoreWatch::restart() {
         return row && row->front() != startup_pid_;
     };
     if (!await(is_back, bench_->config.failover_command_timeout, kRestoreRestartLook)) {
-        return Error{.message = "the server does not accept connections after its restart", .sqlstate = {}};
+        return Error{"the server does not accept connections after its restart"};
     }
     run_.clear();
     running_since_ = looked_at_;
@@ -146,12 +146,12 @@ void put_back_restore_command(Workbench &bench, int node) {
     const std::string rest = command.substr(kSetAside.size());
     const AlteredValue former = rest.starts_with(kFormerEntry) ? rest.substr(kFormerEntry.size()) : AlteredValue();
     if (const Status restored = alter_setting(bench, node, "restore_command", former); !restored) {
-        log_at(LogLevel::error, "could not re-enable restore_command in postgresql.auto.conf of %s",
-               restored.error().message.c_str());
+        log_at(LogLevel::error, "could not re-enable restore_command in postgresql.auto.conf of {}",
+               restored.error().message);
         return;
     }
     (void)reload_server(bench, node);
-    log_at(LogLevel::notice, "%s: restore_command is enabled again", bench.name(node).c_str());
+    log_at(LogLevel::notice, "{}: restore_command is enabled again", bench.name(node));
 }
 
 } // namespace pgbalancer

@@ -81,14 +81,14 @@ void ServerSession::ask_all(std::span<Question> questions, std::chrono::millisec
     for (Question &question : questions) {
         if (question.server->question_ != nullptr) {
             question.server->close();
-            question.answer = Error{.message = "the server did not answer in time", .sqlstate = {}};
+            question.answer = Error{"the server did not answer in time"};
             question.server->finish();
         }
     }
 }
 
 void ServerSession::begin(Question &question) {
-    question.answer = Error{.message = "no answer", .sqlstate = {}};
+    question.answer = Error{"no answer"};
     question_ = &question;
     if (connection_) {
         send();
@@ -233,8 +233,7 @@ void ServerSession::finish() {
 }
 
 void ServerSession::fail() {
-    question_->answer =
-        Error{.message = connection_ ? first_line(PQerrorMessage(connection_.get())) : "out of memory", .sqlstate = {}};
+    question_->answer = Error{connection_ ? first_line(PQerrorMessage(connection_.get())) : "out of memory"};
     close();
     finish();
 }

@@ -96,8 +96,8 @@ Succession survey_standbys(Workbench &bench, bool orderly) {
     rules.force = bench.force;
     Succession succession = decide_succession(nodes, rules);
     for (const Assessment &assessment : succession.nodes) {
-        log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "%s: %s%s",
-               bench.name(assessment.node).c_str(), assessment.reason.c_str(),
+        log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "{}: {}{}", bench.name(assessment.node),
+               assessment.reason,
                assessment.uncertain
                    ? "; the standby may have more WAL than it reports, because it has not started streaming yet"
                    : "");

@@ -23,7 +23,7 @@ constexpr auto kCatchUpTime = 10000ms;
 constexpr auto kSlotCopyTime = 15000ms;    // a slot sync worker that has failed is started again after 10 s
 constexpr auto kLastSlotCopyTime = 1000ms; // short, because clients are waiting
 
-Error error(std::string message) { return {.message = std::move(message), .sqlstate = {}}; }
+Error error(std::string message) { return {.message = std::move(message)}; }
 
 // The steps of one switchover. A step returns an error if the switchover must not continue.
 class Switchover {
@@ -95,15 +95,14 @@ class Switchover {
         if (!bench_.force) {
             return error(problem + "; correct this, or force the switchover");
         }
-        log_at(LogLevel::warning, "%s; the switchover is forced", problem.c_str());
+        log_at(LogLevel::warning, "{}; the switchover is forced", problem);
         return Ok{};
     }
 
     // Copies to the successor the slot positions that logical consumers confirmed while transactions were ending.
     void copy_last_confirmations() {
         if (const Status copied = await_failover_slots(bench_, primary_, successor_, kLastSlotCopyTime); !copied) {
-            log_at(LogLevel::warning, "%s; the slot's consumer may receive some changes twice",
-                   copied.error().message.c_str());
+            log_at(LogLevel::warning, "{}; the slot's consumer may receive some changes twice", copied.error().message);
         }
     }
 
@@ -128,7 +127,7 @@ class Switchover {
         const Result<std::string> last = demotion_.stop([&] { taken_over = take_over(); });
         if (taken_over) {
             if (!last) {
-                log_at(LogLevel::warning, "%s", last.error().message.c_str());
+                log_at(LogLevel::warning, "{}", last.error().message);
             }
             return *taken_over;
         }

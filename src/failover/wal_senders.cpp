@@ -58,8 +58,8 @@ void limit_senders_at_shutdown(Workbench &bench, int primary) {
     const std::string behind =
         await_senders(bench, primary, "a.datid IS NOT NULL AND r.sent_lsn < " + position, kDecodingTime);
     if (!behind.empty()) {
-        log_at(LogLevel::warning, "%s will be stopped before these logical consumers have all changes: %s",
-               bench.name(primary).c_str(), behind.c_str());
+        log_at(LogLevel::warning, "{} will be stopped before these logical consumers have all changes: {}",
+               bench.name(primary), behind);
     }
     (void)await_senders(bench, primary, "a.datid IS NULL AND r.flush_lsn < " + position, kConfirmTime);
     const auto row = bench.ask_row(primary,
@@ -74,10 +74,9 @@ void limit_senders_at_shutdown(Workbench &bench, int primary) {
     const Status started =
         bench.execute(primary, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(sender_script(row->front())));
     if (started) {
-        log_at(LogLevel::info, "%s: WAL receivers that delay the shutdown will be disconnected",
-               bench.name(primary).c_str());
+        log_at(LogLevel::info, "{}: WAL receivers that delay the shutdown will be disconnected", bench.name(primary));
     } else {
-        log_at(LogLevel::warning, "WAL receivers may delay the shutdown of %s", started.error().message.c_str());
+        log_at(LogLevel::warning, "WAL receivers may delay the shutdown of {}", started.error().message);
     }
 }
 

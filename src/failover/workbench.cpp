@@ -49,8 +49,7 @@ class CommandLog final : public CommandRunner::Listener {
         if (!line.starts_with(prefix)) {
             return false;
         }
-        log_at(level, "%s: %s", std::string(command_.parameter).c_str(),
-               std::string(line.substr(prefix.size())).c_str());
+        log_at(level, "{}: {}", command_.parameter, line.substr(prefix.size()));
         return true;
     }
 
@@ -102,11 +101,9 @@ Result<ServerAddress> Workbench::address_for(int node, int source) const {
     const bool here = names_own_machine(host) || is_own_address(std::string(snapshot(node).where()));
     const BackendConfig &server = backend(source);
     if (!here && server.replication_hostname.empty() && names_own_machine(server.hostname)) {
-        return Error{.message = name(node) + " cannot reach node " + std::to_string(server.id) + " at \"" +
-                                server.hostname +
-                                "\", because that address is local to each machine: set backend_replication_hostname" +
-                                std::to_string(server.id),
-                     .sqlstate = {}};
+        return Error{name(node) + " cannot reach node " + std::to_string(server.id) + " at \"" + server.hostname +
+                     "\", because that address is local to each machine: set backend_replication_hostname" +
+                     std::to_string(server.id)};
     }
     return address(source);
 }
@@ -149,7 +146,7 @@ Result<std::vector<std::string>> Workbench::ask_row(int node, const std::string 
         return Error{.message = name(node) + ": " + answer.error().message, .sqlstate = answer.error().sqlstate};
     }
     if (answer->size() != 1 || answer->front().size() != columns) {
-        return Error{.message = name(node) + ": the server sent an unexpected query result", .sqlstate = {}};
+        return Error{name(node) + ": the server sent an unexpected query result"};
     }
     return std::move(answer->front());
 }
@@ -169,12 +166,11 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
     // The directory is checked here too, because a forced switchover and a failover continue despite a node's problems.
     if (!command.action.empty() && command.nodes.node != nullptr &&
         would_touch_other_directory(command.text, *command.nodes.node, answers)) {
-        return Error{.message = name + " was not run: \"" + command.nodes.node->data_directory +
-                                "\" is another server's data directory",
-                     .sqlstate = {}};
+        return Error{name + " was not run: \"" + command.nodes.node->data_directory +
+                     "\" is another server's data directory"};
     }
     // The command's text is not logged, because it may hold a password.
-    log_at(LogLevel::notice, "%s: started%s", name.c_str(), values_for_log(filled).c_str());
+    log_at(LogLevel::notice, "{}: started{}", name, values_for_log(filled));
     CommandLog log(command, reporter);
     Environment environment = environment_;
     // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
@@ -196,10 +192,9 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
     std::vector<std::string> lines = log.lines();
     if (!ended) {
         if (!lines.empty() && lines.back().size() > kShortLine) {
-            log_at(LogLevel::warning, "%s: %s", name.c_str(), lines.back().c_str());
+            log_at(LogLevel::warning, "{}: {}", name, lines.back());
         }
-        return Error{.message = name + " " + ended.error().message + (lines.empty() ? "" : ": " + lines.back()),
-                     .sqlstate = {}};
+        return Error{name + " " + ended.error().message + (lines.empty() ? "" : ": " + lines.back())};
     }
     return lines;
 }

@@ -86,8 +86,8 @@ void AddressBook::prefer(int node, const std::string &address) {
     }
     entry.preferred = address;
     if (std::string list = list_of(std::move(all), address); list != entry.addresses) {
-        log_at(LogLevel::warning, "host name %s: the server answers at %s, which is tried first from now on",
-               entry.host.c_str(), address.c_str());
+        log_at(LogLevel::warning, "host name {}: the server answers at {}, which is tried first from now on",
+               entry.host, address);
         entry.addresses = std::move(list);
         owner_.on_addresses_changed(node);
     }
@@ -130,7 +130,7 @@ void AddressBook::on_answer(int result, evutil_addrinfo *list, void *opaque) noe
         evutil_freeaddrinfo(list);
     }
     if (result != 0) {
-        log_at(LogLevel::debug, "could not resolve host name %s: %s", entry.host.c_str(), evutil_gai_strerror(result));
+        log_at(LogLevel::debug, "could not resolve host name {}: {}", entry.host, evutil_gai_strerror(result));
     }
     entry.asking = false;
     if (entry.asked != entry.host) {
@@ -145,7 +145,7 @@ void AddressBook::take(Entry &entry, std::vector<std::string> found) {
     entry.answered = true;
     if (first || (!addresses.empty() && addresses != entry.addresses)) {
         if (!first) {
-            log_at(LogLevel::notice, "host name %s now resolves to %s", entry.host.c_str(), addresses.c_str());
+            log_at(LogLevel::notice, "host name {} now resolves to {}", entry.host, addresses);
         }
         entry.addresses = addresses;
         owner_.on_addresses_changed(entry.node);

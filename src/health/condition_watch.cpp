@@ -77,9 +77,8 @@ void ConditionWatch::on_connection_answer(const PGresult &answer) {
     connection_.close();
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK || PQnfields(&answer) != 2) {
         if (!std::exchange(failure_logged_, true)) {
-            log_at(LogLevel::warning, "could not read the settings of node %d: %s",
-                   config_.backends[static_cast<size_t>(index_)].id,
-                   tidy_message(PQresultErrorMessage(&answer)).c_str());
+            log_at(LogLevel::warning, "could not read the settings of node {}: {}",
+                   config_.backends[static_cast<size_t>(index_)].id, tidy_message(PQresultErrorMessage(&answer)));
         }
         return;
     }
@@ -111,13 +110,13 @@ void ConditionWatch::log_changes() {
         commits_wait_ = commits_wait_ || problem.prevents(kHindersCommits);
         now[problem.condition] = problem.message;
         if (logged_[problem.condition] != problem.message) {
-            log_at(problem.prevents(kDegradesHealth) ? LogLevel::warning : LogLevel::notice, "node %d: %s", id,
-                   problem.text().c_str());
+            log_at(problem.prevents(kDegradesHealth) ? LogLevel::warning : LogLevel::notice, "node {}: {}", id,
+                   problem.text());
         }
     }
     for (const auto &[condition, message] : logged_) {
         if (!now.contains(condition)) {
-            log_at(LogLevel::notice, "node %d: problem resolved: %s", id, message.c_str());
+            log_at(LogLevel::notice, "node {}: problem resolved: {}", id, message);
         }
     }
     logged_ = std::move(now);

@@ -177,8 +177,8 @@ void DefaultsWatch::take(DefaultsByName now) {
             changed = {{.name = {}, .other_role = true}};
         }
         for (const ChangedDefaults &one : changed) {
-            log_at(LogLevel::info, "%s%s: the default session settings were changed on the server",
-                   one.name.empty() ? "all roles" : "role or database ", one.name.c_str());
+            log_at(LogLevel::info, "{}{}: the default session settings were changed on the server",
+                   one.name.empty() ? "all roles" : "role or database ", one.name);
             shared_.renew(one.other_role ? Renewal::role : Renewal::defaults,
                           one.name.empty() ? SharedState::kEverybody : SharedState::name_key(one.name));
         }
@@ -196,7 +196,7 @@ void DefaultsWatch::take(DefaultsByName now) {
 
 void DefaultsWatch::take(const RoleMembers &members) {
     if (!shared_.role_members().write(members)) {
-        log_at(LogLevel::warning, "%s", kTooManyMembers);
+        log_at(LogLevel::warning, "{}", kTooManyMembers);
     }
     if (!prepared_) {
         ask(Asked::preparation);
@@ -214,7 +214,7 @@ void DefaultsWatch::on_connection_failed(const NodeConnection::Failure &failure)
 void DefaultsWatch::complain(const std::string &why) {
     not_before_ = monotonic_now() + kWatchRefusedSpacing;
     if (why != complaint_) {
-        log_at(LogLevel::warning, "cannot detect changes to role and database settings on the server: %s", why.c_str());
+        log_at(LogLevel::warning, "cannot detect changes to role and database settings on the server: {}", why);
         complaint_ = why;
     }
 }

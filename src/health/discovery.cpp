@@ -127,8 +127,8 @@ void Discovery::conclude() {
 
 void Discovery::on_silence(const std::string &why) {
     if (!std::exchange(silent_, true)) {
-        log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: %s",
-               why.c_str());
+        log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: {}",
+               why);
     }
     if (monotonic_now() - answered_at_ >= kTrust) {
         tell({.complete = 0, .leader = -1, .count = 0, .members = {}});

@@ -91,12 +91,12 @@ class Health final : public NodeChecker::Owner,
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
+                log_at(LogLevel::info, "{}: the supervisor has exited", received.error().message);
                 exit_code_ = 1;
             } else if (!*received) {
                 return;
             } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>((*received)->type));
+                log_at(LogLevel::error, "unexpected control message of type {}", static_cast<int>((*received)->type));
                 exit_code_ = 1;
             }
         }

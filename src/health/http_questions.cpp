@@ -60,7 +60,7 @@ struct HttpQuestions::Impl {
         Result<std::string> answer(CURLcode code) {
             long status = 0;
             curl_easy_getinfo(easy, CURLINFO_RESPONSE_CODE, &status);
-            const auto failure = [](std::string why) { return Error{.message = std::move(why), .sqlstate = {}}; };
+            const auto failure = [](std::string why) { return Error{std::move(why)}; };
             if (code == CURLE_WRITE_ERROR) {
                 return failure("the answer is too long");
             }

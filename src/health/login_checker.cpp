@@ -190,10 +190,10 @@ void LoginChecker::note(LoginPurpose purpose, LoginVerdict state, const std::str
     const std::string who = "node " + std::to_string(node.id) + " (" + node.hostname + ":" + std::to_string(node.port) +
                             "): the login of " + std::string(name_of(purpose));
     if (now.is_bad() && (known.state != now.state || !(known.error == now.error))) {
-        log_at(LogLevel::warning, "%s %s: %s", who.c_str(),
+        log_at(LogLevel::warning, "{} {}: {}", who,
                state == LoginVerdict::refused ? "is refused" : "cannot run a needed query", now.error.bytes);
     } else if (!now.is_bad() && known.is_bad()) {
-        log_at(LogLevel::notice, "%s works again", who.c_str());
+        log_at(LogLevel::notice, "{} works again", who);
     }
     known = now;
 }

@@ -222,7 +222,7 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
         retries_++;
         observation_.retries++;
         observation_.max_retries = std::max(observation_.max_retries, static_cast<uint32_t>(retries_));
-        log_at(LogLevel::info, "node %d: %s; retrying the health check (%d of %d)", node_number_, result.error.c_str(),
+        log_at(LogLevel::info, "node {}: {}; retrying the health check ({} of {})", node_number_, result.error,
                retries_, settings_.max_retries);
         next_.arm<&NodeChecker::begin_probe>(loop_, plan.next_in, this);
         return;

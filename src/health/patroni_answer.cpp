@@ -83,8 +83,7 @@ Result<PatroniAnswer> read_patroni_answer(std::string_view body) {
     const Document document(json_loadb(body.data(), body.size(), JSON_REJECT_DUPLICATES, &error));
     const json_t *members = json_object_get(document.get(), "members");
     if (!json_is_array(members)) {
-        return Error{.message = document ? "the answer has no list of members" : "the answer is not JSON",
-                     .sqlstate = {}};
+        return Error{document ? "the answer has no list of members" : "the answer is not JSON"};
     }
     PatroniAnswer answer;
     int leaders = 0;

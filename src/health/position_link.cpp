@@ -136,7 +136,7 @@ void PositionLink::complain(std::string why) {
     if (why == complaint_) {
         not_before_ = monotonic_now() + kRefusedSpacing;
     } else {
-        log_at(LogLevel::warning, "node %d: could not read the replication position: %s", id_, why.c_str());
+        log_at(LogLevel::warning, "node {}: could not read the replication position: {}", id_, why);
         complaint_ = std::move(why);
     }
 }

@@ -119,7 +119,7 @@ void PositionSampler::note_synchronous(PositionSample sample) {
     shared_.note_synchronous_doubt(doubt);
     if (doubt != SynchronousDoubt::none && doubt != told_doubt_) {
         told_doubt_ = doubt;
-        log_at(LogLevel::warning, "%s", warning_of(doubt).data());
+        log_at(LogLevel::warning, "{}", warning_of(doubt).data());
     }
 }
 

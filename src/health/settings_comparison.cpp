@@ -193,9 +193,9 @@ void SettingsComparison::report(int index, const std::vector<std::string> &names
     shared_.publish_settings_remark(index, remark);
     if (std::exchange(node.logged_remark, remark) != remark) {
         if (remark.empty()) {
-            log_at(LogLevel::notice, "node %d gets reads again: its settings agree with the primary's", node.id);
+            log_at(LogLevel::notice, "node {} gets reads again: its settings agree with the primary's", node.id);
         } else {
-            log_at(LogLevel::warning, "node %d %s", node.id, remark.c_str());
+            log_at(LogLevel::warning, "node {} {}", node.id, remark);
         }
     }
     for (const ServerSettings *settings : {&std::as_const(*node.settings), &primary}) {
@@ -203,10 +203,10 @@ void SettingsComparison::report(int index, const std::vector<std::string> &names
             if (std::ranges::find(node.logged_hidden, name) == node.logged_hidden.end()) {
                 node.logged_hidden.push_back(name);
                 log_at(LogLevel::warning,
-                       "node %d: cannot compare %s with the primary's value: a setting of sr_check_user or "
+                       "node {}: cannot compare {} with the primary's value: a setting of sr_check_user or "
                        "sr_check_database hides the server's value (reset that setting or choose another user or "
                        "database, then reload pgbalancer)",
-                       node.id, name.c_str());
+                       node.id, name);
             }
         }
     }

@@ -133,13 +133,12 @@ Result<std::optional<ControlMessage>> ControlChannel::receive() {
     }
     UniqueFd fd = take_descriptor(message);
     if (n == 0) {
-        return Error{.message = "control channel: end of file", .sqlstate = {}};
+        return Error{"control channel: end of file"};
     }
     const auto size = static_cast<size_t>(n);
     if ((message.msg_flags & (MSG_TRUNC | MSG_CTRUNC)) != 0 || size < sizeof header ||
         size - sizeof header != header.length || !is_known(header.type)) {
-        return Error{.message = "control channel: malformed message of type " + std::to_string(header.type),
-                     .sqlstate = {}};
+        return Error{"control channel: malformed message of type " + std::to_string(header.type)};
     }
     return std::optional(ControlMessage{.type = static_cast<ControlType>(header.type),
                                         .body = std::vector<std::byte>(body.begin(), body.begin() + header.length),
@@ -175,7 +174,7 @@ Result<std::string> read_sealed_text(const UniqueFd &fd) {
     struct stat info {};
     const int seals = fd ? fcntl(fd.get(), F_GET_SEALS) : -1;
     if (seals < 0 || (seals & kSeals) != kSeals || fstat(fd.get(), &info) != 0 || info.st_size > kMaxTextBytes) {
-        return Error{.message = "control channel: the message has no sealed memfd", .sqlstate = {}};
+        return Error{"control channel: the message has no sealed memfd"};
     }
     std::string text(static_cast<size_t>(info.st_size), '\0');
     size_t used = 0;

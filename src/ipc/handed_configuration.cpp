@@ -14,7 +14,7 @@ std::optional<ConfigLoad> receive_configuration(const UniqueFd &text, const std:
     }
     ConfigLoad load = read ? load_config_text(*read, path) : ConfigLoad{};
     if (!load.config) {
-        log_at(LogLevel::error, "reload: could not apply the new configuration: %s",
+        log_at(LogLevel::error, "reload: could not apply the new configuration: {}",
                read ? "the configuration has errors" : read.error().message.c_str());
         (void)control.send(ControlType::reload_refused);
         return std::nullopt;

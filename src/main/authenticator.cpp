@@ -75,7 +75,7 @@ class Authenticator {
         spec.body = [&socket] { return answer_login(socket.get()); };
         const Result<pid_t> pid = fork_child(title_, spec);
         if (!pid) {
-            log_at(LogLevel::error, "could not start a process to check a password: %s", pid.error().message.c_str());
+            log_at(LogLevel::error, "could not start a process to check a password: {}", pid.error().message);
             return;
         }
         inquiries_.emplace_back(loop_, *pid, std::move(socket));
@@ -96,7 +96,7 @@ class Authenticator {
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
+                log_at(LogLevel::info, "{}: the supervisor has exited", received.error().message);
                 exit_code_ = 1;
             } else if (!*received) {
                 return;
@@ -116,7 +116,7 @@ class Authenticator {
             }
             break;
         default:
-            log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>(message.type));
+            log_at(LogLevel::error, "unexpected control message of type {}", static_cast<int>(message.type));
             exit_code_ = 1;
         }
     }

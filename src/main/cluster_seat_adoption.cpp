@@ -42,20 +42,20 @@ void ClusterSeat::adopt_nodes(const RememberedNodes &agreed) {
     NodeTable::Adoption adoption = parts_.nodes.adopt(agreed);
     if (!adoption.misnumbered.empty() && adoption.misnumbered != misnumbered_) {
         log_at(LogLevel::error,
-               "%s: requests that name a node are not forwarded to the leader; use the same node numbers everywhere",
-               adoption.misnumbered.c_str());
+               "{}: requests that name a node are not forwarded to the leader; use the same node numbers everywhere",
+               adoption.misnumbered);
     }
     misnumbered_ = std::move(adoption.misnumbered);
     leader_requests_.note_misnumbered(misnumbered_);
     if (!adopted_) {
         for (const std::string &change : adoption.changes) {
-            log_at(LogLevel::notice, "applying the state that the other pgbalancers agreed on: %s", change.c_str());
+            log_at(LogLevel::notice, "applying the state that the other pgbalancers agreed on: {}", change);
         }
     }
     for (const std::string &stranger : adoption.strangers) {
         if (strangers_.insert(stranger).second) {
-            log_at(LogLevel::warning, "the other pgbalancers use %s, which is missing from this configuration",
-                   stranger.c_str());
+            log_at(LogLevel::warning, "the other pgbalancers use {}, which is missing from this configuration",
+                   stranger);
         }
     }
 }

@@ -29,8 +29,7 @@ Result<std::string> with_changes(const std::string &path, const std::string &cha
 
 Error first_error(const ConfigLoad &load) {
     const auto found = std::ranges::find(load.problems, ConfigSeverity::error, &ConfigProblem::severity);
-    return Error{.message = found == load.problems.end() ? "the configuration has errors" : to_string(*found),
-                 .sqlstate = {}};
+    return Error{found == load.problems.end() ? "the configuration has errors" : to_string(*found)};
 }
 
 // Names the first file that cannot be used, and counts the other problems: an answer has little room.
@@ -74,14 +73,14 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     const std::string path = overrides_path(running.work_dir);
     const auto overrides = changes.empty() ? Result<std::string>(std::string()) : with_changes(path, changes);
     if (!overrides) {
-        log_at(LogLevel::error, "reload: %s", overrides.error().message.c_str());
+        log_at(LogLevel::error, "reload: {}", overrides.error().message);
         return overrides.error();
     }
     const std::string members = members_text(running.members);
     ConfigLoad load = load_config_file(running.source_path, changes.empty() ? nullptr : &overrides.value(), &members);
     for (const ConfigProblem &problem : load.problems) {
-        log_at(problem.severity == ConfigSeverity::error ? LogLevel::error : LogLevel::warning, "%s",
-               to_string(problem).c_str());
+        log_at(problem.severity == ConfigSeverity::error ? LogLevel::error : LogLevel::warning, "{}",
+               to_string(problem));
     }
     if (!load.config) {
         log_at(LogLevel::error, "reload: the configuration has errors; the previous configuration stays in use");
@@ -91,37 +90,35 @@ Result<Reloaded> reload_configuration(const Config &running, const std::string &
     learn_private_keys(*load.config);
     const CredentialProblems files = check_named_files(*load.config);
     for (const std::string &problem : files.errors) {
-        log_at(LogLevel::error, "reload: %s", problem.c_str());
+        log_at(LogLevel::error, "reload: {}", problem);
     }
     for (const std::string &open : open_secrets(*load.config)) {
-        log_at(LogLevel::warning, "reload: %s", open.c_str());
+        log_at(LogLevel::warning, "reload: {}", open);
     }
     if (const std::string obstacle = kernel_tls_obstacle(*load.config); !obstacle.empty()) {
-        log_at(LogLevel::warning, "reload: %s", obstacle.c_str());
+        log_at(LogLevel::warning, "reload: {}", obstacle);
     }
     // A newly enabled feature has no old file contents to fall back on. With an unusable file, no client could log in.
     const bool switches_on = (!running.enable_pool_hba && load.config->enable_pool_hba) ||
                              (running.ssl == ClientEncryption::off && load.config->ssl != ClientEncryption::off);
     if (!files.errors.empty() && (!changes.empty() || switches_on)) {
-        return Error{.message = files.errors.front() + "; nothing was changed", .sqlstate = {}};
+        return Error{files.errors.front() + "; nothing was changed"};
     }
     auto reloaded = hand_out(running, load);
     const Status kept = changes.empty() || !reloaded ? Status(Ok{}) : replace_file(path, *overrides, 0600);
     if (!reloaded || !kept) {
         Error error = reloaded ? kept.error() : reloaded.error();
         error.message += "; nothing was changed";
-        log_at(LogLevel::error, "reload: %s", error.message.c_str());
+        log_at(LogLevel::error, "reload: {}", error.message);
         return error;
     }
     if (const LogOptions log = log_options(reloaded->config); !log_configure(log)) {
         log_at(LogLevel::error,
-               "reload: could not open the log file \"%s\"; logging continues to the previous destination",
-               log.file.c_str());
+               "reload: could not open the log file \"{}\"; logging continues to the previous destination", log.file);
     }
     for (const ParameterChange &change : changed_parameters(running, *load.config)) {
-        log_at(change.reloadable ? LogLevel::notice : LogLevel::warning, "reload: %s changes from \"%s\" to \"%s\"%s",
-               change.name.c_str(), change.from.c_str(), change.to.c_str(),
-               change.reloadable ? "" : " only after a restart");
+        log_at(change.reloadable ? LogLevel::notice : LogLevel::warning, "reload: {} changes from \"{}\" to \"{}\"{}",
+               change.name, change.from, change.to, change.reloadable ? "" : " only after a restart");
         reloaded->changes += (reloaded->changes.empty() ? "" : ", ") + change_text(change);
     }
     log_at(LogLevel::notice, "reload: the configuration was read and sent to every process");
@@ -142,8 +139,7 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
     if (reloaded) {
         for (const std::string &name : reloaded->pending) {
             if (name.starts_with("backend_hostname")) {
-                log_at(LogLevel::error, "cannot add another node while running: %s takes effect after a restart",
-                       name.c_str());
+                log_at(LogLevel::error, "cannot add another node while running: {} takes effect after a restart", name);
             }
         }
         store_members(reloaded->config);
@@ -154,8 +150,8 @@ Result<Reloaded> reload_members(const Config &running, const std::string &text,
 void store_members(const Config &config) {
     if (const Status kept = replace_file(members_path(config.work_dir), members_text(config.members), 0600); !kept) {
         log_at(LogLevel::warning,
-               "could not save the list of discovered nodes, so a restart must discover them again: %s",
-               kept.error().message.c_str());
+               "could not save the list of discovered nodes, so a restart must discover them again: {}",
+               kept.error().message);
     }
 }
 

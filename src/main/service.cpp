@@ -31,7 +31,7 @@ using namespace std::chrono_literals;
 constexpr auto kPredecessorPatience = 3000ms;
 
 ServiceEnd refuse(const std::string &why) {
-    log_at(LogLevel::fatal, "%s", why.c_str());
+    log_at(LogLevel::fatal, "{}", why);
     return {.exit_code = kExitDoNotRestart, .failure = why};
 }
 
@@ -46,7 +46,7 @@ void hold_signals() {
 
 Status make_directory(const std::string &path) {
     if (mkdir(path.c_str(), 0750) != 0 && errno != EEXIST) {
-        return Error{.message = "could not create work_dir \"" + path + "\": " + strerror(errno), .sqlstate = {}};
+        return Error{"could not create work_dir \"" + path + "\": " + strerror(errno)};
     }
     return Ok{};
 }
@@ -66,13 +66,13 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
         return made;
     }
     if (const LogOptions log = log_options(config); !log_configure(log)) {
-        return Error{.message = "could not open the log file \"" + log.file + "\": " + strerror(errno), .sqlstate = {}};
+        return Error{"could not open the log file \"" + log.file + "\": " + strerror(errno)};
     }
     for (const ConfigProblem &warning : warnings) {
-        log_at(LogLevel::warning, "%s", to_string(warning).c_str());
+        log_at(LogLevel::warning, "{}", to_string(warning));
     }
     for (const std::string &open : open_secrets(config)) {
-        log_at(LogLevel::warning, "%s", open.c_str());
+        log_at(LogLevel::warning, "{}", open);
     }
     if (config.enable_rest_api && !config.rest_api_auth && config.rest_api_local_changes == LocalChanges::anyone) {
         log_at(LogLevel::warning, "every account on this machine can stop and reconfigure pgbalancer through the REST "
@@ -80,7 +80,7 @@ Status prepare_process(const Config &config, const std::vector<ConfigProblem> &w
     }
     // Probe kernel TLS before giving up the network rights: with them, the probe makes the kernel load its TLS module.
     if (const std::string obstacle = kernel_tls_obstacle(config); !obstacle.empty()) {
-        log_at(LogLevel::warning, "%s", obstacle.c_str());
+        log_at(LogLevel::warning, "{}", obstacle);
     }
     if (Status possible = check_virtual_address(config); !possible) {
         return possible;

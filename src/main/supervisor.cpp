@@ -136,13 +136,13 @@ Status Supervisor::reopen_logs() {
     const int error = errno;
     for (const auto &child : children_.all()) {
         if (child->running() && !child->link()->send(ControlType::reopen_logs)) {
-            log_at(LogLevel::warning, "could not ask %s to reopen its log", child->name().c_str());
+            log_at(LogLevel::warning, "could not ask {} to reopen its log", child->name());
         }
     }
     if (!reopened) {
         const std::string why = std::string("could not reopen the log file: ") + strerror(error);
-        log_at(LogLevel::error, "%s", why.c_str());
-        return Error{.message = why, .sqlstate = {}};
+        log_at(LogLevel::error, "{}", why);
+        return Error{why};
     }
     return Ok{};
 }
@@ -282,7 +282,7 @@ bool Supervisor::handle(ChildRecord &child, ControlMessage &message) {
         return true;
     case ControlType::reload_refused: on_reload_answer(child, false); return message.body.empty();
     case ControlType::drained:
-        log_at(LogLevel::info, "%s: the last session has ended", child.name().c_str());
+        log_at(LogLevel::info, "{}: the last session has ended", child.name());
         return message.body.empty();
     case ControlType::facts_changed: return message.body.empty();
     case ControlType::node_suspect: return pass_on_suspicion(message);
@@ -340,7 +340,7 @@ void Supervisor::on_ready(ChildRecord &child) {
     if (!service_ready_ && !stopping_ && children_.all_ready()) {
         service_ready_ = true;
         const std::string where = "serving on " + parts_.listeners.description();
-        log_at(LogLevel::notice, "pgbalancer " PGBALANCER_VERSION " is %s with %d workers", where.c_str(),
+        log_at(LogLevel::notice, "pgbalancer " PGBALANCER_VERSION " is {} with {} workers", where.c_str(),
                children_.worker_count());
         parts_.notice.tell(0);
         notify_ready(where);
@@ -389,8 +389,8 @@ bool Supervisor::pass_on_cancel(const ChildRecord &from, const ControlMessage &m
     if (owner.running() && generation == body->worker_generation &&
         !owner.link()->send_body(ControlType::cancel, *body)) {
         log_at(LogLevel::warning,
-               "a cancel request from %s for %s was dropped: that worker is not reading its control channel",
-               from.name().c_str(), owner.name().c_str());
+               "a cancel request from {} for {} was dropped: that worker is not reading its control channel",
+               from.name(), owner.name());
     }
     return true;
 }
@@ -434,7 +434,7 @@ void Supervisor::tell_of_reload() {
             shared_.append_event(event);
         }
     } else {
-        log_at(LogLevel::error, "reload: the previous configuration is still in use in %s", outdated.c_str());
+        log_at(LogLevel::error, "reload: the previous configuration is still in use in {}", outdated);
     }
     requests_.on_reloaded({.outdated = outdated, .unusable = unusable_, .missing = missing_, .pending = pending_});
 }
@@ -475,7 +475,7 @@ void Supervisor::update_status() {
                              nodes_.description();
     const Status written = parts_.status_file.write(text);
     if (!std::exchange(status_outdated_, !written) && !written) {
-        log_at(LogLevel::warning, "%s", written.error().message.c_str());
+        log_at(LogLevel::warning, "{}", written.error().message);
     }
 }
 

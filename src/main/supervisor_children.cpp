@@ -36,7 +36,7 @@ void Supervisor::make_inboxes() {
     for (int i = 0; config_.num_init_children > 1 && i < config_.num_init_children; i++) {
         auto ends = ControlChannel::make_pair();
         if (!ends) {
-            log_at(LogLevel::warning, "%s: clients cannot be moved between workers", ends.error().message.c_str());
+            log_at(LogLevel::warning, "{}: clients cannot be moved between workers", ends.error().message);
             inboxes_.clear();
             return;
         }
@@ -55,7 +55,7 @@ void Supervisor::make_bells() {
 void Supervisor::make_questions() {
     auto ends = ControlChannel::make_pair();
     if (!ends) {
-        log_at(LogLevel::error, "%s: logins by ldap and pam will fail", ends.error().message.c_str());
+        log_at(LogLevel::error, "{}: logins by ldap and pam will fail", ends.error().message);
         return;
     }
     questions_ = std::move(*ends);
@@ -77,13 +77,13 @@ Inbox *Supervisor::inbox_of(const ChildRecord &child) {
 void Supervisor::spawn(ChildRecord &child) {
     auto ends = ControlChannel::make_pair();
     if (!ends) {
-        log_at(LogLevel::error, "%s: %s", child.name().c_str(), ends.error().message.c_str());
+        log_at(LogLevel::error, "{}: {}", child.name(), ends.error().message);
         child.arm_timer(loop_, kForkRetry);
         return;
     }
     const auto pid = fork_child(parts_.title, role_of(child, ends->child_end));
     if (!pid) {
-        log_at(LogLevel::error, "%s: %s", child.name().c_str(), pid.error().message.c_str());
+        log_at(LogLevel::error, "{}: {}", child.name(), pid.error().message);
         child.arm_timer(loop_, kForkRetry);
         return;
     }
@@ -91,7 +91,7 @@ void Supervisor::spawn(ChildRecord &child) {
     if (child.kind == ChildKind::worker) {
         shared_.worker(child.index).pid.store(*pid, std::memory_order_relaxed);
     }
-    log_at(LogLevel::info, "%s started with PID %d", child.name().c_str(), *pid);
+    log_at(LogLevel::info, "{} started with PID {}", child.name(), *pid);
 }
 
 void Supervisor::reap(pid_t pid, int wait_status) {
@@ -138,11 +138,11 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
         inbox->turn_away(loop_);
     }
     if (stopping_) {
-        log_at(LogLevel::info, "%s", how.c_str());
+        log_at(LogLevel::info, "{}", how);
         continue_shutdown();
         return;
     }
-    log_at(LogLevel::error, "%s", how.c_str());
+    log_at(LogLevel::error, "{}", how);
     Event event;
     event.type = EventType::worker_died;
     event.time_us = wall_now_us();
@@ -173,13 +173,12 @@ void Supervisor::replace(ChildRecord &child, const SpawnDecision &decision) {
         if (Inbox *inbox = inbox_of(child)) {
             inbox->turn_away(loop_);
         }
-        log_at(LogLevel::error, "%s cannot be restarted; pgbalancer continues without this process",
-               child.name().c_str());
+        log_at(LogLevel::error, "{} cannot be restarted; pgbalancer continues without this process", child.name());
         return;
     }
     if (decision.delay > 0ms) {
-        log_at(LogLevel::warning, "%s exited %d times in a row soon after starting; the next start is in %lld ms",
-               child.name().c_str(), child.quick_deaths, static_cast<long long>(decision.delay.count()));
+        log_at(LogLevel::warning, "{} exited {} times in a row soon after starting; the next start is in {} ms",
+               child.name(), child.quick_deaths, decision.delay.count());
         child.arm_timer(loop_, decision.delay);
         return;
     }
@@ -198,7 +197,7 @@ void Supervisor::give_another_chance() {
 
 void Supervisor::kill_child(const ChildRecord &child) {
     if (child.running() && kill(child.pid(), SIGKILL) != 0) {
-        log_at(LogLevel::error, "could not kill %s: %s", child.name().c_str(), strerror(errno));
+        log_at(LogLevel::error, "could not kill {}: {}", child.name(), strerror(errno));
     }
 }
 
@@ -224,23 +223,22 @@ void Supervisor::publish_silence() {
 
 void Supervisor::on_child_message(ChildRecord &child, ControlMessage message) {
     if (!handle(child, message)) {
-        log_at(LogLevel::error, "%s sent an invalid control message (type %d, %zu bytes); killing the process",
-               child.name().c_str(), static_cast<int>(message.type), message.body.size());
+        log_at(LogLevel::error, "{} sent an invalid control message (type {}, {} bytes); killing the process",
+               child.name(), static_cast<int>(message.type), message.body.size());
         kill_child(child);
     }
 }
 
 void Supervisor::on_child_lost(ChildRecord &child, const Error &why) {
     if (child.running()) {
-        log_at(LogLevel::debug, "%s: %s", child.name().c_str(), why.message.c_str());
+        log_at(LogLevel::debug, "{}: {}", child.name(), why.message);
         child.arm_timer(loop_, kLostChildGrace);
     }
 }
 
 void Supervisor::on_child_timer(ChildRecord &child) {
     if (child.running()) {
-        log_at(LogLevel::error, "%s closed its control channel but did not exit; killing the process",
-               child.name().c_str());
+        log_at(LogLevel::error, "{} closed its control channel but did not exit; killing the process", child.name());
         kill_child(child);
     } else if (!stopping_) {
         spawn(child);

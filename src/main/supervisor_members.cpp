@@ -42,7 +42,7 @@ bool Supervisor::take_members(const ControlMessage &message) {
         if (auto reloaded = reload_members(config_, parts_.config_text, members)) {
             take_over(std::move(*reloaded), std::nullopt);
         } else {
-            log_at(LogLevel::error, "could not update the list of nodes: %s", reloaded.error().message.c_str());
+            log_at(LogLevel::error, "could not update the list of nodes: {}", reloaded.error().message);
         }
     }
     int leader = -1;

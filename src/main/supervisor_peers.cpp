@@ -46,8 +46,8 @@ void Supervisor::cancel_for_others(const DistantCancelBody &request) {
                                                                    .key_pid = request.key_pid,
                                                                    .key_secret = request.key_secret})) {
         log_at(LogLevel::warning,
-               "a cancel request from another pgbalancer was dropped: %s is not reading its control channel",
-               worker->name().c_str());
+               "a cancel request from another pgbalancer was dropped: {} is not reading its control channel",
+               worker->name());
     }
 }
 

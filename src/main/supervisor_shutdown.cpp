@@ -12,7 +12,7 @@ using namespace std::chrono_literals;
 void Supervisor::stop_service(int exit_code, const std::string &why) {
     failure_ = "cannot continue: " + why + "; see the earlier log messages of that process";
     exit_code_ = exit_code;
-    log_at(LogLevel::fatal, "%s", failure_.c_str());
+    log_at(LogLevel::fatal, "{}", failure_);
     begin_shutdown(ShutDownMode::fast);
 }
 
@@ -21,7 +21,7 @@ void Supervisor::begin_shutdown(ShutDownMode mode) {
         return;
     }
     static constexpr const char *kNames[] = {"smart", "fast", "immediate"};
-    log_at(LogLevel::notice, "%s shutdown started", kNames[static_cast<size_t>(mode)]);
+    log_at(LogLevel::notice, "{} shutdown started", kNames[static_cast<size_t>(mode)]);
     const bool first = !stopping_;
     stopping_ = mode;
     operations_.stop();
@@ -78,8 +78,8 @@ void Supervisor::continue_shutdown() {
     case ShutdownStep::kill_all:
         for (const auto &child : children_.all()) {
             if (child->running()) {
-                log_at(*stopping_ == ShutDownMode::immediate ? LogLevel::info : LogLevel::warning, "killing %s",
-                       child->name().c_str());
+                log_at(*stopping_ == ShutDownMode::immediate ? LogLevel::info : LogLevel::warning, "killing {}",
+                       child->name());
                 kill_child(*child);
             }
         }
@@ -116,7 +116,7 @@ void Supervisor::tell_others(ShutDownMode mode) {
 
 void Supervisor::tell(ChildRecord &child, ShutDownMode mode) {
     if (!child.link()->send_body(ControlType::shut_down, ShutDownBody{.mode = mode})) {
-        log_at(LogLevel::warning, "could not ask %s to shut down", child.name().c_str());
+        log_at(LogLevel::warning, "could not ask {} to shut down", child.name());
     }
 }
 

@@ -10,7 +10,7 @@ namespace {
 
 constexpr std::string_view kBlanks = " \t\n\v\f\r";
 
-Error malformed(const std::string &what) { return {.message = "primary_conninfo: " + what, .sqlstate = {}}; }
+Error malformed(const std::string &what) { return {.message = "primary_conninfo: " + what}; }
 
 class Options {
   public:

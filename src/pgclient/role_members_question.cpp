@@ -49,7 +49,7 @@ Result<RoleMembers> ask_role_members(const Config &config) {
         }
         why = tidy_message(PQerrorMessage(connection.get()));
     }
-    return Error{.message = std::move(why), .sqlstate = {}};
+    return Error{std::move(why)};
 }
 
 } // namespace pgbalancer

@@ -67,8 +67,8 @@ class RestApi {
     void configure() {
         const std::vector<std::string> problems = api_.configure(config_);
         for (const std::string &problem : problems) {
-            log_at(LogLevel::error, "%s; the REST API keeps the file's previous contents, if it had loaded any",
-                   problem.c_str());
+            log_at(LogLevel::error, "{}; the REST API keeps the file's previous contents, if it had loaded any",
+                   problem);
         }
         open_ports();
         if (problems.empty()) {
@@ -101,12 +101,12 @@ class RestApi {
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
+                log_at(LogLevel::info, "{}: the supervisor has exited", received.error().message);
                 exit_code_ = kExitRestart;
             } else if (!*received) {
                 return;
             } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type %d from the supervisor",
+                log_at(LogLevel::error, "unexpected control message of type {} from the supervisor",
                        static_cast<int>((*received)->type));
                 exit_code_ = kExitRestart;
             }

@@ -88,9 +88,7 @@ Result<SharedState> SharedState::create(const SharedStateSizes &sizes) {
         state.segment().node_count.store(sizes.nodes, std::memory_order_relaxed);
         return state;
     } catch (const boost::interprocess::interprocess_exception &e) {
-        return Error{.message =
-                         "could not map " + std::to_string(layout.total) + " bytes of shared memory: " + e.what(),
-                     .sqlstate = {}};
+        return Error{"could not map " + std::to_string(layout.total) + " bytes of shared memory: " + e.what()};
     }
 }
 

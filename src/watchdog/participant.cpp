@@ -85,7 +85,7 @@ void Participant::on_message(int peer, std::string_view message) {
         requests_.answer({.ticket = reader.number<uint64_t>("ticket"), .peer = peer, .answer = carry_out(*request)},
                          {});
     } else if (!requests_.on_message(peer, reader)) {
-        log_at(LogLevel::debug, "pgbalancer %d sent a message that this version does not support", peer);
+        log_at(LogLevel::debug, "pgbalancer {} sent a message that this version does not support", peer);
     }
 }
 
@@ -151,7 +151,7 @@ void Participant::on_command(uint64_t index, std::string_view command) {
 }
 
 void Participant::on_failure(const Error &why) {
-    log_at(LogLevel::error, "%s; restarting the watchdog process", why.message.c_str());
+    log_at(LogLevel::error, "{}; restarting the watchdog process", why.message);
     outside_.end(Surroundings::End::anew);
 }
 

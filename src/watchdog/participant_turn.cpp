@@ -64,7 +64,7 @@ void Participant::replace_old_log() {
         return;
     }
     if (!known) {
-        log_at(LogLevel::warning, "%s", hindrance().c_str());
+        log_at(LogLevel::warning, "{}", hindrance());
     }
     engine->abstain(now_us_ + promise_us());
     const int leader_now = leader();
@@ -299,7 +299,7 @@ void Participant::store_agreed() {
     const Status kept = outside_.remember_agreed(memory_.text());
     store_again_us_ = kept ? 0 : now_us_ + kStoreAgainUs;
     if (!kept && disk_.allow()) {
-        log_at(LogLevel::error, "could not save the watchdog state: %s", kept.error().message.c_str());
+        log_at(LogLevel::error, "could not save the watchdog state: {}", kept.error().message);
     }
 }
 

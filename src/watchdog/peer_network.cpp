@@ -142,7 +142,7 @@ void TlsPeerNetwork::on_called(Partner &partner, PeerCall::Outcome outcome) {
         return;
     }
     if (const std::string text = refusals_.note(uv_now(loop_), whom, outcome.problem); !text.empty()) {
-        log_at(outcome.refused ? LogLevel::warning : LogLevel::notice, "%s", text.c_str());
+        log_at(outcome.refused ? LogLevel::warning : LogLevel::notice, "{}", text);
     }
     retry(partner);
     if (outcome.refused) {
@@ -237,7 +237,7 @@ void TlsPeerNetwork::on_refused(const std::string &address, const std::string &w
     }
     if (const std::string text = refusals_.note(uv_now(loop_), "refused a watchdog connection from " + address, why);
         !text.empty()) {
-        log_at(LogLevel::warning, "%s", text.c_str());
+        log_at(LogLevel::warning, "{}", text);
     }
     if (is_peer) {
         observer_.on_refusal(address + " was refused: " + why);
@@ -246,7 +246,7 @@ void TlsPeerNetwork::on_refused(const std::string &address, const std::string &w
 
 void TlsPeerNetwork::tell_counts() {
     for (std::string text = refusals_.due(uv_now(loop_)); !text.empty(); text = refusals_.due(uv_now(loop_))) {
-        log_at(LogLevel::warning, "%s", text.c_str());
+        log_at(LogLevel::warning, "{}", text);
     }
 }
 
@@ -256,7 +256,7 @@ void TlsPeerNetwork::on_frame(const MessageLink &link, std::string_view message)
 
 void TlsPeerNetwork::on_broken(const MessageLink &link, const std::string &why) {
     Partner &partner = partners_.at(link.peer());
-    log_at(LogLevel::notice, "connection to peer %d lost%s%s", link.peer(), why.empty() ? "" : ": ", why.c_str());
+    log_at(LogLevel::notice, "connection to peer {} lost{}{}", link.peer(), why.empty() ? "" : ": ", why);
     if (uv_now(loop_) - partner.connected_ms >= kSuccessMs) {
         partner.retry_delay = milliseconds(0);
     }
@@ -336,9 +336,8 @@ void TlsPeerNetwork::close(std::function<void()> done) {
 Result<std::unique_ptr<PeerNetwork>> PeerNetwork::create(uv_loop_t *loop, const Config &config,
                                                          const std::vector<int> &listeners, Observer &observer) {
     if (find_peer(config.peers, config.pgbalancer_node_id) == nullptr) {
-        return Error{.message = "pgbalancer_node_id is " + std::to_string(config.pgbalancer_node_id) +
-                                ", but no hostnameN has that number",
-                     .sqlstate = {}};
+        return Error{"pgbalancer_node_id is " + std::to_string(config.pgbalancer_node_id) +
+                     ", but no hostnameN has that number"};
     }
     auto credentials = PeerCredentials::create(config);
     if (!credentials) {

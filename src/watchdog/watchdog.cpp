@@ -43,15 +43,14 @@ class WatchdogProcess final : private Surroundings {
         std::filesystem::create_directories(directory_ + "/log", failure);
         std::filesystem::permissions(directory_, std::filesystem::perms::owner_all, failure);
         if (failure) {
-            log_at(LogLevel::error, "could not use directory \"%s\": %s", directory_.c_str(),
-                   failure.message().c_str());
+            log_at(LogLevel::error, "could not use directory \"{}\": {}", directory_, failure.message());
             return kExitUseless;
         }
         participant_.emplace(Participant::Start{.config = config_, .record = recall(), .agreed = read("agreed")},
                              shared_, static_cast<Surroundings &>(*this));
         auto network = PeerNetwork::create(&loop_, config_, listeners_, *participant_);
         if (!network) {
-            log_at(LogLevel::error, "%s", network.error().message.c_str());
+            log_at(LogLevel::error, "{}", network.error().message);
             return kExitUseless;
         }
         network_ = std::move(*network);
@@ -127,12 +126,12 @@ class WatchdogProcess final : private Surroundings {
         while (!exit_code_) {
             auto received = control_.receive();
             if (!received) {
-                log_at(LogLevel::info, "%s: the supervisor has exited", received.error().message.c_str());
+                log_at(LogLevel::info, "{}: the supervisor has exited", received.error().message);
                 finish(kExitAnew);
             } else if (!*received) {
                 return;
             } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type %d", static_cast<int>((*received)->type));
+                log_at(LogLevel::error, "unexpected control message of type {}", static_cast<int>((*received)->type));
                 finish(kExitAnew);
             }
         }
@@ -179,7 +178,7 @@ class WatchdogProcess final : private Surroundings {
     static std::string text_of(const UniqueFd &fd) {
         auto text = read_sealed_text(fd);
         if (!text) {
-            log_at(LogLevel::error, "could not read a message from the supervisor: %s", text.error().message.c_str());
+            log_at(LogLevel::error, "could not read a message from the supervisor: {}", text.error().message);
         }
         return text ? std::move(*text) : std::string();
     }
@@ -191,7 +190,7 @@ class WatchdogProcess final : private Surroundings {
         }
         const Config config = reloadable_part(config_, *load->config);
         if (Status taken = network_->configure(config); !taken) {
-            log_at(LogLevel::error, "reload: %s", taken.error().message.c_str());
+            log_at(LogLevel::error, "reload: {}", taken.error().message);
             (void)control_.send(ControlType::reload_refused);
             return;
         }
@@ -254,7 +253,7 @@ class WatchdogProcess final : private Surroundings {
     std::string read(const char *name) const {
         auto text = read_file_text(directory_ + "/" + name);
         if (!text) {
-            log_at(LogLevel::error, "%s", text.error().message.c_str());
+            log_at(LogLevel::error, "{}", text.error().message);
         }
         return text && *text ? std::move(**text) : std::string();
     }
@@ -266,7 +265,7 @@ class WatchdogProcess final : private Surroundings {
             return record;
         }
         if (!text.empty()) {
-            log_at(LogLevel::warning, "\"%s/member\" is %s; this pgbalancer joins as a new member", directory_.c_str(),
+            log_at(LogLevel::warning, "\"{}/member\" is {}; this pgbalancer joins as a new member", directory_,
                    record ? "from another pgbalancer_node_id" : "damaged");
         }
         forget();

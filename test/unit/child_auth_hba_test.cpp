@@ -74,7 +74,7 @@ struct Parsed {
 class NoFiles final : public AuthFiles {
   public:
     Text read(const std::string &) override { return {.text = {}, .error = "No such file", .missing = true}; }
-    Result<std::vector<std::string>> list(const std::string &) override { return Error{"No such directory", ""}; }
+    Result<std::vector<std::string>> list(const std::string &) override { return Error{"No such directory"}; }
 };
 
 Parsed parse(std::string_view text) {

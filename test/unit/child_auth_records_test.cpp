@@ -27,7 +27,7 @@ class SomeFiles final : public AuthFiles {
                 names.insert(names.begin(), path.substr(directory.size() + 1)); // in no good order
             }
         }
-        return names.empty() ? Result<std::vector<std::string>>(Error{"No such file or directory", ""}) : names;
+        return names.empty() ? Result<std::vector<std::string>>(Error{"No such file or directory"}) : names;
     }
     int reads() const { return reads_; }
 

@@ -18,7 +18,7 @@ struct Instance {
     AgreedParameters parameters{[this](const std::string &lines) -> Status {
         tries++;
         if (!missing.empty() && lines.find(missing) != std::string::npos) {
-            return Error{.message = "ssl_cert: no such file", .sqlstate = {}};
+            return Error{"ssl_cert: no such file"};
         }
         file = merge_overrides(file, lines);
         parameters.note(file);

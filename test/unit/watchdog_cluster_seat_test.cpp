@@ -149,7 +149,7 @@ void who_follows_takes_over_everything(void **) {
 // Leading later, it must not make the others forget them.
 void parameters_that_are_impossible_here_stay_agreed(void **) {
     Instance here;
-    here.takes_changes = Error{.message = "no such thing here", .sqlstate = {}};
+    here.takes_changes = Error{"no such thing here"};
     here.agree(opinion_of_others(), false);
     here.agree(opinion_of_others(), false);
     here.agree(opinion_of_others(), true);

@@ -57,10 +57,10 @@ bool Worker::load_credentials() {
     load_certificate(problems);
     std::ranges::move(connectors_.load(config), std::back_inserter(problems.errors));
     for (const auto &text : problems.warnings) {
-        log_at(LogLevel::warning, "%s", text.c_str());
+        log_at(LogLevel::warning, "{}", text);
     }
     for (const auto &text : problems.errors) {
-        log_at(LogLevel::error, "%s", text.c_str());
+        log_at(LogLevel::error, "{}", text);
     }
     return problems.errors.empty();
 }
@@ -72,8 +72,8 @@ void Worker::load_certificate(FileProblems &problems) {
 
 void Worker::watch_certificate() {
     if (tls_ && certificate_watch_.must_warn(tls_->begins_s(), tls_->expires_s(), now_us_ / 1000000)) {
-        log_at(LogLevel::warning, "%s: the certificate expires on %s; replace the file and reload pgbalancer",
-               context_.config.ssl_cert.c_str(), utc_time(tls_->expires_s() * 1000000).c_str());
+        log_at(LogLevel::warning, "{}: the certificate expires on {}; replace the file and reload pgbalancer",
+               context_.config.ssl_cert, utc_time(tls_->expires_s() * 1000000));
     }
 }
 

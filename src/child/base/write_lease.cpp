@@ -50,8 +50,7 @@ void WriteLease::tell(const WriteRightFacts &facts, int64_t now_us) {
     if (right_ == WriteRight::lost && (facts.until_us != 0 || now_us >= began_us_ + kOrdinaryStartUs)) {
         told_ = true;
         const ClientError why = why_over();
-        log_at(LogLevel::warning, "%s; the primary is not used until this pgbalancer is part of a quorum",
-               why.message.c_str());
+        log_at(LogLevel::warning, "{}; the primary is not used until this pgbalancer is part of a quorum", why.message);
     } else if (right_ == WriteRight::held) {
         told_ = false;
         log_at(LogLevel::log, "this pgbalancer is part of a quorum and uses the primary again");

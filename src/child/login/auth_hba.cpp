@@ -17,7 +17,7 @@ namespace {
 Result<std::vector<AddressRange>> local_interfaces() {
     ifaddrs *list = nullptr;
     if (getifaddrs(&list) != 0) {
-        return Error{std::string("could not list the network interfaces: ") + strerror(errno), ""};
+        return Error{std::string("could not list the network interfaces: ") + strerror(errno)};
     }
     std::vector<AddressRange> out;
     for (const ifaddrs *i = list; i != nullptr; i = i->ifa_next) {

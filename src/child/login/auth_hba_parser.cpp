@@ -52,7 +52,7 @@ class RuleParser {
             fail(set_hba_method(method->text, std::span(fields_).subspan(at_), rule_));
         }
         if (!error_.empty()) {
-            return Error{error_, ""};
+            return Error{error_};
         }
         return std::move(rule_);
     }
@@ -190,11 +190,11 @@ class RuleParser {
 
 Result<HbaRule> parse_hba_rule(const AuthRecord &record, const std::vector<AddressRange> &interfaces) {
     if (!record.error.empty()) {
-        return Error{.message = record.error, .sqlstate = {}};
+        return Error{record.error};
     }
     auto rule = RuleParser(record, interfaces).parse();
     if (!rule && record.unterminated) {
-        return Error{.message = "unterminated quote", .sqlstate = {}}; // the open quote caused the parser's error
+        return Error{"unterminated quote"}; // the open quote caused the parser's error
     }
     return rule;
 }

@@ -12,15 +12,15 @@ constexpr std::string_view kFirstGroup = "\\1";
 
 Result<IdentMaps::Line> IdentMaps::parse_line(const AuthRecord &record) {
     if (!record.error.empty()) {
-        return Error{.message = record.error, .sqlstate = {}};
+        return Error{record.error};
     }
     const std::vector<HbaField> &fields = record.fields;
     for (size_t i = 0; i < 3; i++) {
         if (i == fields.size() || fields[i].empty()) {
-            return Error{.message = "missing entry at end of line", .sqlstate = {}};
+            return Error{"missing entry at end of line"};
         }
         if (fields[i].size() > 1) {
-            return Error{.message = "multiple values in ident field", .sqlstate = {}};
+            return Error{"multiple values in ident field"};
         }
     }
     const HbaToken &system_user = fields[1].front();

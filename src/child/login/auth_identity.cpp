@@ -68,7 +68,7 @@ IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const R
 }
 
 Result<std::string> account_of_peer(int socket) {
-    const auto failure = [](std::string why) { return Error{.message = std::move(why), .sqlstate = {}}; };
+    const auto failure = [](std::string why) { return Error{std::move(why)}; };
     ucred peer{};
     socklen_t size = sizeof peer;
     if (getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) != 0 || size != sizeof peer) {

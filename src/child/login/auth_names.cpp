@@ -13,9 +13,7 @@ Result<AuthName> name_or_pattern(const HbaToken &token) {
     const std::string_view expression = std::string_view(token.text).substr(1);
     auto pattern = AuthPattern::compile(expression);
     if (!pattern) {
-        return Error{.message =
-                         "invalid regular expression \"" + std::string(expression) + "\": " + pattern.error().message,
-                     .sqlstate = {}};
+        return Error{"invalid regular expression \"" + std::string(expression) + "\": " + pattern.error().message};
     }
     return AuthName{.kind = AuthName::Kind::pattern, .text = token.text, .pattern = std::move(*pattern)};
 }

@@ -32,7 +32,7 @@ struct PasswordEntry {
     std::string doubt = {};       // a warning if the line is probably a mistake
 };
 
-Error wrong_line(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
+Error wrong_line(std::string text) { return {.message = std::move(text)}; }
 
 bool says_nothing(std::string_view line) {
     const std::string_view text = without_outer_blanks(line);

@@ -38,7 +38,7 @@ class SyntaxTranslator {
 
   private:
     static Error refuse(std::string_view what) {
-        return {.message = "\"" + std::string(what) + "\" is not supported here", .sqlstate = {}};
+        return {.message = "\"" + std::string(what) + "\" is not supported here"};
     }
 
     void take(size_t bytes) {
@@ -126,7 +126,7 @@ Result<AuthPattern> AuthPattern::compile(std::string_view expression) {
     options.set_longest_match(!has_reluctant_quantifier(expression));
     auto regex = std::make_unique<re2::RE2>(*translated, options);
     if (!regex->ok()) {
-        return Error{.message = regex->error(), .sqlstate = {}};
+        return Error{regex->error()};
     }
     return AuthPattern(std::move(regex));
 }

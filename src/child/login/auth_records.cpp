@@ -189,7 +189,7 @@ Result<std::vector<std::string>> AuthFilesOnDisk::list(const std::string &direct
         }
     }
     if (error) {
-        return Error{.message = error.message(), .sqlstate = {}};
+        return Error{error.message()};
     }
     return names;
 }

@@ -41,7 +41,7 @@ Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &clie
         for (const std::string &error : problems.errors) {
             all += (all.empty() ? "" : "\n") + error;
         }
-        return Error{.message = std::move(all), .sqlstate = {}};
+        return Error{std::move(all)};
     }
     HbaRequest request{.address = client.address,
                        .database = client.database,
@@ -58,8 +58,7 @@ Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &clie
         } else if (match == HbaMatch::needs_members) {
             auto answer = ask_role_members(config);
             if (!answer) {
-                return Error{.message = rule->place() + ": could not read role memberships: " + answer.error().message,
-                             .sqlstate = {}};
+                return Error{rule->place() + ": could not read role memberships: " + answer.error().message};
             }
             members = std::move(*answer);
             request.members = &members;

@@ -12,7 +12,7 @@ namespace {
 
 constexpr size_t kMostNameBytes = 63; // PostgreSQL's limit for a name
 
-Error complaint(std::string text) { return {.message = std::move(text), .sqlstate = {}}; }
+Error complaint(std::string text) { return {.message = std::move(text)}; }
 
 Status check_name(std::string_view user) {
     if (user.empty() || user.size() > kMostNameBytes) {

@@ -110,10 +110,10 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
     const bool complete = inspection.question.asks == FunctionQuestion::Asks::details ||
                           found.functions.digest == inspection.question.known_digest;
     if (error != nullptr) {
-        log_at(LogLevel::warning, "node %d, database %s: could not check %s: %s", server.node_number(),
-               server.account().database().c_str(),
+        log_at(LogLevel::warning, "node {}, database {}: could not check {}: {}", server.node_number(),
+               server.account().database(),
                inspection.question ? "whether functions have changed" : "the state of a new server connection",
-               error->message.c_str());
+               error->message);
     }
     if (!inspection.question) {
         inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
@@ -163,8 +163,8 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
     known.add_settings_of_functions(names);
     if (known.too_many_settings && !had_too_many) {
         log_at(LogLevel::warning,
-               "database %s: functions set more than %zu custom settings; sessions that call a function are pinned",
-               server.account().database().c_str(), known.custom_settings.size());
+               "database {}: functions set more than {} custom settings; sessions that call a function are pinned",
+               server.account().database(), known.custom_settings.size());
     }
 }
 
@@ -173,8 +173,8 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
 // sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
 void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
     const Database &known = checked.account().known();
-    log_at(LogLevel::debug, "node %d, database %s: functions have changed; renewing server connections",
-           checked.node_number(), checked.account().database().c_str());
+    log_at(LogLevel::debug, "node {}, database {}: functions have changed; renewing server connections",
+           checked.node_number(), checked.account().database());
     for (const auto &server : slots_) {
         if (server == nullptr || &server->account().known() != &known || server->node() != checked.node() ||
             server->state() < ServerConnection::State::idle) {

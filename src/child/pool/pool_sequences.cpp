@@ -211,7 +211,7 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
         sources.confirm(asked.sources, saved->drawn);
     }
     if (!saved) {
-        log_at(LogLevel::info, "node %d: could not read the sequence values of server process %u", server.node_number(),
+        log_at(LogLevel::info, "node {}: could not read the sequence values of server process {}", server.node_number(),
                server.server_pid());
     }
     if (saved) {

@@ -20,8 +20,7 @@ bool ProxiedClients::trusts(const PeerAddress &address) const {
 void ProxiedClients::complain(const PeerAddress &address, const std::string &why) {
     if (complaints_.allow()) {
         const uint64_t others = complaints_.suppressed();
-        log_at(LogLevel::warning, "client %s (listed in proxy_protocol_networks): %s%s", address.text().c_str(),
-               why.c_str(),
+        log_at(LogLevel::warning, "client {} (listed in proxy_protocol_networks): {}{}", address.text(), why,
                others == 0 ? "" : (" (" + std::to_string(others) + " earlier errors were not logged)").c_str());
     }
 }

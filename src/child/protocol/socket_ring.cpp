@@ -24,11 +24,11 @@ Result<std::shared_ptr<SocketRing>> SocketRing::make() {
     auto ring = std::make_unique<io_uring>();
     const int failed = io_uring_queue_init(kMost, ring.get(), 0);
     if (failed != 0) {
-        return Error{.message = strerror(-failed), .sqlstate = {}};
+        return Error{strerror(-failed)};
     }
     if (!can_send_and_receive(*ring)) {
         io_uring_queue_exit(ring.get());
-        return Error{.message = "the kernel does not support io_uring for sockets", .sqlstate = {}};
+        return Error{"the kernel does not support io_uring for sockets"};
     }
     return std::shared_ptr<SocketRing>(new SocketRing(std::move(ring)));
 }

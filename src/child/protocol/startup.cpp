@@ -146,7 +146,7 @@ Error unsupported_protocol(uint32_t version) {
 Result<uint32_t> startup_length(std::string_view bytes) {
     const uint32_t length = read_u32(bytes.data());
     if (bytes.starts_with("PROX") || bytes.starts_with("\r\n\r\n")) {
-        return Error{std::string(kProxyHeader), ""};
+        return Error{std::string(kProxyHeader)};
     }
     if (length < 8 || length - 4 > kMaxStartupBytes) {
         return invalid_length();

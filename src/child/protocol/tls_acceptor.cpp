@@ -40,14 +40,14 @@ std::string set_list(SSL_CTX *context, SetList set, const char *name, const std:
 Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &path) {
     const auto file = read_edited_file(path, kMostDhFileBytes);
     if (!file) {
-        return Error{.message = path + ": " + file.error().message, .sqlstate = {}};
+        return Error{path + ": " + file.error().message};
     }
     const std::string_view text = file->text.view();
     ERR_clear_error();
     const CHandle<BIO, BIO_free_all> reader(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
     CHandle<EVP_PKEY, EVP_PKEY_free> parameters(PEM_read_bio_Parameters(reader.get(), nullptr));
     if (!parameters) {
-        return Error{.message = path + ": could not load DH parameters (" + tls_problem() + ")", .sqlstate = {}};
+        return Error{path + ": could not load DH parameters (" + tls_problem() + ")"};
     }
     return parameters;
 }
@@ -136,7 +136,7 @@ Result<TlsAcceptorRef> TlsAcceptor::load(const Config &config, std::vector<std::
     std::vector<std::string> errors;
     TlsAcceptorRef made = reload(config, nullptr, warnings, errors);
     if (!errors.empty()) {
-        return Error{.message = std::move(errors.front()), .sqlstate = {}};
+        return Error{std::move(errors.front())};
     }
     return made;
 }

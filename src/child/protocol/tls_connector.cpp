@@ -27,7 +27,7 @@ Result<TlsConnectorRef> TlsConnector::load(const ServerTls &how, const std::stri
     std::vector<std::string> errors;
     TlsConnectorRef made = reload(how, host, nullptr, errors);
     if (!errors.empty()) {
-        return Error{.message = std::move(errors.front()), .sqlstate = {}};
+        return Error{std::move(errors.front())};
     }
     return made;
 }

@@ -89,7 +89,7 @@ void CancelCourier::Errand::encrypt() {
     case TlsOpening::Step::lost:
     case TlsOpening::Step::failed: break;
     }
-    log_at(LogLevel::warning, "could not forward a cancel request: %s", encryption->problem().c_str());
+    log_at(LogLevel::warning, "could not forward a cancel request: {}", encryption->problem());
     courier->finish(*this);
 }
 

@@ -26,7 +26,7 @@ void Departures::add(int slot, const Process &process, UniqueFd fd) {
     place->process = process;
     place->fd = std::move(fd);
     count_++;
-    log_at(LogLevel::debug, "node %d: server process %u %s", process.node, process.pid,
+    log_at(LogLevel::debug, "node {}: server process {} {}", process.node, process.pid,
            process.cancelled ? "is canceled because no session is waiting for it"
                              : "keeps running although no session is waiting for it");
     if (process.cancelled) {

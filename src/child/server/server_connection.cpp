@@ -276,7 +276,7 @@ void ServerConnection::on_broken() {
         return;
     }
     if (state_ != State::idle) {
-        log_at(LogLevel::warning, "node %d: server connection (process %u) lost while in use", node_number(),
+        log_at(LogLevel::warning, "node {}: server connection (process {}) lost while in use", node_number(),
                server_pid_);
         worker_.report_suspect(node_);
         if (node_ == lender_.primary()) { // reads on a lost standby are simply retried
@@ -302,7 +302,7 @@ void ServerConnection::lose() {
 }
 
 void ServerConnection::protocol_violation(const char *what) {
-    log_at(LogLevel::error, "node %d: protocol violation by server process %u: %s", node_number(), server_pid_, what);
+    log_at(LogLevel::error, "node {}: protocol violation by server process {}: {}", node_number(), server_pid_, what);
     if (state_ == State::authenticating) {
         fail_login(std::string("protocol violation by server: ") + what, "08P01");
         return;

@@ -255,9 +255,8 @@ void ServerConnection::give_up_login(const char *why) {
 
 void ServerConnection::fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause,
                                   std::string_view hint) {
-    log_at(LogLevel::warning, "node %d (%s:%u), database %s, user %s: %s%s%s", node_number(), node_host_.c_str(),
-           node_port_, account_.database().c_str(), account_.user().c_str(), message.c_str(), cause.empty() ? "" : ": ",
-           cause.c_str());
+    log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: {}{}{}", node_number(), node_host_, node_port_,
+           account_.database(), account_.user(), message, cause.empty() ? "" : ": ", cause);
     std::string report;
     append_error(report, "FATAL", sqlstate, message, as_sentence(cause), hint);
     // Only a network failure makes the node suspect. A missing password is pgbalancer's own problem.
@@ -270,9 +269,8 @@ void ServerConnection::fail_login(const std::string &message, std::string_view s
 
 void ServerConnection::login_refused(std::string_view report) {
     const ServerReport said = read_report(report);
-    log_at(LogLevel::warning, "node %d (%s:%u), database %s, user %s: server refused the login: %.*s", node_number(),
-           node_host_.c_str(), node_port_, account_.database().c_str(), account_.user().c_str(),
-           static_cast<int>(said.message.size()), said.message.data());
+    log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: server refused the login: {}", node_number(),
+           node_host_, node_port_, account_.database(), account_.user(), said.message);
     lender_.on_open_failed(*this, report, false);
 }
 
@@ -340,8 +338,8 @@ void ServerConnection::logged_in() {
     idle_since_ms_ = worker_.now_ms();
     publish_info(pass_through_ ? pin_reason_text(kPinnedByReplication) : std::string_view());
     publish_lease();
-    log_at(LogLevel::debug, "node %d: connected as %s to %s, server process %u", node_number(), account_.user().c_str(),
-           account_.database().c_str(), server_pid_);
+    log_at(LogLevel::debug, "node {}: connected as {} to {}, server process {}", node_number(), account_.user(),
+           account_.database(), server_pid_);
     lender_.on_opened(*this);
 }
 

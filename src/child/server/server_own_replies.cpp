@@ -123,16 +123,16 @@ void ServerConnection::on_facts(bool failed) {
     if (failed) {
         known.abandon_facts();
         known.retry_ms = worker_.now_ms() + 1000;
-        log_at(LogLevel::warning, "database %s: could not read the system catalogs for routing: %s",
-               account_.database().c_str(), own_answer_.error().message.c_str());
+        log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}",
+               account_.database(), own_answer_.error().message);
     } else {
         const std::string before(known.facts.function_of_all());
         known.finish_facts(worker_.now_ms());
         if (const std::string_view now = known.facts.function_of_all(); !now.empty() && now != before) {
             log_at(LogLevel::warning,
-                   "database %s: all statements run on the primary, because a cast or operator for builtin types calls "
-                   "the volatile function %s",
-                   account_.database().c_str(), visible(now).c_str());
+                   "database {}: all statements run on the primary, because a cast or operator for builtin types calls "
+                   "the volatile function {}",
+                   account_.database(), visible(now));
         }
     }
     return_to_lender();

@@ -47,8 +47,8 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
         release_held();
         return false;
     }
-    log_at(LogLevel::debug, "node %d: retrying a read on the primary after this error: %.*s", node_number(),
-           static_cast<int>(report.message.size()), report.message.data());
+    log_at(LogLevel::debug, "node {}: retrying a read on the primary after this error: {}", node_number(),
+           report.message);
     guard_->refuse(ours ? Refusal::passing : refusal);
     return true;
 }

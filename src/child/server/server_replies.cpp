@@ -316,8 +316,8 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
         return on_last_words(report, body);
     }
     if (expected().empty()) {
-        log_at(LogLevel::warning, "node %d: server process %u sent an error while no request was pending: %.*s",
-               node_number(), server_pid_, static_cast<int>(report.message.size()), report.message.data());
+        log_at(LogLevel::warning, "node {}: server process {} sent an error while no request was pending: {}",
+               node_number(), server_pid_, report.message);
         return for_client;
     }
     const Expectation failed = fail_first();
@@ -358,8 +358,7 @@ bool ServerConnection::on_last_words(const ServerReport &report, std::string_vie
     bump(report.severity == "PANIC" ? counters.panics : counters.fatals);
     const bool outlived = report.goes_down() && lessee_->outlives_server();
     if (outlived) {
-        log_at(LogLevel::info, "node %d: server process %u is exiting: %.*s", node_number(), server_pid_,
-               static_cast<int>(report.message.size()), report.message.data());
+        log_at(LogLevel::info, "node {}: server process {} is exiting: {}", node_number(), server_pid_, report.message);
     }
     if (outlived && report.sqlstate == "57P01") {
         farewell_ = Farewell::with_its_server; // unless the survival check finds the server running

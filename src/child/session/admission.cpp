@@ -110,7 +110,7 @@ bool ServingWorker::relieve_door(bool counted) {
 void ServingWorker::note_refusal(const char *limit, const PeerAddress &address) {
     bump(counters().door_refusals);
     if (refusals_.allow()) {
-        log_at(LogLevel::warning, "%s reached: refused a client%s%s before login (%lu refused so far)", limit,
+        log_at(LogLevel::warning, "{} reached: refused a client{}{} before login ({} refused so far)", limit,
                address.is_local_socket() ? "" : " from ", address.is_local_socket() ? "" : address.text().c_str(),
                counters().door_refusals.load(std::memory_order_relaxed));
     }

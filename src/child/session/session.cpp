@@ -301,7 +301,7 @@ size_t Session::process(std::string_view data) {
 // The client has hung up, or the connection broke.
 void Session::gone() {
     if (worker_.config().log_disconnections && registration_.shown()) {
-        log_at(LogLevel::log, "session %u: client %s disconnected", index_, client_address().c_str());
+        log_at(LogLevel::log, "session {}: client {} disconnected", index_, client_address());
     }
     worker_.to_clients().flush(); // send the answers that are already queued
     send_at_once();

@@ -54,8 +54,7 @@ void Session::check_limits(int64_t now_ms) {
     case Phase::handshake:
     case Phase::authenticating:
         if (is_over(now_ms, login_->came_ms(), config.authentication_timeout)) {
-            log_at(LogLevel::info, "session %u: client %s did not authenticate in time", index_,
-                   client_address().c_str());
+            log_at(LogLevel::info, "session {}: client {} did not authenticate in time", index_, client_address());
             close(); // like PostgreSQL, without an error message
         } else if (intake_.waits_for(Wait::exchange) && has_hung_up()) {
             close(); // the client has disconnected, so the awaited answer is not needed
@@ -142,7 +141,7 @@ void Session::limit_silence(int64_t now_ms) {
             end("57P05", "terminating connection due to idle-session timeout");
         }
     } else if (server_ != nullptr && lasts(kMissedAfter) && has_vanished()) {
-        log_at(LogLevel::info, "session %u: client disconnected while a statement was running", index_);
+        log_at(LogLevel::info, "session {}: client disconnected while a statement was running", index_);
         close();
     } else if (in_open_batch() && lasts(kFlushAfter)) {
         flush_open_batch();

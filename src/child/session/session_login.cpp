@@ -92,12 +92,11 @@ void Session::go_on_with_login(Login::Outcome outcome, std::string_view answer) 
 void Session::refuse_login(const Login::Refusal &why) {
     if (why.of_account) {
         const StartupMessage &startup = login_->startup();
-        log_at(LogLevel::warning, "client %s, database \"%s\", user \"%s\": %s%s%s", client_address().c_str(),
-               startup.database.c_str(), startup.user.c_str(), why.message.c_str(), why.log_detail.empty() ? "" : ": ",
-               why.log_detail.c_str());
+        log_at(LogLevel::warning, "client {}, database \"{}\", user \"{}\": {}{}{}", client_address(), startup.database,
+               startup.user, why.message, why.log_detail.empty() ? "" : ": ", why.log_detail);
     } else if (why.sqlstate.empty()) {
-        log_at(why.log_detail.empty() ? LogLevel::debug : LogLevel::warning, "session %u: client %s: %s%s", index_,
-               client_address().c_str(), why.message.c_str(), why.log_detail.c_str());
+        log_at(why.log_detail.empty() ? LogLevel::debug : LogLevel::warning, "session {}: client {}: {}{}", index_,
+               client_address(), why.message, why.log_detail);
         end_with({});
         return;
     }
@@ -444,9 +443,8 @@ void Session::complete_login() {
     gather(worker_.turn_sends());
     activity_ms_ = worker_.now_ms();
     if (worker_.config().log_connections) {
-        log_at(LogLevel::log, "session %u: client %s, database \"%s\", user \"%s\"%s%s", index_,
-               client_address().c_str(), pool_->database().c_str(),
-               (client_user_ ? *client_user_ : pool_->user()).c_str(),
+        log_at(LogLevel::log, "session {}: client {}, database \"{}\", user \"{}\"{}{}", index_, client_address(),
+               pool_->database(), (client_user_ ? *client_user_ : pool_->user()).c_str(),
                client_user_ ? (", server user \"" + pool_->user() + "\"").c_str() : "",
                tls_ == nullptr ? "" : (" SSL enabled (" + tls_->description() + ")").c_str());
     }

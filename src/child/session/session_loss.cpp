@@ -140,7 +140,7 @@ void Session::on_server_lost(const ServerConnection &server) {
         return;
     }
     const Interrupted was = interrupted(server, owed);
-    log_at(LogLevel::debug, "session %u: server connection lost (kind of loss: %d)", index_,
+    log_at(LogLevel::debug, "session {}: server connection lost (kind of loss: {})", index_,
            static_cast<int>(was.loss));
     if (was.loss == Loss::session) {
         end_with_server(was.several);

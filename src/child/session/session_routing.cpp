@@ -155,8 +155,8 @@ void Session::tell_route(std::string_view text) {
     const std::string where = "DB node id: " + std::to_string(node.id);
     const std::string what(text.substr(0, kLongestShown));
     if (worker_.config().log_per_node_statement) {
-        log_at(LogLevel::log, "%s backend pid: %u reason: %s statement: %s", where.c_str(), server_->server_pid(),
-               reason.c_str(), masked_statement(text, kLongestShown).c_str());
+        log_at(LogLevel::log, "{} backend pid: {} reason: {} statement: {}", where, server_->server_pid(), reason,
+               masked_statement(text, kLongestShown));
     }
     // A notice cannot be inserted in the middle of a server message.
     if (worker_.config().notice_per_node_statement && !server_->mid_reply()) {

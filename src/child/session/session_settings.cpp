@@ -125,8 +125,7 @@ void Session::on_ticket(const std::string *answer, const Error &error) {
     LogTicket told = answer != nullptr ? ticket_in(*answer) : LogTicket{};
     if (lease_.exchange.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
         if (!told) {
-            log_at(LogLevel::warning, "session %u: could not get the ticket of a commit: %s", index_,
-                   error.message.c_str());
+            log_at(LogLevel::warning, "session {}: could not get the ticket of a commit: {}", index_, error.message);
             told = {.system_identifier = worker_.shared().system_identifier(), .lsn = kNoLsn, .timeline = UINT32_MAX};
         }
         note_ticket(told);

@@ -105,15 +105,15 @@ void Session::on_tls() {
 // Ends the session without an ErrorResponse, which the client may be unable to read. TLS has sent its own alert.
 void Session::fail_handshake(const std::string &why) {
     bump(worker_.counters().tls_failures);
-    log_at(why.empty() ? LogLevel::info : LogLevel::notice, "client %s: could not accept SSL connection: %s",
-           client_address().c_str(), why.empty() ? "the client closed the connection" : why.c_str());
+    log_at(why.empty() ? LogLevel::info : LogLevel::notice, "client {}: could not accept SSL connection: {}",
+           client_address(), why.empty() ? "the client closed the connection" : why.c_str());
     end_with({});
 }
 
 // Ends the session after a TLS error on input. The client's requests stay unanswered, but an error can still be sent.
 void Session::end_encryption(const std::string &why) {
-    log_at(LogLevel::notice, "session %u: disconnecting client %s after an SSL error: %s", index_,
-           client_address().c_str(), why.c_str());
+    log_at(LogLevel::notice, "session {}: disconnecting client {} after an SSL error: {}", index_, client_address(),
+           why);
     end("08006", "SSL error: " + why);
 }
 

@@ -346,10 +346,10 @@ void Session::on_exchange_done(Purpose purpose, const Error *error, std::string_
         }
     }
     if (error != nullptr) {
-        log_at(phase_ == Phase::login ? LogLevel::info : LogLevel::error, "session %u: %s: %s", index_,
+        log_at(phase_ == Phase::login ? LogLevel::info : LogLevel::error, "session {}: {}: {}", index_,
                purpose == Purpose::probe ? "could not probe the session state"
                                          : "could not apply the session's settings",
-               error->message.c_str());
+               error->message);
         if (phase_ == Phase::ready && destination_.is_chosen()) {
             leave_standby();
             return;

@@ -44,8 +44,8 @@ void DescriptorWatch::begin_shortage(const char *why) {
     published_.lacks_descriptors.store(1, std::memory_order_relaxed);
     if (complaints_.allow()) {
         log_at(LogLevel::error,
-               "worker is short of file descriptors (%s; the limit is %" PRIu64
-               "): new clients go to other workers or wait; raise the limit on open files",
+               "worker is short of file descriptors ({}; the limit is {}): new clients go to other workers or wait; "
+               "raise the limit on open files",
                why, limit_);
     }
 }

@@ -290,8 +290,8 @@ void Handover::receive() {
     while (inbox_.fd() >= 0) {
         auto message = inbox_.receive();
         if (!message) { // never end of file, because this worker holds a sending end of its own inbox
-            log_at(LogLevel::error, "lost a client connection during handover from another worker: %s",
-                   message.error().message.c_str());
+            log_at(LogLevel::error, "lost a client connection during handover from another worker: {}",
+                   message.error().message);
             return;
         }
         if (!*message) {

@@ -175,8 +175,7 @@ void WorkerProcess::on_control(short) {
     for (;;) {
         auto received = control().receive();
         if (!received) {
-            log_at(LogLevel::fatal, "lost the connection to the supervisor process: %s",
-                   received.error().message.c_str());
+            log_at(LogLevel::fatal, "lost the connection to the supervisor process: {}", received.error().message);
             exit_code_ = kExitRestart;
             return;
         }
@@ -252,7 +251,7 @@ void WorkerProcess::choose_way_to_transfer() {
     }
     // All workers get the same result, so only the first worker logs it.
     if (index() == 0 && way != way_told_) {
-        log_at(LogLevel::notice, "io_uring: %s%s", way.c_str(),
+        log_at(LogLevel::notice, "io_uring: {}{}", way,
                ring == nullptr ? "; each send and receive uses a separate system call" : "");
         way_told_ = way;
     }

@@ -47,12 +47,11 @@ ImportedConfiguration finish(Translation &translation, const std::string &source
 Result<ImportedConfiguration> import_configuration(const ImportRequest &request) {
     const auto file = read_edited_file(request.path, kMaxConfigBytes);
     if (!file) {
-        return Error{.message = request.path + ": " + file.error().message, .sqlstate = {}};
+        return Error{request.path + ": " + file.error().message};
     }
     const std::string_view text = file->text.view();
     if (is_userlist(text)) {
-        return Error{.message = request.path + ": this is a password file: import the pgbouncer.ini that refers to it",
-                     .sqlstate = {}};
+        return Error{request.path + ": this is a password file: import the pgbouncer.ini that refers to it"};
     }
     const bool of_pgbouncer = is_pgbouncer_text(text);
     const std::string source = absolute(request.path);
@@ -67,7 +66,7 @@ Result<ImportedConfiguration> import_configuration(const ImportRequest &request)
     } else {
         read_pgpool(translation, text);
         if (translation.in.list().empty() && !translation.out.is_refused()) {
-            return Error{.message = request.path + ": the file contains no settings", .sqlstate = {}};
+            return Error{request.path + ": the file contains no settings"};
         }
         translate_pgpool(translation);
     }

@@ -62,7 +62,7 @@ Result<PresentConfiguration> understand_configuration(const std::string &path, s
     }
     ConfigLoad with_node = load_config_text(text + "\nbackend_hostname0 = localhost\n", path);
     if (!with_node.config) {
-        return Error{.message = errors_in(load), .sqlstate = {}};
+        return Error{errors_in(load)};
     }
     with_node.config->backends.clear();
     with_node.sources.erase("backend_hostname0");
@@ -158,7 +158,7 @@ Result<std::string> with_parts(const PresentConfiguration &present, const std::v
         text += lines.empty() ? "" : (text.empty() ? "" : "\n") + comment + lines;
     }
     const ConfigLoad load = load_config_text(text, present.path);
-    return load.config ? Result<std::string>(std::move(text)) : Error{.message = errors_in(load), .sqlstate = {}};
+    return load.config ? Result<std::string>(std::move(text)) : Error{errors_in(load)};
 }
 
 } // namespace pgbalancer

@@ -22,7 +22,7 @@ std::string name_of_server(const ServerAddress &server) {
     return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
 }
 
-Error no_cluster(std::string why) { return {.message = std::move(why), .sqlstate = {}}; }
+Error no_cluster(std::string why) { return {.message = std::move(why)}; }
 
 // Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
 void look_at_passwords(GivenCluster &cluster) {

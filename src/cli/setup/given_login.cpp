@@ -78,9 +78,8 @@ Status GivenLogin::check() const {
     char *message = nullptr;
     const Options options(PQconninfoParse(conninfo_.c_str(), &message));
     const std::unique_ptr<char, decltype(&PQfreemem)> owned(message, PQfreemem);
-    return options != nullptr || message == nullptr
-               ? Status(Ok{})
-               : Error{.message = tidy_message(without_quote(message, conninfo_)), .sqlstate = {}};
+    return options != nullptr || message == nullptr ? Status(Ok{})
+                                                    : Error{tidy_message(without_quote(message, conninfo_))};
 }
 
 GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)

@@ -51,8 +51,7 @@ Result<ServiceOwner> find_service_owner(const std::string &work_dir) {
         account = account != nullptr ? account : getpwnam(name);
     }
     if (account == nullptr) {
-        return Error{.message = "the service account does not exist; create it with: useradd --system pgbalancer",
-                     .sqlstate = {}};
+        return Error{"the service account does not exist; create it with: useradd --system pgbalancer"};
     }
     return ServiceOwner{.name = account->pw_name, .user = account->pw_uid, .group = account->pw_gid};
 }
@@ -96,9 +95,7 @@ Status provide_parent(const std::string &file) {
     if (!error && access(directory.c_str(), W_OK) == 0) {
         return Ok{};
     }
-    return Error{.message = "\"" + directory.string() +
-                            "\" is not writable: run this command as root, or with --directory=DIR",
-                 .sqlstate = {}};
+    return Error{"\"" + directory.string() + "\" is not writable: run this command as root, or with --directory=DIR"};
 }
 
 Status provide_directory(const std::string &path, const ServiceOwner &owner) {
@@ -119,7 +116,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     struct stat before {};
     const bool keeps = stat(path.c_str(), &before) == 0 && (before.st_mode & S_IRWXO) == 0;
     if (const Status written = replace_edited_file(path, text); !written) {
-        return Error{.message = "could not write \"" + path + "\": " + written.error().message, .sqlstate = {}};
+        return Error{"could not write \"" + path + "\": " + written.error().message};
     }
     if (keeps) {
         return Ok{};

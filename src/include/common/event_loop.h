@@ -26,7 +26,7 @@ class EventLoop {
         // By default libevent writes to standard error, for example a false warning when a child process sets up its
         // own signals after the parent did.
         event_set_log_callback([](int severity, const char *message) {
-            log_at(severity == EVENT_LOG_ERR ? LogLevel::error : LogLevel::debug, "libevent: %s", message);
+            log_at(severity == EVENT_LOG_ERR ? LogLevel::error : LogLevel::debug, "libevent: {}", message);
         });
         event_config *config = event_config_new();
         if (config == nullptr) {

@@ -7,6 +7,7 @@
 #pragma once
 
 #include <cstdint>
+#include <fmt/core.h>
 #include <string>
 #include <string_view>
 
@@ -38,11 +39,15 @@ int log_descriptor();
 
 namespace log_detail {
 extern LogLevel threshold;
-}
+void write_line(LogLevel level, fmt::string_view format, fmt::format_args args);
+} // namespace log_detail
 inline bool log_enabled(LogLevel level) { return level >= log_detail::threshold; }
-void log_write(LogLevel level, const char *format, ...) __attribute__((format(printf, 2, 3)));
+// Logs a line whatever the configured level is.
+template <class... Args> void log_write(LogLevel level, fmt::format_string<Args...> format, Args &&...args) {
+    log_detail::write_line(level, format, fmt::make_format_args(args...));
+}
 
-// Usage: log_at(LogLevel::warning, "node %d: %s", id, text);
+// Usage: log_at(LogLevel::warning, "node {}: {}", id, text);
 #define log_at(level, ...)                                                                                             \
     do {                                                                                                               \
         if (::pgbalancer::log_enabled(level)) {                                                                        \

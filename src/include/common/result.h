@@ -5,6 +5,7 @@
 // that returns a Result throws on purpose.
 #pragma once
 
+#include <fmt/core.h>
 #include <string>
 #include <utility>
 #include <variant>
@@ -15,8 +16,13 @@ namespace pgbalancer {
 // characters, PostgreSQL manual appendix A) and empty elsewhere.
 struct Error {
     std::string message;
-    std::string sqlstate;
+    std::string sqlstate = {};
 };
+
+// Usage: return make_error("could not open {}: {}", path, strerror(errno));
+template <class... Args> Error make_error(fmt::format_string<Args...> format, Args &&...args) {
+    return {fmt::format(format, std::forward<Args>(args)...)};
+}
 
 template <class T, class E = Error> class [[nodiscard]] Result {
   public:

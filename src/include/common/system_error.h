@@ -9,12 +9,10 @@
 
 namespace pgbalancer {
 
-inline Error system_error(const char *what) {
-    return Error{.message = std::string(what) + ": " + strerror(errno), .sqlstate = {}};
-}
+inline Error system_error(const char *what) { return Error{std::string(what) + ": " + strerror(errno)}; }
 
 inline Error system_error(const char *what, const std::string &path) {
-    return Error{.message = std::string(what) + " \"" + path + "\": " + strerror(errno), .sqlstate = {}};
+    return Error{std::string(what) + " \"" + path + "\": " + strerror(errno)};
 }
 
 } // namespace pgbalancer

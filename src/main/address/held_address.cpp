@@ -54,7 +54,7 @@ Status check_virtual_address(const Config &config) {
     }
     if (choose_device(config, *all, *address) == 0 &&
         (has_network(*all, address->family) || !config.delegate_device.empty())) {
-        return Error{.message = no_device(config), .sqlstate = {}};
+        return Error{no_device(config)};
     }
     return Ok{};
 }
@@ -118,8 +118,8 @@ void HeldAddress::take() {
     }
     here_ = set();
     if (here_) {
-        log_at(LogLevel::notice, "virtual address %s is now on this machine (%s)", config_.delegate_ip.c_str(),
-               device_name(device_).c_str());
+        log_at(LogLevel::notice, "virtual address {} is now on this machine ({})", config_.delegate_ip,
+               device_name(device_));
     }
 }
 
@@ -144,13 +144,12 @@ void HeldAddress::drop(const char *why) {
     here_ = false;
     end_connections(address_);
     if (const auto done = remove_address(address_, device_); !done) {
-        log_at(LogLevel::error, "could not remove virtual address %s from %s (the address expires within %lld s): %s",
-               config_.delegate_ip.c_str(), device_name(device_).c_str(),
-               static_cast<long long>(kAddressLifetime.count()), done.error().message.c_str());
+        log_at(LogLevel::error, "could not remove virtual address {} from {} (the address expires within {} s): {}",
+               config_.delegate_ip, device_name(device_), kAddressLifetime.count(), done.error().message);
         return;
     }
     expires_us_ = 0;
-    log_at(LogLevel::notice, "virtual address %s was removed: %s", config_.delegate_ip.c_str(), why);
+    log_at(LogLevel::notice, "virtual address {} was removed: {}", config_.delegate_ip, why);
 }
 
 // Returns this machine's addresses, and notes whether the virtual address is configured permanently.
@@ -166,12 +165,12 @@ std::vector<InterfaceAddress> HeldAddress::look_at_devices() {
     if (configured && !configured_) {
         const std::string device = device_name(own->device);
         log_at(LogLevel::error,
-               "virtual address %s is permanently configured on %s, and will conflict when another machine becomes the "
-               "leader; remove it with: ip address delete %s/%d dev %s",
-               config_.delegate_ip.c_str(), device.c_str(), config_.delegate_ip.c_str(), own->prefix, device.c_str());
+               "virtual address {} is permanently configured on {}, and will conflict when another machine becomes the "
+               "leader; remove it with: ip address delete {}/{} dev {}",
+               config_.delegate_ip, device, config_.delegate_ip, own->prefix, device);
     } else if (configured_ && !configured) {
-        log_at(LogLevel::notice, "virtual address %s is no longer permanently configured on this machine",
-               config_.delegate_ip.c_str());
+        log_at(LogLevel::notice, "virtual address {} is no longer permanently configured on this machine",
+               config_.delegate_ip);
     }
     configured_ = configured;
     return std::move(*all);
@@ -181,7 +180,7 @@ void HeldAddress::fail(const std::string &why) {
     failed_ = true;
     if (complaint_ != why) {
         complaint_ = why;
-        log_at(LogLevel::error, "could not add virtual address %s: %s", config_.delegate_ip.c_str(), why.c_str());
+        log_at(LogLevel::error, "could not add virtual address {}: {}", config_.delegate_ip, why);
     }
 }
 

@@ -68,7 +68,7 @@ nlmsghdr *begin_change(Buffer &buffer, uint16_t type, unsigned flags, const Inte
     return question;
 }
 
-Status changed(int error) { return error == 0 ? Status(Ok{}) : Error{.message = strerror(error), .sqlstate = {}}; }
+Status changed(int error) { return error == 0 ? Status(Ok{}) : Error{strerror(error)}; }
 
 } // namespace
 
@@ -86,8 +86,7 @@ Result<std::vector<InterfaceAddress>> list_addresses() {
         error = Netlink(NETLINK_ROUTE).ask(question, &take_address, &all);
     }
     if (error != 0) {
-        return Error{.message = std::string("could not list this machine's addresses: ") + strerror(error),
-                     .sqlstate = {}};
+        return Error{std::string("could not list this machine's addresses: ") + strerror(error)};
     }
     return all;
 }

@@ -56,7 +56,7 @@ class LeaderDuty {
             : duty_(duty), parameter_(parameter), to_its_end_(to_its_end) {}
         void on_line(std::string_view line) override {
             last = line;
-            log_at(LogLevel::info, "%s: %s", parameter_, last.c_str());
+            log_at(LogLevel::info, "{}: {}", parameter_, last);
         }
         bool go_on() override { return to_its_end_ || !duty_.is_over(); }
 
@@ -84,8 +84,8 @@ class LeaderDuty {
         const Status ended =
             CommandProcess().run({.text = command.text, .environment = command.environment, .timeout = limit}, output);
         if (!ended) {
-            log_at(LogLevel::error, "%s %s%s%s", parameter, ended.error().message.c_str(),
-                   output.last.empty() ? "" : ": ", output.last.c_str());
+            log_at(LogLevel::error, "{} {}{}{}", parameter, ended.error().message, output.last.empty() ? "" : ": ",
+                   output.last);
         }
         return static_cast<bool>(ended);
     }
@@ -104,8 +104,8 @@ class LeaderDuty {
         if (!mark) {
             log_at(LogLevel::error,
                    "the virtual address is not added, because the command that removes it could not be recorded: could "
-                   "not create %s: %s",
-                   commands_.left_file.c_str(), strerror(errno));
+                   "not create {}: {}",
+                   commands_.left_file, strerror(errno));
             return false;
         }
         if (!left && !run("if_up_cmd", commands_.bring_address, kAddressLimit, false)) {
@@ -114,11 +114,11 @@ class LeaderDuty {
         watchdog_.address_here.store(true, std::memory_order_release);
         const int where = device();
         if (where != 0) {
-            log_at(LogLevel::notice, "virtual address %s is now on this machine (%s)", commands_.address.c_str(),
-                   device_name(where).c_str());
+            log_at(LogLevel::notice, "virtual address {} is now on this machine ({})", commands_.address,
+                   device_name(where));
         } else {
-            log_at(LogLevel::warning, "if_up_cmd succeeded, but no device of this machine has the virtual address %s",
-                   commands_.address.c_str());
+            log_at(LogLevel::warning, "if_up_cmd succeeded, but no device of this machine has the virtual address {}",
+                   commands_.address);
         }
         return true;
     }
@@ -131,7 +131,7 @@ class LeaderDuty {
         if (removed) {
             unlink(commands_.left_file.c_str());
             watchdog_.address_here.store(false, std::memory_order_release);
-            log_at(LogLevel::notice, "virtual address %s was removed", commands_.address.c_str());
+            log_at(LogLevel::notice, "virtual address {} was removed", commands_.address);
         }
         return removed;
     }

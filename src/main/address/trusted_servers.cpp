@@ -95,7 +95,7 @@ class Judge {
         silent_ = answered ? 0 : silent_ + 1;
         const bool cut_off = silent_ >= kSilentRounds;
         if (watchdog_.cut_off.exchange(cut_off) != cut_off) {
-            log_at(cut_off ? LogLevel::error : LogLevel::notice, "%s",
+            log_at(cut_off ? LogLevel::error : LogLevel::notice, "{}",
                    cut_off ? "none of trusted_servers answers: this machine counts as cut off, and leaves the "
                              "leadership to another pgbalancer if one can take it"
                            : "trusted_servers answer again");
@@ -151,7 +151,7 @@ void TrustedServers::ask(const std::vector<std::string> &servers, int64_t now_us
     const Status started =
         process_.start("trusted servers", [&](int order) { return run_trusted_servers(asked_, watchdog_, order); });
     if (!started) {
-        log_at(LogLevel::error, "cannot ping trusted_servers: %s", started.error().message.c_str());
+        log_at(LogLevel::error, "cannot ping trusted_servers: {}", started.error().message);
     }
 }
 

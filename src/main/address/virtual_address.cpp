@@ -117,8 +117,8 @@ void VirtualAddress::run_commands(bool wanted, int64_t now_us) {
     const Status started = commands_.start("leader's commands",
                                            [&](int order) { return run_leader_commands(commands, watchdog_, order); });
     if (!started) {
-        log_at(LogLevel::error, "could not start the process that runs the leader's commands: %s",
-               started.error().message.c_str());
+        log_at(LogLevel::error, "could not start the process that runs the leader's commands: {}",
+               started.error().message);
         commands_from_us_ = now_us + kCommandsRetry.count();
         return;
     }
@@ -165,7 +165,7 @@ bool VirtualAddress::reap(pid_t pid, int wait_status) {
     if (WIFEXITED(wait_status) && WEXITSTATUS(wait_status) != 0) {
         unfit_until_us_ = now_us + kUnfit.count();
     } else if (WIFSIGNALED(wait_status)) {
-        log_at(LogLevel::error, "the process that runs the leader's commands was killed by signal %d (%s)",
+        log_at(LogLevel::error, "the process that runs the leader's commands was killed by signal {} ({})",
                WTERMSIG(wait_status), strsignal(WTERMSIG(wait_status)));
     }
     left_ = LeaderCommands::from(parts_.config).left_something();
@@ -195,9 +195,9 @@ void VirtualAddress::tell_neighbours(bool present, int64_t now_us) {
     const Status done = by_itself ? announce_address(*address_, own->device) : Status(Ok{});
     if (!done && !unheard_) {
         log_at(LogLevel::warning,
-               "could not announce virtual address %s, so clients may still go to the previous machine: %s; give "
+               "could not announce virtual address {}, so clients may still go to the previous machine: {}; give "
                "pgbalancer CAP_NET_RAW, or set arping_cmd",
-               parts_.config.delegate_ip.c_str(), done.error().message.c_str());
+               parts_.config.delegate_ip, done.error().message);
     }
     unheard_ = !done;
 }
@@ -205,9 +205,9 @@ void VirtualAddress::tell_neighbours(bool present, int64_t now_us) {
 void VirtualAddress::look_for_rivals(int64_t now_us) {
     if (const std::string rival = rivals_.find(now_us); !rival.empty()) {
         log_at(LogLevel::error,
-               "another machine (%s) also claims the virtual address %s and receives some clients; remove the address "
+               "another machine ({}) also claims the virtual address {} and receives some clients; remove the address "
                "from that machine",
-               rival.c_str(), parts_.config.delegate_ip.c_str());
+               rival, parts_.config.delegate_ip);
     }
 }
 

@@ -44,7 +44,7 @@ void AgreedParameters::take(const std::string &changes) {
     }
     refused_ = left;
     why_ = done.error().message;
-    log_at(LogLevel::error, "could not apply the parameter changes that the pgbalancers agreed on: %s", why_.c_str());
+    log_at(LogLevel::error, "could not apply the parameter changes that the pgbalancers agreed on: {}", why_);
 }
 
 void AgreedParameters::settle(const std::string &changes) {

@@ -112,7 +112,7 @@ Result<AgreedText> read_agreed(std::string_view text) {
     json_error_t error;
     const Json root(json_loadb(text.data(), text.size(), 0, &error));
     if (!root || !json_is_object(root.get())) {
-        return Error{.message = root ? "not a JSON object" : std::string(error.text), .sqlstate = {}};
+        return Error{root ? "not a JSON object" : std::string(error.text)};
     }
     AgreedText agreed;
     agreed.revision = number_in<uint64_t>(root.get(), "revision");

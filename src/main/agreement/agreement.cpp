@@ -26,8 +26,7 @@ template <class Body> std::span<const std::byte> bytes_of(const Body &body) {
 void Agreement::on_agreed(const AgreedBody &body, std::string_view text) {
     auto read = read_agreed(text);
     if (!read) {
-        log_at(LogLevel::error, "could not read the state that the pgbalancers agreed on: %s",
-               read.error().message.c_str());
+        log_at(LogLevel::error, "could not read the state that the pgbalancers agreed on: {}", read.error().message);
         return;
     }
     const uint64_t before = agreed_.revision;

@@ -106,8 +106,7 @@ void NodeTable::adopt(int index, const RememberedNode &agreed, std::vector<std::
     if (node.shown.weight != weight) {
         const std::string change = weight_text(node.shown.weight) + " -> " + weight_text(weight);
         changes.push_back(name + " has the weight " + weight_text(weight) + ", not " + weight_text(node.shown.weight));
-        log_at(LogLevel::notice, "node %d (%s): weight %s", node.shown.id, address_of(node.shown).c_str(),
-               change.c_str());
+        log_at(LogLevel::notice, "node {} ({}): weight {}", node.shown.id, address_of(node.shown), change);
         node.shown.weight = weight;
         epoch_++;
     }

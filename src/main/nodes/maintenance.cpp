@@ -36,7 +36,7 @@ void Maintenance::take_over(int64_t since_us) {
 }
 
 void Maintenance::tell() {
-    log_at(LogLevel::notice, "%s", maintenance_text(shared_).c_str());
+    log_at(LogLevel::notice, "{}", maintenance_text(shared_));
     if (shared_.in_maintenance()) {
         timer_.arm<&Maintenance::remind>(loop_, reminder_interval_, this);
     } else {
@@ -45,7 +45,7 @@ void Maintenance::tell() {
 }
 
 void Maintenance::remind() {
-    log_at(LogLevel::warning, "%s%s", maintenance_text(shared_).c_str(),
+    log_at(LogLevel::warning, "{}{}", maintenance_text(shared_),
            shared_.primary_node() < 0 ? "; there is no primary now" : "");
     timer_.arm<&Maintenance::remind>(loop_, reminder_interval_, this);
 }

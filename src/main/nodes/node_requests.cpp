@@ -170,8 +170,7 @@ NodeAnswer NodeTable::set_weight(int index, double weight, double &former) {
         node.weight = weight;
         node.shown.weight = weight;
         epoch_++;
-        log_at(LogLevel::notice, "node %d (%s): weight %s", node.shown.id, address_of(node.shown).c_str(),
-               change.c_str());
+        log_at(LogLevel::notice, "node {} ({}): weight {}", node.shown.id, address_of(node.shown), change);
         record(EventType::node_weight, index, change);
         publish();
     }

@@ -98,7 +98,7 @@ bool NodeTable::show(int index, NodeStatus status, const std::string &reason, bo
         log_at(split_brain ? LogLevel::error
                : good      ? LogLevel::notice
                            : LogLevel::warning,
-               "%snode %d (%s) is %s, %s%s%s", split_brain ? "SPLIT BRAIN: " : "", shown.id, address_of(shown).c_str(),
+               "{}node {} ({}) is {}, {}{}{}", split_brain ? "SPLIT BRAIN: " : "", shown.id, address_of(shown),
                name_of(status).data(), shown.role == NodeRole::unknown ? "role unknown" : name_of(shown.role).data(),
                good ? "" : ": ", good ? "" : shown.last_error.bytes);
     }

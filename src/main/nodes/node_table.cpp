@@ -285,8 +285,8 @@ bool NodeTable::decide_again() {
     }
     std::vector<Member> all = members();
     if (const uint64_t successor = decides() ? find_successor(all, lineage_) : 0; successor != 0) {
-        log_at(LogLevel::warning, "all servers now belong to a different cluster, with system identifier %llu",
-               static_cast<unsigned long long>(successor));
+        log_at(LogLevel::warning, "all servers now belong to a different cluster, with system identifier {}",
+               successor);
         lineage_ = {.system_identifier = successor};
     }
     choose_primary(all);
@@ -325,7 +325,7 @@ bool NodeTable::decide_again() {
         const std::string text = primary_ < 0 ? "none" : address_of(at(primary_).shown);
         const bool planned = (shared_.hold() & (kHoldSwitchover | kHoldRestart)) != 0 ||
                              (told >= 0 && at(told).wish != NodeWish::in_service);
-        log_at(primary_ < 0 && !planned ? LogLevel::error : LogLevel::notice, "the primary is now: %s", text.c_str());
+        log_at(primary_ < 0 && !planned ? LogLevel::error : LogLevel::notice, "the primary is now: {}", text);
         record(EventType::primary_changed, primary_, text, former_primary_);
     }
     if (touched) {

@@ -36,7 +36,7 @@ void restore_schedule(SharedState &shared, const Config &config, Schedule schedu
     event.type = EventType::schedule;
     event.time_us = wall_now_us();
     event.text.set("skipped: schedule " + std::to_string(schedule.id) + ": one of its nodes is no longer configured");
-    log_at(LogLevel::warning, "%s", event.text.bytes);
+    log_at(LogLevel::warning, "{}", event.text.bytes);
     shared.append_event(event);
 }
 
@@ -64,10 +64,10 @@ Result<SavedState> read_state(const std::string &text_of_file) {
     json_error_t error;
     const Json root(json_loadb(text_of_file.data(), text_of_file.size(), 0, &error));
     if (!root || !json_is_object(root.get())) {
-        return Error{.message = root ? "not a JSON object" : std::string(error.text), .sqlstate = {}};
+        return Error{root ? "not a JSON object" : std::string(error.text)};
     }
     if (number_in<int>(root.get(), "version") != kVersion) {
-        return Error{.message = "the file was written by another version of pgbalancer", .sqlstate = {}};
+        return Error{"the file was written by another version of pgbalancer"};
     }
     SavedState state;
     read_cluster(root.get(), state.nodes);
@@ -83,7 +83,7 @@ RememberedNodes StateFile::restore(SharedState &shared, const Config &config) co
     const auto found = read_file_text(path_);
     auto state = found && *found ? read_state(**found) : Result(SavedState{});
     if (!found || !state) {
-        log_at(LogLevel::warning, "could not read the saved state \"%s\"; starting without it: %s", path_.c_str(),
+        log_at(LogLevel::warning, "could not read the saved state \"{}\"; starting without it: {}", path_,
                found ? state.error().message.c_str() : found.error().message.c_str());
         return {};
     }
@@ -148,10 +148,10 @@ void StateFile::note(const Status &stored, const SharedState &shared) {
     shared.supervision().storage_error.write(error);
     const bool was_failing = std::exchange(failing_, !stored);
     if (failing_ && !was_failing) {
-        log_at(LogLevel::error, "could not save the state, so changes would be lost if pgbalancer restarts: %s",
-               stored.error().message.c_str());
+        log_at(LogLevel::error, "could not save the state, so changes would be lost if pgbalancer restarts: {}",
+               stored.error().message);
     } else if (was_failing && !failing_) {
-        log_at(LogLevel::notice, "the state is being saved in \"%s\" again", path_.c_str());
+        log_at(LogLevel::notice, "the state is being saved in \"{}\" again", path_);
     }
 }
 

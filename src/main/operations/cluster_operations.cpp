@@ -202,14 +202,14 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::look_for_returned() {
     if (decision.node < 0) {
         return decision.look_at;
     }
-    log_at(LogLevel::notice, "auto_recovery is recovering node %d as a standby, attempt %d: %s",
+    log_at(LogLevel::notice, "auto_recovery is recovering node {} as a standby, attempt {}: {}",
            parts_.nodes.id(decision.node), decision.attempt,
-           std::string(reason_to_recover(nodes[static_cast<size_t>(decision.node)])).c_str());
+           reason_to_recover(nodes[static_cast<size_t>(decision.node)]));
     const Begun begun = recover(decision.node, false);
     if (begun.code == AnswerCode::begun) {
         return std::nullopt; // look() runs again when the recovery ends
     }
-    log_at(LogLevel::error, "auto_recovery: %s", begun.message.c_str());
+    log_at(LogLevel::error, "auto_recovery: {}", begun.message);
     return monotonic_now(); // look again at once, which starts the pause before the next attempt
 }
 
@@ -217,7 +217,7 @@ void ClusterOperations::tell_of_withheld_recovery() {
     const std::vector<ReturnedNode> nodes = returned_nodes();
     const auto due = std::ranges::find_if(nodes, [](const auto &node) { return !reason_to_recover(node).empty(); });
     if (!std::exchange(recovery_withheld_, due != nodes.end()) && recovery_withheld_) {
-        log_at(LogLevel::warning, "auto_recovery does not recover node %d, because maintenance mode is on",
+        log_at(LogLevel::warning, "auto_recovery does not recover node {}, because maintenance mode is on",
                parts_.nodes.id(static_cast<int>(due - nodes.begin())));
     }
 }
@@ -225,7 +225,7 @@ void ClusterOperations::tell_of_withheld_recovery() {
 void ClusterOperations::begin_unasked(OperationKind kind, int node, int old_primary) {
     const Begun begun = begin(kind, node, old_primary, {});
     if (begun.code != AnswerCode::begun) {
-        log_at(LogLevel::error, "%s: %s", std::string(name_of(kind)).c_str(), begun.message.c_str());
+        log_at(LogLevel::error, "{}: {}", name_of(kind), begun.message);
     }
 }
 
@@ -372,8 +372,7 @@ Status ClusterOperations::start(const Terms &terms) {
         return forked.error();
     }
     pid_ = *forked;
-    log_at(LogLevel::notice, "%s begins, operation %llu, PID %d", std::string(name_of(operation_.kind)).c_str(),
-           static_cast<unsigned long long>(operation_.id), pid_);
+    log_at(LogLevel::notice, "{} begins, operation {}, PID {}", name_of(operation_.kind), operation_.id, pid_);
     return Ok{};
 }
 
@@ -505,9 +504,9 @@ void ClusterOperations::finish(OperationState state, std::string_view message) {
     const int64_t duration_us = operation_.ended_us - operation_.started_us;
     const LogLevel failure_level = stopped_ ? LogLevel::warning : LogLevel::error; // a shutdown cancels operations
     log_at(state == OperationState::succeeded ? LogLevel::notice : failure_level,
-           "%s %s after %lld ms, sessions held for %lld ms: %.*s", std::string(name_of(operation_.kind)).c_str(),
-           state == OperationState::succeeded ? "succeeded" : "failed", static_cast<long long>(duration_us / 1000),
-           static_cast<long long>(operation_.hold_us / 1000), static_cast<int>(message.size()), message.data());
+           "{} {} after {} ms, sessions held for {} ms: {}", name_of(operation_.kind),
+           state == OperationState::succeeded ? "succeeded" : "failed", duration_us / 1000, operation_.hold_us / 1000,
+           message);
     Event event;
     event.type = event_of(operation_.kind);
     event.node = operation_.node;

@@ -101,8 +101,7 @@ void ClusterOperations::settle_legacy() {
         finish(OperationState::failed, legacy.why);
         return;
     }
-    log_at(LogLevel::notice, "recovery, operation %llu: %s", static_cast<unsigned long long>(operation_.id),
-           legacy.why.c_str());
+    log_at(LogLevel::notice, "recovery, operation {}: {}", operation_.id, legacy.why);
     operation_.old_primary = shared_.primary_node();
     operation_.percent = 0;
     operation_.phase.set(shortened(legacy.why, operation_.phase.kMost));
@@ -116,12 +115,11 @@ void ClusterOperations::settle_legacy() {
 // Abandons this instance's operation after a loss of leadership. Its process stops at the nearest defined state.
 void ClusterOperations::cease() {
     if (std::exchange(awaited_, std::nullopt)) {
-        log_at(LogLevel::warning, "%s not started: this pgbalancer is no longer the leader",
-               std::string(name_of(operation_.kind)).c_str());
+        log_at(LogLevel::warning, "{} not started: this pgbalancer is no longer the leader", name_of(operation_.kind));
     }
     if (link_) {
-        log_at(LogLevel::warning, "the running %s is abandoned: this pgbalancer is no longer the leader",
-               std::string(name_of(operation_.kind)).c_str());
+        log_at(LogLevel::warning, "the running {} is abandoned: this pgbalancer is no longer the leader",
+               name_of(operation_.kind));
         let_go();
     }
     given_up_ = pid_ != 0;
@@ -224,7 +222,7 @@ bool ClusterOperations::keep_promise() {
         promise_due_ = monotonic_now() + kPromiseRetry;
         const int old_primary = node == former_primary_ ? -1 : former_primary_;
         const Begun begun = begin(OperationKind::failover, node, old_primary, {.force = true, .resumes = true});
-        log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: %s", begun.message.c_str());
+        log_at(LogLevel::notice, "resuming a promotion that the pgbalancers agreed on: {}", begun.message);
     }
     return true;
 }

@@ -169,7 +169,7 @@ std::string Scheduler::describe(const Schedule &schedule) const {
 }
 
 uint64_t Scheduler::tell(const Schedule &schedule, const std::string &text) {
-    log_at(LogLevel::notice, "%s", text.c_str());
+    log_at(LogLevel::notice, "{}", text);
     Event event;
     event.type = EventType::schedule;
     event.node = schedule.node;

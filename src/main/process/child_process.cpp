@@ -108,7 +108,7 @@ Result<pid_t> fork_child(ProcessTitle &title, const ChildSpec &spec) {
     const int error = errno;
     sigprocmask(SIG_SETMASK, &before, nullptr);
     if (pid < 0) {
-        return Error{.message = std::string("could not fork: ") + strerror(error), .sqlstate = {}};
+        return Error{std::string("could not fork: ") + strerror(error)};
     }
     if (beats != nullptr) {
         spec.watch->add(pid, title_of(spec), *beats);

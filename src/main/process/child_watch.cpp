@@ -66,12 +66,12 @@ void ChildWatch::look_at(Child &child, std::chrono::milliseconds timeout) {
     const bool silent = verdict != SilenceVerdict::responds;
     const bool was_silent = std::exchange(child.silent, silent);
     if (verdict == SilenceVerdict::kill) {
-        log_at(LogLevel::error, "%s (PID %d) did not respond within child_response_timeout; killing the process",
-               child.name.c_str(), child.pid);
+        log_at(LogLevel::error, "{} (PID {}) did not respond within child_response_timeout; killing the process",
+               child.name, child.pid);
         kill(child.pid, SIGKILL); // the child has not been reaped, so its pid cannot have been reused
         child.killed = true;
     } else if (silent != was_silent) {
-        log_at(silent ? LogLevel::warning : LogLevel::notice, "%s (PID %d) %s", child.name.c_str(), child.pid,
+        log_at(silent ? LogLevel::warning : LogLevel::notice, "{} (PID {}) {}", child.name, child.pid,
                silent ? "does not respond" : "responds again");
     }
 }

@@ -71,7 +71,7 @@ class LineReader {
     std::string line_;
 };
 
-Error failed(const std::string &how) { return Error{.message = how, .sqlstate = {}}; }
+Error failed(const std::string &how) { return Error{how}; }
 
 Status outcome(int status) {
     const std::string end = end_of_command(status);

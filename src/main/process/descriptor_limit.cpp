@@ -25,13 +25,11 @@ Status raise_descriptor_limit(const Config &config) {
         if (setrlimit(RLIMIT_NOFILE, &raised) == 0) {
             return Ok{};
         }
-        return Error{.message =
-                         "a worker needs " + std::to_string(needed) + " file descriptors (max_client_conn = " +
-                         std::to_string(config.max_client_conn) + ", max_pool = " + std::to_string(config.max_pool) +
-                         ", plus " + std::to_string(kSessionMargin + others(config)) + "), but the limit is " +
-                         std::to_string(limit.rlim_max) +
-                         ": raise the limit (ulimit -n, or LimitNOFILE= of the service), or lower max_client_conn",
-                     .sqlstate = {}};
+        return Error{"a worker needs " + std::to_string(needed) + " file descriptors (max_client_conn = " +
+                     std::to_string(config.max_client_conn) + ", max_pool = " + std::to_string(config.max_pool) +
+                     ", plus " + std::to_string(kSessionMargin + others(config)) + "), but the limit is " +
+                     std::to_string(limit.rlim_max) +
+                     ": raise the limit (ulimit -n, or LimitNOFILE= of the service), or lower max_client_conn"};
     }
     setrlimit(RLIMIT_NOFILE, &limit);
     return Ok{};

@@ -92,7 +92,7 @@ Result<Listeners> Listeners::open(const Config &config, std::chrono::millisecond
     for (const std::string &directory : config.unix_socket_directories) {
         const Status opened = listeners.open_unix(config, Service::sql, directory, deadline);
         if (!opened && does_without(config, directory)) {
-            log_at(LogLevel::warning, "%s; continuing without this socket", opened.error().message.c_str());
+            log_at(LogLevel::warning, "{}; continuing without this socket", opened.error().message);
         } else if (!opened) {
             return opened.error();
         }
@@ -106,12 +106,12 @@ Result<Listeners> Listeners::open_rest_api(const Config &config, std::chrono::mi
         const auto deadline = monotonic_now() + patience;
         const Status opened = listeners.open_tcp(config.rest_api_port, config.rest_api_hostname, deadline);
         if (!opened) {
-            return Error{.message = "REST API: " + opened.error().message, .sqlstate = {}};
+            return Error{"REST API: " + opened.error().message};
         }
         // A socket conflict is not fatal: another pgbalancer may use the same port on another address.
         for (const std::string &directory : config.unix_socket_directories) {
             if (Status made = listeners.open_unix(config, Service::rest_api, directory, deadline); !made) {
-                log_at(LogLevel::warning, "REST API: %s; continuing without this socket", made.error().message.c_str());
+                log_at(LogLevel::warning, "REST API: {}; continuing without this socket", made.error().message);
             }
         }
     }
@@ -124,7 +124,7 @@ Result<Listeners> Listeners::open_watchdog(const Config &config, std::chrono::mi
     if (self != nullptr) {
         const std::string address = is_own_address(self->hostname) ? self->hostname : "*";
         if (Status opened = listeners.open_tcp(self->wd_port, address, monotonic_now() + patience); !opened) {
-            return Error{.message = "watchdog: " + opened.error().message, .sqlstate = {}};
+            return Error{"watchdog: " + opened.error().message};
         }
     }
     return listeners;

@@ -58,8 +58,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
             return system_error("could not create", path);
         }
         if (!try_lock(fd)) {
-            return Error{.message = "\"" + path + "\" belongs to the running process " + std::to_string(read_pid(fd)),
-                         .sqlstate = {}};
+            return Error{"\"" + path + "\" belongs to the running process " + std::to_string(read_pid(fd))};
         }
         if (!still_there(fd, path)) {
             continue;
@@ -69,8 +68,7 @@ Result<LockFile> LockFile::acquire(const std::string &path, mode_t mode) {
         const bool found = fstat(fd.get(), &info) == 0 && info.st_size > 0;
         return LockFile(path, std::move(fd), !found);
     }
-    return Error{.message = "\"" + path + "\" was removed repeatedly while pgbalancer tried to lock it",
-                 .sqlstate = {}};
+    return Error{"\"" + path + "\" was removed repeatedly while pgbalancer tried to lock it"};
 }
 
 LockFile::~LockFile() {
@@ -115,8 +113,7 @@ Result<UniqueFd> lock_directory(const std::string &path) {
     own.l_type = F_RDLCK;
     struct flock other = whole_file();
     if (fd && fcntl(fd.get(), F_SETLK, &own) == 0 && fcntl(fd.get(), F_GETLK, &other) == 0 && other.l_type != F_UNLCK) {
-        return Error{.message = "\"" + path + "\" is locked by the running process " + std::to_string(other.l_pid),
-                     .sqlstate = {}};
+        return Error{"\"" + path + "\" is locked by the running process " + std::to_string(other.l_pid)};
     }
     return fd;
 }

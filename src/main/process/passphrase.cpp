@@ -35,9 +35,7 @@ Status learn_passphrase(Config &config) {
     if (config.ssl == ClientEncryption::off || config.ssl_passphrase_command.empty() || !is_encrypted(config.ssl_key)) {
         return Ok{};
     }
-    const auto failure = [](const std::string &why) {
-        return Error{.message = "ssl_passphrase_command " + why, .sqlstate = {}};
-    };
+    const auto failure = [](const std::string &why) { return Error{"ssl_passphrase_command " + why}; };
     FILE *said = open_passphrase_command(config.ssl_passphrase_command);
     if (said == nullptr) {
         return failure(system_error("could not be run").message);

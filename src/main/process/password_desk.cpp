@@ -165,18 +165,17 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
             std::ranges::find_if(issues_, [&](const auto &each) { return each.second.run.get() == &run; });
         Issue &issue = found->second;
         for (const std::string &line : run.complaints(password ? password->view() : std::string_view())) {
-            log_at(LogLevel::warning, "password_command for %s wrote to standard error: %s", issue.whom.c_str(),
-                   line.c_str());
+            log_at(LogLevel::warning, "password_command for {} wrote to standard error: {}", issue.whom, line);
         }
         if (password) {
             issue.password = {.password = std::move(*password), .number = ++last_number_};
             issue.printed = monotonic_now();
             issue.problem.clear();
-            log_at(LogLevel::debug, "password_command printed a password for %s", issue.whom.c_str());
+            log_at(LogLevel::debug, "password_command printed a password for {}", issue.whom);
         } else {
             issue.problem = password.error().message;
             issue.failed = monotonic_now();
-            log_at(LogLevel::error, "password_command for %s %s", issue.whom.c_str(), issue.problem.c_str());
+            log_at(LogLevel::error, "password_command for {} {}", issue.whom, issue.problem);
         }
         for (Asker *asker : std::exchange(issue.askers, {})) {
             asker->answer(password ? issue.password.text() : refusal_text(issue.problem));
@@ -241,7 +240,7 @@ void PasswordDesk::start() {
         path_ = password_socket(config_.work_dir);
         auto listener = listen_privately(path_, kMostWaiting);
         if (!listener) {
-            log_at(LogLevel::error, "cannot run password_command: %s", listener.error().message.c_str());
+            log_at(LogLevel::error, "cannot run password_command: {}", listener.error().message);
             return;
         }
         listener_ = std::move(*listener);
@@ -254,7 +253,7 @@ void PasswordDesk::start() {
                                           },
                                           {listener_.get()});
     if (!started) {
-        log_at(LogLevel::error, "cannot run password_command: %s", started.error().message.c_str());
+        log_at(LogLevel::error, "cannot run password_command: {}", started.error().message);
         again_.arm<&PasswordDesk::start>(loop_, kRestart, this);
     }
 }

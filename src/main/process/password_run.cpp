@@ -40,7 +40,7 @@ bool read_into(const UniqueFd &fd, SecretText &text, size_t most) {
     }
 }
 
-Error run_failed(std::string how) { return {.message = std::move(how), .sqlstate = {}}; }
+Error run_failed(std::string how) { return {.message = std::move(how)}; }
 
 } // namespace
 

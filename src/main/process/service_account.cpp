@@ -17,7 +17,7 @@ namespace pgbalancer {
 namespace {
 
 Error account_error(const Config &config, const std::string &what) {
-    return Error{.message = "pgbalancer_user = " + config.pgbalancer_user + ": " + what, .sqlstate = {}};
+    return Error{"pgbalancer_user = " + config.pgbalancer_user + ": " + what};
 }
 
 // Creates a directory for the account while still root, because the account may not write to the parent directory.
@@ -84,8 +84,7 @@ Status become_owner_of(const std::string &owned, const Config &config) {
     }
     for (const std::string &path : paths) {
         if (access(path.c_str(), R_OK) != 0 && errno == EACCES) {
-            return Error{.message = "the account that owns \"" + owned + "\" cannot read \"" + path + "\"",
-                         .sqlstate = {}};
+            return Error{"the account that owns \"" + owned + "\" cannot read \"" + path + "\""};
         }
     }
     return Ok{};

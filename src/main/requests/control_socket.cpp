@@ -36,8 +36,7 @@ ControlSocket::~ControlSocket() {
 Result<ControlSocket> ControlSocket::open(const std::string &work_dir) {
     const std::string path = path_in(work_dir);
     if (connect_control_socket(work_dir)) {
-        return Error{.message = "work_dir \"" + work_dir + "\" is in use by another running pgbalancer",
-                     .sqlstate = {}};
+        return Error{"work_dir \"" + work_dir + "\" is in use by another running pgbalancer"};
     }
     auto fd = listen_privately(path, kMaxWaitingClients);
     if (!fd) {

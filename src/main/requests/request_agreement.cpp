@@ -83,7 +83,7 @@ void RequestHandler::take_over(int64_t paused_since_us, int64_t maintenance_sinc
     if (paused != ((shared_.hold() & kHoldPause) != 0)) {
         shared_.set_hold(kHoldPause, paused);
         paused_at_ = monotonic_now();
-        log_at(LogLevel::notice, paused ? "paused: new transactions wait" : "resumed");
+        log_at(LogLevel::notice, "{}", paused ? "paused: new transactions wait" : "resumed");
     }
     paused_since_us_ = paused_since_us;
     maintenance_.take_over(maintenance_since_us);

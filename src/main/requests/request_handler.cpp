@@ -68,7 +68,7 @@ void RequestHandler::answer(Requester &who, uint64_t tag, const Outcome &outcome
     body.not_stored = outcome.not_stored;
     shortened(outcome.message, sizeof body.message - 1).copy(body.message, sizeof body.message - 1);
     if (!who.take_answer(body, text)) {
-        log_at(LogLevel::info, "could not deliver the answer to a request: %s", body.message);
+        log_at(LogLevel::info, "could not deliver the answer to a request: {}", body.message);
     }
 }
 

@@ -60,10 +60,9 @@ Result<std::vector<Authenticator::User>> Authenticator::load_users(const std::st
         const auto secret = parse_secret(credential.secret);
         const auto *verifier = secret ? std::get_if<ScramVerifier>(&*secret) : nullptr;
         if (verifier == nullptr || verifier->iterations > kMostIterations) {
-            return Error{.message = path + ":" + std::to_string(credential.line) + ": user " + credential.name +
-                                    " needs a SCRAM-SHA-256 verifier with at most " + std::to_string(kMostIterations) +
-                                    " iterations",
-                         .sqlstate = {}};
+            return Error{path + ":" + std::to_string(credential.line) + ": user " + credential.name +
+                         " needs a SCRAM-SHA-256 verifier with at most " + std::to_string(kMostIterations) +
+                         " iterations"};
         }
         users.push_back({.name = credential.name, .access = credential.access, .verifier = *verifier});
     }
@@ -207,8 +206,7 @@ Result<std::string> Authenticator::create_key(const std::string &name, Access ac
         return keys.error();
     }
     if (std::ranges::find(*keys, name, &Credential::name) != keys->end()) {
-        return Error{.message = "a key with this name was added to rest_api_keys_file after the last reload",
-                     .sqlstate = {}};
+        return Error{"a key with this name was added to rest_api_keys_file after the last reload"};
     }
     keys->push_back({.name = name, .access = access, .secret = hash_of_key(key)});
     if (Status saved = save_credentials(keys_file_, *keys); !saved) {

@@ -53,9 +53,7 @@ Result<std::vector<Credential>> parse_credentials(std::string_view text, const s
         if (row.empty() || row.starts_with('#')) {
             continue;
         }
-        const auto wrong = [&](const char *why) {
-            return Error{.message = path + ":" + std::to_string(line) + ": " + why, .sqlstate = {}};
-        };
+        const auto wrong = [&](const char *why) { return Error{path + ":" + std::to_string(line) + ": " + why}; };
         const size_t first = row.find(':');
         const size_t second = first == std::string_view::npos ? first : row.find(':', first + 1);
         if (second == std::string_view::npos) {
@@ -86,7 +84,7 @@ Result<std::vector<Credential>> load_credentials(const std::string &path, Missin
     }
     const auto file = read_edited_file(path, kMostBytes);
     return file ? parse_credentials(file->text.view(), path)
-                : Error{.message = "cannot read \"" + path + "\": " + file.error().message, .sqlstate = {}};
+                : Error{"cannot read \"" + path + "\": " + file.error().message};
 }
 
 std::string with_credential(std::string_view text, const Credential &credential) {

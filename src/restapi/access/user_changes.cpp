@@ -28,9 +28,8 @@ std::vector<Credential> Authenticator::users() const {
 
 Result<Authenticator::UserChange> Authenticator::change_user(const std::string &name, const UserEdit &edit) {
     const auto file = read_edited_file(users_file_, kMostUserBytes);
-    const auto present =
-        file ? parse_credentials(file->text.view(), users_file_)
-             : Error{.message = "cannot read \"" + users_file_ + "\": " + file.error().message, .sqlstate = {}};
+    const auto present = file ? parse_credentials(file->text.view(), users_file_)
+                              : Error{"cannot read \"" + users_file_ + "\": " + file.error().message};
     if (!present) {
         return present.error();
     }
@@ -41,7 +40,7 @@ Result<Authenticator::UserChange> Authenticator::change_user(const std::string &
         return outcome;
     }
     if (const Status written = replace_edited_file(users_file_, text); !written) {
-        return Error{.message = "cannot write \"" + users_file_ + "\": " + written.error().message, .sqlstate = {}};
+        return Error{"cannot write \"" + users_file_ + "\": " + written.error().message};
     }
     auto users = load_users(users_file_);
     if (!users) {

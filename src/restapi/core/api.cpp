@@ -343,7 +343,7 @@ HttpResponse Api::on_bad_request(const HttpRequest &request, const HttpPeer &pee
 void Api::complete(const ApiCall &call, HttpResponse &response) {
     log_request(config_, call, response, monotonic_now_us());
     if (call.route != nullptr && call.changes()) {
-        log_write(LogLevel::notice, "%s", audit_text(call, response.status).c_str()); // ignores log_min_messages
+        log_write(LogLevel::notice, "{}", audit_text(call, response.status)); // ignores log_min_messages
     }
     add_cors_headers(config_, call.request, response);
     response.headers.emplace_back("Cache-Control", "no-store");

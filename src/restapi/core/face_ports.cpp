@@ -32,7 +32,7 @@ void FacePorts::want(const std::string &address, const std::vector<Wanted> &port
                           "; pgbalancer will try again";
         if (std::string &said = missing_[wanted.port]; said != why) {
             said = std::move(why);
-            log_at(LogLevel::error, "%s", said.c_str());
+            log_at(LogLevel::error, "{}", said);
         }
     }
 }

@@ -27,9 +27,8 @@ void log_request(const Config &config, const ApiCall &call, const HttpResponse &
         more = ", " + std::to_string(call.request.body.size()) + " bytes in, " + std::to_string(response.length()) +
                " out, " + (agent != nullptr ? *agent : "no user agent");
     }
-    log_at(LogLevel::log, "%s %s %s %d in %.3f ms%s", call.peer.text().c_str(),
-           std::string(method_text(call.request.method)).c_str(), path_of(call.request).c_str(), response.status,
-           static_cast<double>(now_us - call.began_us) / 1000, more.c_str());
+    log_at(LogLevel::log, "{} {} {} {} in {:.3f} ms{}", call.peer.text(), method_text(call.request.method),
+           path_of(call.request), response.status, static_cast<double>(now_us - call.began_us) / 1000, more);
 }
 
 std::string audit_text(const ApiCall &call, int status) {

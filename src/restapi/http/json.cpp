@@ -123,9 +123,8 @@ Result<Json> Json::parse(std::string_view text) {
     json_error_t error;
     json_t *read = json_loadb(text.data(), text.size(), JSON_REJECT_DUPLICATES, &error);
     if (read == nullptr) {
-        return Error{.message = "the body is not JSON: line " + std::to_string(error.line) + ", column " +
-                                std::to_string(error.column) + ": " + valid_utf8(error.text),
-                     .sqlstate = {}};
+        return Error{"the body is not JSON: line " + std::to_string(error.line) + ", column " +
+                     std::to_string(error.column) + ": " + valid_utf8(error.text)};
     }
     return Json(read);
 }

@@ -8,7 +8,7 @@ Result<TlsContext> make_tls_context(const Config &config) {
     std::vector<std::string> errors;
     auto made = remake_tls_context(config, nullptr, errors);
     if (!made || !errors.empty()) {
-        return Error{.message = errors.empty() ? tls_problem() : errors.front(), .sqlstate = {}};
+        return Error{errors.empty() ? tls_problem() : errors.front()};
     }
     return std::move(*made);
 }

@@ -29,7 +29,7 @@ Result<std::optional<std::string>> text_of(const char *name, const json_t *value
     if (json_is_number(value)) {
         return std::optional(Json::share(value).text());
     }
-    return Error{.message = std::string(name) + " must be a string, a number, true, false or null", .sqlstate = {}};
+    return Error{std::string(name) + " must be a string, a number, true, false or null"};
 }
 
 struct Changes {
@@ -49,7 +49,7 @@ Result<Changes> read_changes(const Json &object) {
         changes.names.emplace_back(name);
     }
     if (changes.names.empty()) {
-        return Error{.message = "the request names no parameter to change", .sqlstate = {}};
+        return Error{"the request names no parameter to change"};
     }
     return changes;
 }

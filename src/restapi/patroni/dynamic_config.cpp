@@ -154,7 +154,7 @@ Result<Json> load_dynamic_config(const Config &config) {
     const json_t *version = file ? json_object_get(file->raw(), "version") : nullptr;
     const json_t *document = file ? json_object_get(file->raw(), "config") : nullptr;
     if (json_integer_value(version) != kFileVersion || !json_is_object(document)) {
-        return Error{.message = path + " is damaged, or was written by a newer version of pgbalancer", .sqlstate = {}};
+        return Error{path + " is damaged, or was written by a newer version of pgbalancer"};
     }
     return Json::share(document);
 }
@@ -162,7 +162,7 @@ Result<Json> load_dynamic_config(const Config &config) {
 Status save_dynamic_config(const Config &config, const Json &document) {
     const std::string text = Json::object({{"version", kFileVersion}, {"config", document}}).text() + "\n";
     if (text.size() > kMostBytesKept) {
-        return Error{.message = "the document is larger than a megabyte", .sqlstate = {}};
+        return Error{"the document is larger than a megabyte"};
     }
     return replace_file(path_of(config), text, 0600);
 }
@@ -216,7 +216,7 @@ Result<DynamicChanges> changes_for(const Json &document, const Config &config, b
         const json_t *value = member_of(document, counterpart);
         const auto number = number_in(value, counterpart.parse);
         if (value != nullptr && !number) {
-            return Error{.message = std::string(counterpart.keys[0]) + " has an invalid value", .sqlstate = {}};
+            return Error{std::string(counterpart.keys[0]) + " has an invalid value"};
         }
         if (number ? counterpart.to_parameter(*number) == counterpart.in_force(config)
                    : is_default(counterpart, config)) {

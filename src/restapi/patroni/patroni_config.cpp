@@ -40,7 +40,7 @@ HttpResponse keep(const Api &api, const Change &change) {
     const auto document = document_with(api, change);
     const Status saved = document ? save_dynamic_config(api.config(), *document) : Status(document.error());
     if (!saved) {
-        log_at(LogLevel::error, "%s", saved.error().message.c_str());
+        log_at(LogLevel::error, "{}", saved.error().message);
         return text_response(503, saved.error().message);
     }
     return json_response(with_masks(document_in_force(api, *document), change.viewer));

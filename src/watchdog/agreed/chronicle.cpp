@@ -40,7 +40,7 @@ void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_
             if (view.leader == view.self) {
                 log_at(LogLevel::notice, "this pgbalancer is now the leader");
             } else {
-                log_at(LogLevel::notice, "pgbalancer %d (%s) is now the leader", view.leader,
+                log_at(LogLevel::notice, "pgbalancer {} ({}) is now the leader", view.leader,
                        view.peers[static_cast<size_t>(view.leader)].hostname.bytes);
             }
         }
@@ -50,7 +50,7 @@ void Chronicle::tell(const WatchdogView &view, std::string_view obstacle, int64_
     if (now_us - leaderless_since_us_ >= kElectionUs && obstacle != obstacle_ && obstacle_subject_.is_due(now_us)) {
         obstacle_ = obstacle;
         leader_ = -1;
-        log_at(LogLevel::warning, "the watchdog has no leader: %s", obstacle_.c_str());
+        log_at(LogLevel::warning, "the watchdog has no leader: {}", obstacle_);
     }
 }
 
@@ -64,12 +64,11 @@ void Chronicle::tell_clock(const PeerView &peer, size_t number) {
     told = !told;
     if (told) {
         log_at(LogLevel::warning,
-               "the clock of pgbalancer %zu (%s) is %lld s %s this machine's clock; scheduled operations follow the "
+               "the clock of pgbalancer {} ({}) is {} s {} this machine's clock; scheduled operations follow the "
                "leader's clock",
-               number, peer.hostname.bytes, static_cast<long long>(off / 1'000'000),
-               peer.clock_ahead_us > 0 ? "ahead of" : "behind");
+               number, peer.hostname.bytes, off / 1'000'000, peer.clock_ahead_us > 0 ? "ahead of" : "behind");
     } else {
-        log_at(LogLevel::notice, "the clock of pgbalancer %zu (%s) agrees with this machine's clock again", number,
+        log_at(LogLevel::notice, "the clock of pgbalancer {} ({}) agrees with this machine's clock again", number,
                peer.hostname.bytes);
     }
 }
@@ -85,7 +84,7 @@ void Chronicle::tell_peer(const WatchdogView &view, size_t number, int64_t now_u
     const char *text = peer.state == PeerState::alive     ? "is reachable"
                        : peer.state == PeerState::stopped ? "has shut down cleanly"
                                                           : "is lost";
-    log_at(peer.state == PeerState::lost ? LogLevel::warning : LogLevel::notice, "pgbalancer %zu (%s) %s", number,
+    log_at(peer.state == PeerState::lost ? LogLevel::warning : LogLevel::notice, "pgbalancer {} ({}) {}", number,
            peer.hostname.bytes, text);
 }
 

@@ -82,7 +82,7 @@ Result<std::unique_ptr<RaftEngine>> RaftEngine::create(const Options &options, O
 }
 
 Error RaftEngine::error(const std::string &what) const {
-    return {.message = "directory \"" + directory_ + "\": " + what, .sqlstate = {}};
+    return {.message = "directory \"" + directory_ + "\": " + what};
 }
 
 Status RaftEngine::check(int status) const {
@@ -251,7 +251,7 @@ void RaftEngine::answer(Done done, Outcome outcome) {
 }
 
 void RaftEngine::on_message(int level, std::string_view message) {
-    log_at(level <= 2 ? LogLevel::warning : LogLevel::debug, "raft: %s", message.data());
+    log_at(level <= 2 ? LogLevel::warning : LogLevel::debug, "raft: {}", message.data());
     // This member's log conflicts with the committed log, because the others continued without it (outlive()). C-Raft
     // only logs this. After a restart, this member takes over the others' log.
     if (message.ends_with("-> shutdown")) {
@@ -420,7 +420,7 @@ void RaftEngine::remove_others() {
         }
     }
     change(true, std::move(steps), [](Outcome outcome) {
-        log_at(LogLevel::notice, "raft: continuing without the other members: %s",
+        log_at(LogLevel::notice, "raft: continuing without the other members: {}",
                outcome == Outcome::committed ? "done" : "failed");
     });
 }

@@ -75,7 +75,7 @@ void Resignation::turn(Consensus &engine, const View &view, const std::function<
     if (asked_ || !released || (view.operation && view.now_us < lease_until_us_)) {
         return;
     }
-    log_at(LogLevel::notice, "handing leadership to pgbalancer %d: %s", wanted_.peer, text_of(wanted_.reason));
+    log_at(LogLevel::notice, "handing leadership to pgbalancer {}: {}", wanted_.peer, text_of(wanted_.reason));
     asked_ = true;
     engine.transfer(member_of(wanted_.peer), [this](Consensus::Outcome outcome) {
         asked_ = false;

@@ -53,8 +53,8 @@ void Enrolment::form(int64_t now_us) {
         }
         if (i != peers.self() && !peer.said.cluster.empty()) {
             if (peer.said.leads) {
-                log_at(LogLevel::notice, "joining the watchdog cluster led by pgbalancer %d (%s)", i,
-                       peer.config.hostname.c_str());
+                log_at(LogLevel::notice, "joining the watchdog cluster led by pgbalancer {} ({})", i,
+                       peer.config.hostname);
                 begin({.cluster = peer.said.cluster, .member = new_member(peers.self())}, false, now_us);
                 return;
             }
@@ -139,7 +139,7 @@ void Enrolment::begin(MemberRecord record, bool founds, int64_t now_us) {
 }
 
 void Enrolment::fail(const Error &why, int64_t now_us) {
-    log_at(LogLevel::error, "could not save the watchdog state on this machine's disk: %s", why.message.c_str());
+    log_at(LogLevel::error, "could not save the watchdog state on this machine's disk: {}", why.message);
     obstacle_ = why.message;
     failed_us_ = now_us;
 }
@@ -160,7 +160,7 @@ void Enrolment::look_for_others(int64_t now_us) {
             if (voters == (voter(i) | voter(peers.self())) && !led && !record_.left &&
                 now_us - std::max(peer.alive_since_us, engine_since_us_) >= kSurvivorUs) {
                 log_at(LogLevel::notice,
-                       "pgbalancer %d has lost its watchdog directory; continuing with this pgbalancer's state", i);
+                       "pgbalancer {} has lost its watchdog directory; continuing with this pgbalancer's state", i);
                 outlive();
                 return;
             }
@@ -174,16 +174,16 @@ void Enrolment::look_for_others(int64_t now_us) {
             {.founded = founded, .voters = voters, .priority = peers.own_config().priority, .number = peers.self()},
             {.founded = peer.said.founded, .voters = peer.said.voters, .priority = peer.config.priority, .number = i});
         if (mine_ends && voters == voter(peers.self())) {
-            log_at(LogLevel::notice, "pgbalancer %d has also created a watchdog cluster; joining that cluster", i);
+            log_at(LogLevel::notice, "pgbalancer {} has also created a watchdog cluster; joining that cluster", i);
             parts_.outside.end(Surroundings::End::forget);
             return;
         }
         if (founded && peer.said.founded && strangers_.allow()) {
             log_at(LogLevel::error,
-                   "pgbalancer %d (%s) belongs to another watchdog cluster (%s) than this pgbalancer (%s). Stop the "
+                   "pgbalancer {} ({}) belongs to another watchdog cluster ({}) than this pgbalancer ({}). Stop the "
                    "pgbalancer whose state you want to discard, remove the directory \"watchdog\" in its work_dir, and "
                    "start it again",
-                   i, peer.config.hostname.c_str(), peer.said.cluster.c_str(), record_.cluster.c_str());
+                   i, peer.config.hostname, peer.said.cluster, record_.cluster);
         }
     }
     if (voters == 0 && !led && now_us - engine_since_us_ > kJoinPatienceUs) {
@@ -195,7 +195,7 @@ void Enrolment::look_for_others(int64_t now_us) {
 
 void Enrolment::remember() {
     if (Status kept = parts_.outside.remember(record_); !kept) {
-        log_at(LogLevel::error, "%s", kept.error().message.c_str());
+        log_at(LogLevel::error, "{}", kept.error().message);
     }
 }
 

@@ -44,7 +44,7 @@ void Roster::turn(Consensus &engine, const std::string &cluster, int64_t now_us)
         return;
     }
     const int peer = peer_of(change.member);
-    log_at(LogLevel::notice, "pgbalancer %d (%s) %s; voting members: %d", peer, peers_[peer].config.hostname.c_str(),
+    log_at(LogLevel::notice, "pgbalancer {} ({}) {}; voting members: {}", peer, peers_[peer].config.hostname,
            verb_of(change.step), std::popcount(change.voters));
     busy_ = true;
     switch (change.step) {

@@ -18,9 +18,7 @@ constexpr unsigned char kCipherCode[] = {0x13, 0x01};
 constexpr unsigned char kSessionContext[] = "pgbalancer";
 constexpr long kMostCertificateBytes = 16384;
 
-Error credentials_error(const std::string &what) {
-    return Error{.message = what + " (" + tls_problem() + ")", .sqlstate = {}};
-}
+Error credentials_error(const std::string &what) { return Error{what + " (" + tls_problem() + ")"}; }
 
 // OpenSSL takes an external pre-shared key in the form of an artificial session.
 std::unique_ptr<SSL_SESSION, FreeSsl> key_session(SSL *ssl, const Key &secret) {
@@ -70,16 +68,14 @@ int find_key(SSL *ssl, const unsigned char *id, size_t size, SSL_SESSION **sessi
 // Requires a readable regular file, because OpenSSL would block on a FIFO.
 Status check_readable(const std::string &parameter, const std::string &path) {
     if (path.empty()) {
-        return Error{.message = "wd_ssl needs " + parameter, .sqlstate = {}};
+        return Error{"wd_ssl needs " + parameter};
     }
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
         return system_error((parameter + ": could not read").c_str(), path);
     }
-    return S_ISREG(status.st_mode)
-               ? Status(Ok{})
-               : Error{.message = parameter + ": \"" + path + "\" is not a regular file", .sqlstate = {}};
+    return S_ISREG(status.st_mode) ? Status(Ok{}) : Error{parameter + ": \"" + path + "\" is not a regular file"};
 }
 
 Status load_certificates(SSL_CTX *context, const Config &config) {
@@ -90,11 +86,11 @@ Status load_certificates(SSL_CTX *context, const Config &config) {
         }
     }
     if (config.wd_ssl_key.empty()) {
-        return Error{.message = "wd_ssl needs wd_ssl_key", .sqlstate = {}};
+        return Error{"wd_ssl needs wd_ssl_key"};
     }
     if (const Status own = use_identity(*context, {.certificate = config.wd_ssl_cert, .key = config.wd_ssl_key});
         !own) {
-        return Error{.message = "wd_ssl_cert and wd_ssl_key: " + own.error().message, .sqlstate = {}};
+        return Error{"wd_ssl_cert and wd_ssl_key: " + own.error().message};
     }
     if (SSL_CTX_load_verify_file(context, config.wd_ssl_ca_cert.c_str()) != 1) {
         return credentials_error("wd_ssl_ca_cert: no certificates in \"" + config.wd_ssl_ca_cert + "\"");
@@ -113,8 +109,7 @@ bool certificate_names(X509 *certificate, const std::string &host) {
 Result<std::unique_ptr<PeerCredentials>> PeerCredentials::create(const Config &config) {
     PeerKeys keys{config.wd_authkey, config.wd_former_authkey};
     if (keys.count() == 0 && !config.wd_ssl) {
-        return Error{.message = "the watchdog needs wd_authkey (or wd_ssl with certificates) to authenticate its peers",
-                     .sqlstate = {}};
+        return Error{"the watchdog needs wd_authkey (or wd_ssl with certificates) to authenticate its peers"};
     }
     std::unique_ptr<PeerCredentials> credentials(new PeerCredentials(config.pgbalancer_node_id, std::move(keys)));
     if (const Status made = credentials->make_context(config); !made) {
@@ -186,13 +181,13 @@ Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer)
     }
     const std::optional<PeerKeyName> &name = session.introduction().name;
     if (!name || !keys_.has(name->key)) {
-        return Error{.message = "the peer has a different wd_authkey", .sqlstate = {}};
+        return Error{"the peer has a different wd_authkey"};
     }
     // judge_hello() checks earlier which peer the caller wants, because it can explain that mistake to the caller.
     const bool answers = SSL_is_server(session.raw()) == 1;
     const int other = answers ? name->from : name->to;
     if (other != peer.id || (answers ? name->to : name->from) != self_) {
-        return Error{.message = "the key presented belongs to peer " + std::to_string(other), .sqlstate = {}};
+        return Error{"the key presented belongs to peer " + std::to_string(other)};
     }
     return Ok{};
 }
@@ -201,7 +196,7 @@ Status PeerCredentials::check(const TlsSession &session, const PeerConfig &peer)
 Status PeerCredentials::check_certificate(const TlsSession &session, const PeerConfig &peer) const {
     X509 *certificate = SSL_get0_peer_certificate(session.raw());
     if (certificate == nullptr) {
-        return Error{.message = "the peer sent no certificate", .sqlstate = {}};
+        return Error{"the peer sent no certificate"};
     }
     const std::unique_ptr<X509_STORE_CTX, FreeSsl> chain(X509_STORE_CTX_new());
     if (!chain || X509_STORE_CTX_init(chain.get(), SSL_CTX_get_cert_store(context_.get()), certificate,
@@ -209,14 +204,12 @@ Status PeerCredentials::check_certificate(const TlsSession &session, const PeerC
         return credentials_error("could not verify the peer's certificate");
     }
     if (X509_verify_cert(chain.get()) != 1) {
-        return Error{.message = std::string("the peer's certificate is not trusted: ") +
-                                X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get())),
-                     .sqlstate = {}};
+        return Error{std::string("the peer's certificate is not trusted: ") +
+                     X509_verify_cert_error_string(X509_STORE_CTX_get_error(chain.get()))};
     }
     if (!certificate_names(certificate, peer.hostname)) {
-        return Error{.message = "the peer's certificate does not name \"" + peer.hostname + "\" (hostname" +
-                                std::to_string(peer.id) + ")",
-                     .sqlstate = {}};
+        return Error{"the peer's certificate does not name \"" + peer.hostname + "\" (hostname" +
+                     std::to_string(peer.id) + ")"};
     }
     return Ok{};
 }

@@ -21,7 +21,7 @@ struct LinkWrite {
 // A reset counts as a normal close, because closing a connection with unread data resets it.
 Error network_error(int status) {
     const bool closed = status == UV_EOF || status == UV_ECONNRESET || status == UV_EPIPE;
-    return Error{.message = closed ? "" : uv_strerror(status), .sqlstate = {}};
+    return Error{closed ? "" : uv_strerror(status)};
 }
 
 std::string other_address(uv_tcp_t *socket) {
@@ -80,7 +80,7 @@ void TlsLink::on_read(ssize_t size, const char *bytes) {
     received_ += static_cast<uint64_t>(size);
     heard_at_ms_ = uv_now(loop_);
     if (!open_ && received_ > kMostHandshakeBytes) {
-        end(Error{.message = "the handshake is too long", .sqlstate = {}});
+        end(Error{"the handshake is too long"});
         return;
     }
     session_.receive({bytes, static_cast<size_t>(size)});

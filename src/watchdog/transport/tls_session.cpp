@@ -42,7 +42,7 @@ Result<size_t> TlsSession::read(std::span<char> room) {
     case SSL_ERROR_WANT_READ:
     case SSL_ERROR_WANT_WRITE: return size_t{0};
     case SSL_ERROR_ZERO_RETURN: return Error{};
-    default: return Error{.message = tls_problem(), .sqlstate = {}};
+    default: return Error{tls_problem()};
     }
 }
 
@@ -55,7 +55,7 @@ Status TlsSession::write(std::string_view text) {
     if (text.empty() || (SSL_write_ex(ssl_.get(), text.data(), text.size(), &written) == 1 && written == text.size())) {
         return Ok{};
     }
-    return Error{.message = tls_problem(), .sqlstate = {}};
+    return Error{tls_problem()};
 }
 
 std::string TlsSession::take_outgoing() {
