@@ -1,6 +1,6 @@
 # Makefile: builds pgbalancer and runs everything that checks it. `make help` lists the targets.
 #
-# Non-recursive and written by hand: sources are found by their place (src/,  test/unit/*_test.cpp,
+# Non-recursive and written by hand: sources are found by their place (src/, test/unit/*/*_test.cpp,
 # test/fuzz/*_fuzz.cpp), everything generated lies in build/. make calls itself only to order the steps of a check and
 # to build a variant (sanitizers, fuzzing) with the same rules in a directory of its own (BUILD=).
 #
@@ -91,8 +91,8 @@ endif
 # --- Programs ---
 
 MAINS := src/cli/main.cpp src/bctl/main.cpp
-# Without C-Raft there is no src/watchdog, nor are there the tests whose names begin like that.
-left_out := $(if $(WATCHDOG),,src/watchdog/% test/unit/watchdog_% test/fuzz/watchdog_%)
+# Without C-Raft there is no src/watchdog, and its tests are left out too.
+left_out := $(if $(WATCHDOG),,src/watchdog/% test/unit/watchdog/% test/fuzz/watchdog_%)
 present = $(sort $(filter-out $(left_out),$(wildcard $(1))))
 SOURCES := $(call present,src/*/*.cpp src/*/*/*.cpp)
 LIBRARY := $(BUILD)/libpgbalancer.a
@@ -101,9 +101,8 @@ UNITS := $(if $(PACKAGE_TARNAME),$(shell scripts/translation-units $(BUILD)/unit
 STATIC_FILES := $(sort $(wildcard src/restapi/static/*))
 LIBRARY_OBJECTS := $(UNITS:$(BUILD)/%.cpp=$(BUILD)/obj/%.o) $(BUILD)/obj/static_files.o
 PROGRAMS := $(BUILD)/bin/pgbalancer $(if $(wildcard src/bctl/main.cpp),$(BUILD)/bin/bctl)
-# The tests whose names begin with the same word are one program. So who replaces functions of libc has a word of its own. Each of
-# them is a program, too: build/test/unit/sql_fingerprint_test.
-UNIT_TESTS := $(sort $(foreach test,$(notdir $(call present,test/unit/*_test.cpp)),$(BUILD)/test/unit/$(firstword $(subst _, ,$(test)))))
+# The tests of one folder are one program, such as build/test/unit/sql/all. Each file is also a program: build/test/unit/sql/fingerprint_test.
+UNIT_TESTS := $(sort $(patsubst %,$(BUILD)/%all,$(dir $(call present,test/unit/*/*_test.cpp))))
 FUZZERS := $(patsubst test/fuzz/%.cpp,$(BUILD)/test/fuzz/%,$(call present,test/fuzz/*_fuzz.cpp))
 
 # SANITIZE names what -fsanitize takes; a fuzzer's main() comes from the compiler, at link time only.
@@ -159,7 +158,7 @@ $(BUILD)/obj/units/test/%.o: $(BUILD)/units/test/%.cpp build/config.mk
 	@mkdir -p $(@D)
 	$(call say,CXX,$<)$(CXX) $(compile_flags) $(test_flags) -iquote . -Itest $(CMOCKA_CFLAGS) $(dependency_flags) -c -o $@ $<
 .SECONDEXPANSION:
-$(BUILD)/units/test/%.cpp: scripts/test-program test/unit $$(wildcard test/unit/$$*_*_test.cpp)
+$(BUILD)/units/test/%.cpp: scripts/test-program test/unit/% $$(wildcard test/unit/$$*/*_test.cpp)
 	@mkdir -p $(@D)
 	@scripts/test-program $@ $(filter %.cpp,$^)
 # A unit test runs once each time it is built: optimising it, and a copy of all symbols in each program, cost more than they give.
@@ -195,16 +194,16 @@ $(BUILD)/obj/static_files.o: $(BUILD)/static_files.cpp build/config.mk
 	$(call say,CXX,$<)$(CXX) $(compile_flags) -c -o $@ $<
 
 link_test = $(call say,LINK,$@)mkdir -p $(@D) && $(link) $(gold) $(TEST_LDFLAGS) -o $@ $^ $(PACKAGE_LIBS) $(CMOCKA_LIBS)
-$(BUILD)/test/unit/%: $(BUILD)/obj/units/test/%.o $(LIBRARY)
+$(BUILD)/test/unit/%/all: $(BUILD)/obj/units/test/%.o $(BUILD)/obj/test/unit/main.o $(LIBRARY)
 	$(link_test)
-$(BUILD)/test/unit/%_test: $(BUILD)/obj/test/unit/%_test.o $(LIBRARY)
+$(BUILD)/test/unit/%_test: $(BUILD)/obj/test/unit/%_test.o $(BUILD)/obj/test/unit/main.o $(LIBRARY)
 	$(link_test)
 $(BUILD)/test/fuzz/%: $(BUILD)/obj/test/fuzz/%.o $(LIBRARY)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)$(link) -fsanitize=fuzzer -o $@ $^ $(PACKAGE_LIBS)
 
 .SECONDARY:
--include $(wildcard $(BUILD)/obj/units/*.d $(BUILD)/obj/*/*/*.d)
+-include $(wildcard $(BUILD)/obj/units/*.d $(BUILD)/obj/*/*/*.d $(BUILD)/obj/test/unit/*/*.d)
 
 # --- Checks of the source ---
 
@@ -257,8 +256,8 @@ check-unit: $(UNIT_TESTS)
 
 # Clusters of pgbalancers whose disks, network and time are simulated, each from a number: a cluster in 10 ms
 SIMULATION_SCHEDULES ?= 20000
-check-simulation: $(filter %/watchdog,$(UNIT_TESTS))
-	$(if $^,SIMULATION_SCHEDULES=$(SIMULATION_SCHEDULES) $^ watchdog_simulation_test,@echo "built without libraft-dev: nothing to simulate")
+check-simulation: $(filter %/watchdog/all,$(UNIT_TESTS))
+	$(if $^,SIMULATION_SCHEDULES=$(SIMULATION_SCHEDULES) $^ simulation_test,@echo "built without libraft-dev: nothing to simulate")
 
 # A test that fails is run once more and reported as such: the machine may have had too much to do for its deadlines.
 check-system: $(PROGRAMS)

@@ -1,0 +1,114 @@
+// What bctl understands of its arguments.
+#include "bctl/command_line.h"
+#include "bctl/commands.h"
+#include <cstring>
+
+#include <set>
+#include <vector>
+
+#include "unit/test.h"
+
+using namespace pgbalancer::bctl;
+using namespace std::chrono_literals;
+
+Attempt<CommandLine> parse(std::vector<const char *> arguments) {
+    arguments.insert(arguments.begin(), "bctl");
+    return parse_command_line(arguments, all_commands());
+}
+
+bool is(const Attempt<CommandLine> &line, std::string_view group, std::string_view name) {
+    return line && line->command != nullptr && line->command->group == group && line->command->name == name;
+}
+
+TEST(every_command_has_its_words) {
+    std::set<std::string> seen;
+    for (const Command &command : all_commands()) {
+        std::vector<const char *> words;
+        if (!command.group.empty()) {
+            words.push_back(command.group.data());
+        }
+        words.push_back(command.name.data());
+        words.insert(words.end(), command.min_arguments, "1");
+        const auto line = parse(words);
+        const bool new_name = seen.insert(std::string(command.group) + " " + std::string(command.name)).second;
+        if (!is(line, command.group, command.name) || line->arguments.size() != command.min_arguments || !new_name) {
+            fail_msg("%s %s", command.group.data(), command.name.data());
+        }
+    }
+}
+
+TEST(a_group_alone_is_its_first_command) {
+    const auto nodes = parse({"nodes"}), pool = parse({"pool"}), config = parse({"config"}), keys = parse({"apikey"});
+    assert_true(is(nodes, "nodes", "list") && is(pool, "pool", "processes"));
+    assert_true(is(config, "config", "show") && is(keys, "apikey", "list"));
+}
+
+TEST(options_anywhere) {
+    const auto line =
+        parse({"-H", "db1", "nodes", "--format=json", "promote", "2", "--force", "-p9090", "--wait", "5"});
+    assert_true(is(line, "nodes", "promote"));
+    assert_true(line->host == "db1" && line->port == 9090 && line->format == Format::json);
+    assert_true(line->force && line->wait == 5s && line->arguments == std::vector<std::string>{"2"});
+    const auto recover = parse({"recover", "2"});
+    assert_true(is(recover, "nodes", "recover"));
+    const auto plain = parse({"-F", "plain", "config", "set", "log_min_messages", "--", "-x"});
+    assert_true(is(plain, "config", "set") && plain->format == Format::plain && plain->arguments[1] == "-x");
+}
+
+std::string help_about(const std::vector<const char *> &words) {
+    const auto line = parse(words);
+    return line && line->help ? help_text(all_commands(), line->arguments) : "";
+}
+
+TEST(help_is_about_what_it_is_asked_for) {
+    const std::string nodes = help_about({"help", "nodes"}), promote = help_about({"help", "nodes", "promote"});
+    const std::string option = help_about({"nodes", "promote", "2", "--help"});
+    const auto has = [](const std::string &text, const char *part) { return text.find(part) != std::string::npos; };
+    assert_true(has(nodes, "nodes weight ID") && has(nodes, "--wait") && !has(nodes, "pool") &&
+                !has(nodes, "--follow"));
+    assert_true(has(promote, "nodes promote ID") && !has(promote, "nodes weight") && !has(promote, "--seconds"));
+    assert_true(option == promote);
+    const auto unknown = parse({"help", "node"});
+    assert_true(!unknown && unknown.error().code == ExitCode::usage);
+}
+
+TEST(help_is_always_at_hand) {
+    const auto option = parse({"nodes", "-h"}), word = parse({"help"}), version = parse({"--version"});
+    const std::string help = help_text(all_commands());
+    assert_true(option && option->help && word && word->help && version && version->version);
+    for (const Command &command : all_commands()) {
+        assert_non_null(strstr(help.c_str(), command.about));
+    }
+}
+
+TEST(what_makes_no_sense_is_refused) {
+    const std::vector<const char *> cases[] = {
+        {},
+        {"start"},
+        {"nodes", "destroy"},
+        {"nodes", "info"},
+        {"nodes", "info", "1", "2"},
+        {"nodes", "weight", "1"},
+        {"status", "now"},
+        {"list"},
+        {"status", "--force"},
+        {"nodes", "info", "1", "--force"},
+        {"events", "--role", "admin"},
+        {"--format", "xml", "status"},
+        {"--format", "", "status"},
+        {"-p", "0", "status"},
+        {"-p", "65536", "status"},
+        {"-p", "80x", "status"},
+        {"nodes", "promote", "1", "--wait", "-1"},
+        {"nodes", "promote", "1", "--wait", "99999999"},
+        {"nodes", "promote", "1", "--wait"},
+        {"--no-such", "status"},
+        {"-x", "status"},
+    };
+    for (const auto &arguments : cases) {
+        const auto line = parse(arguments);
+        if (line || line.error().message.empty() || line.error().code != ExitCode::usage) {
+            fail_msg("%s %s", arguments.empty() ? "" : arguments[0], arguments.size() > 1 ? arguments[1] : "");
+        }
+    }
+}

@@ -1,0 +1,39 @@
+// When it is warned of a certificate's end.
+#include "child/base/certificate_watch.h"
+
+#include "unit/test.h"
+
+#include <string>
+
+using namespace pgbalancer;
+
+constexpr int64_t kHour = 3600;
+constexpr int64_t kDay = 24 * kHour;
+
+// The hours before the end at which it is warned of.
+std::string warnings(int64_t life, int64_t from, int64_t to) {
+    CertificateWatch watch;
+    std::string text;
+    const int64_t end = 1000 * kDay;
+    for (int64_t left = from; left >= to; left--) {
+        if (watch.must_warn(end - life, end, end - left * kHour)) {
+            text += std::to_string(left) + " ";
+        }
+    }
+    return text;
+}
+
+TEST(it_is_warned_every_day_before_and_after_the_end) {
+    const std::string year = warnings(365 * kDay, 400, 280);
+    const std::string week = warnings(5 * kDay, 100, -49);
+    assert_string_equal(year.c_str(), "336 312 288 ");
+    assert_string_equal(week.c_str(), "24 0 -24 -48 ");
+}
+
+TEST(the_next_certificate_counts_by_itself) {
+    CertificateWatch watch;
+    const bool first = watch.must_warn(0, 100 * kDay, 99 * kDay);
+    const bool good = watch.must_warn(0, 200 * kDay, 99 * kDay + 1);
+    const bool short_lived = watch.must_warn(0, 101 * kDay, 99 * kDay + 2);
+    assert_true(first && !good && short_lived);
+}

@@ -1,0 +1,84 @@
+// What a client hears of where its statements ran and of its commits, and whether its ticket is known.
+#include "child/state/own_settings.h"
+
+#include <algorithm>
+#include <string>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+// Values of the ParameterStatus messages, each with a comma behind it.
+std::string told(News &news, bool unchanged = true) {
+    std::string out;
+    news.append(out, {.system_identifier = 1, .lsn = 2, .timeline = 3}, unchanged);
+    std::string values;
+    for (std::string_view rest = out; !rest.empty();) {
+        const size_t size = 1 + (static_cast<unsigned char>(rest[3]) << 8U) + static_cast<unsigned char>(rest[4]);
+        const std::string_view body = rest.substr(5, size - 6);
+        values.append(body.substr(body.find('\0') + 1)).append(",");
+        rest.remove_prefix(size);
+    }
+    return values;
+}
+
+TEST(a_client_hears_where_its_statements_ran) {
+    News news;
+    const bool wants = news.want({.report_route = true, .ticket = {}});
+    const std::string nowhere = told(news);
+    news.note_statement(true);
+    news.note_statement(false);
+    news.note_reason("batch");
+    news.note_place("a:1", "primary", "no standby"); // the next batch has been routed already
+    const std::string batch = told(news, false);
+    const std::string again = told(news);
+    news.note_place("b:2", "standby", "no standby");
+    const std::string query = told(news);
+    const std::string of_batch = "a:1,primary,batch,write,changed,";
+    const std::string of_query = "b:2,standby,no standby,read,unchanged,";
+    assert_true(wants);
+    assert_string_equal(nowhere.c_str(), ",,,,unchanged,");
+    assert_string_equal(batch.c_str(), of_batch.c_str());
+    assert_string_equal(again.c_str(), ",,,,unchanged,");
+    assert_string_equal(query.c_str(), of_query.c_str());
+}
+
+TEST(a_client_hears_the_ticket_of_a_commit) {
+    News news;
+    const bool wants_nothing = !news.want({});
+    news.note_commit();
+    const bool nothing_due = !news.ticket_due();
+    const bool wants = news.want({.report_ticket = true, .ticket = {}});
+    news.note_commit();
+    const bool due = news.ticket_due();
+    const std::string ticket = told(news);
+    const std::string once = told(news);
+    const std::string expected = ticket_text({.system_identifier = 1, .lsn = 2, .timeline = 3}) + ",";
+    assert_true(wants_nothing);
+    assert_true(nothing_due);
+    assert_true(wants);
+    assert_true(due);
+    assert_string_equal(ticket.c_str(), expected.c_str());
+    assert_string_equal(once.c_str(), "");
+}
+
+TEST(a_ticket_covers_what_was_completed_before_it_was_asked_for) {
+    CommitTicket ticket;
+    const bool nothing_done = ticket.covers(0);
+    const bool something_done = ticket.covers(10);
+    ticket.ask(20);
+    const bool not_yet = ticket.covers(10);
+    ticket.tell({.system_identifier = 1, .lsn = 5, .timeline = 1});
+    const bool since = ticket.covers(20);
+    const bool later = ticket.covers(21);
+    const LogTicket given{.system_identifier = 1, .lsn = 6, .timeline = 1};
+    const uint64_t newest = ticket.newest(given).lsn;
+    const uint64_t own = ticket.newest({}).lsn;
+    assert_true(nothing_done);
+    assert_false(something_done);
+    assert_false(not_yet);
+    assert_true(since);
+    assert_false(later);
+    assert_int_equal(newest, 6);
+    assert_int_equal(own, 5);
+}

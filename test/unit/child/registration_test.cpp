@@ -1,0 +1,116 @@
+// What a client is to other workers: counted, limited, found by its key, and on its way to one of them.
+#include "child/state/registration.h"
+
+#include "shm/shared_state.h"
+
+#include <optional>
+#include <string>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+constexpr int kWorkers = 2;
+constexpr uint64_t kKey = 0x0000000700000009;
+
+SharedState make_state() {
+    auto state = SharedState::create({.workers = kWorkers, .max_pool = 1, .sessions_per_worker = 4, .nodes = 1});
+    if (!state) {
+        abort();
+    }
+    for (int i = 0; i < kWorkers; i++) {
+        state->begin_worker(i);
+        state->worker(i).state.store(static_cast<uint32_t>(WorkerState::serving));
+    }
+    return std::move(*state);
+}
+
+// "clients of each worker, places taken of all, who has the key"
+std::string seen(const SharedState &shared) {
+    std::string text;
+    for (int i = 0; i < kWorkers; i++) {
+        text += std::to_string(shared.worker(i).counters.clients.load()) + " ";
+    }
+    const auto owner = shared.find_cancel_key(kKey);
+    return text + std::to_string(shared.places_taken(kAllClients)) + " " +
+           (owner ? std::to_string(owner->worker) + "/" + std::to_string(owner->session) : "-");
+}
+
+TEST(a_client_comes_and_goes) {
+    SharedState shared = make_state();
+    std::string course;
+    Registration client(shared, 1, 2);
+    client.show();
+    const bool taken = client.take_place(kAllClients, 1);
+    course += seen(shared) + "\n";
+    client.set_cancel_key(kKey);
+    course += seen(shared) + "\n";
+    client.hide();
+    client.hide(); // once is enough
+    course += seen(shared) + "\n";
+    client.give_places_back();
+    client.give_places_back();
+    course += seen(shared) + "\n";
+    assert_true(taken);
+    assert_string_equal(course.c_str(), "0 1 1 -\n0 1 1 1/2\n0 0 1 -\n0 0 0 -\n");
+}
+
+TEST(limits_hold_over_all_workers) {
+    SharedState shared = make_state();
+    const auto as_user = [](Registration &client) { return client.take_named_place(LimitKind::user, "u", 1) >= 0; };
+    const auto in_database = [](Registration &client) {
+        return client.take_named_place(LimitKind::database, "u", 1) >= 0;
+    };
+    Registration first(shared, 0, 0);
+    Registration second(shared, 1, 0);
+    const bool had = first.take_place(kAllClients, 2) && as_user(first) && in_database(first);
+    const bool one_more = second.take_place(kAllClients, 2);
+    const bool refused = !as_user(second);
+    first.give_places_back();
+    const bool free_again = as_user(second) && in_database(second);
+    assert_true(had);
+    assert_true(one_more);
+    assert_true(refused);
+    assert_true(free_again);
+}
+
+TEST(a_client_keeps_its_place_on_its_way) {
+    SharedState shared = make_state();
+    std::string course;
+    Registration here(shared, 0, 3);
+    here.show();
+    const bool taken = here.take_place(kAllClients, 1);
+    here.set_cancel_key(kKey);
+    const Registration::Luggage luggage = here.luggage();
+    here.hide();
+    Registration other(shared, 1, 0);
+    const bool refused = !other.take_place(kAllClients, 1);
+    course += seen(shared) + "\n";
+    Registration there(shared, 1, 1);
+    there.arrive(luggage);
+    there.show();
+    course += seen(shared) + "\n";
+    there.hide();
+    there.give_places_back();
+    course += seen(shared) + "\n";
+    assert_true(taken);
+    assert_true(refused);
+    assert_string_equal(course.c_str(), "0 0 1 -\n0 1 1 1/1\n0 0 0 -\n");
+}
+
+// Its places went with the worker that it left: they must not be taken from the successor.
+TEST(a_client_arrives_from_a_worker_that_has_ended) {
+    SharedState shared = make_state();
+    Registration here(shared, 0, 0);
+    const bool taken = here.take_place(kAllClients, 2);
+    const Registration::Luggage luggage = here.luggage();
+    shared.begin_worker(0);
+    Registration successors(shared, 0, 0);
+    const bool taken_anew = successors.take_place(kAllClients, 2);
+    Registration there(shared, 1, 0);
+    there.arrive(luggage);
+    const std::string both = seen(shared);
+    assert_true(taken);
+    assert_true(taken_anew);
+    assert_string_equal(both.c_str(), "0 0 2 -");
+}

@@ -1,0 +1,210 @@
+// TlsRecords: an encrypted endpoint whose records are sent and received with others' loses, doubles and reorders
+// nothing.
+#include "child/protocol/tls_connector.h"
+#include "child/protocol/tls_stream.h"
+#include "support/own_certificate.h"
+#include "unit/child/endpoint_peer.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <deque>
+#include <openssl/ssl.h>
+#include <random>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+// A server that speaks TLS by OpenSSL's own way to the socket.
+class FarEnd {
+  public:
+    explicit FarEnd(const test::OwnCertificate &own) : context_(SSL_CTX_new(TLS_server_method())) {
+        SSL_CTX_use_certificate(context_.get(), own.certificate());
+        SSL_CTX_use_PrivateKey(context_.get(), own.key());
+    }
+    void use(int fd) {
+        ssl_.reset(SSL_new(context_.get()));
+        SSL_set_mode(ssl_.get(), SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+        SSL_set_fd(ssl_.get(), fd);
+        SSL_set_accept_state(ssl_.get());
+    }
+    SSL *ssl() { return ssl_.get(); }
+    bool shake_hands() { return SSL_do_handshake(ssl_.get()) == 1; }
+    // As much as the socket takes.
+    size_t write(std::string_view bytes) {
+        size_t written = 0;
+        return !bytes.empty() && SSL_write_ex(ssl_.get(), bytes.data(), bytes.size(), &written) == 1 ? written : 0;
+    }
+    std::string read() {
+        std::string out;
+        char room[16384];
+        size_t n = 0;
+        while (SSL_read_ex(ssl_.get(), room, sizeof room, &n) == 1) {
+            out.append(room, n);
+        }
+        return out;
+    }
+    bool is_told_the_end() { return (SSL_get_shutdown(ssl_.get()) & SSL_RECEIVED_SHUTDOWN) != 0; }
+
+  private:
+    std::unique_ptr<SSL_CTX, decltype([](SSL_CTX *context) { SSL_CTX_free(context); })> context_;
+    std::unique_ptr<SSL, decltype([](SSL *ssl) { SSL_free(ssl); })> ssl_;
+};
+
+class EncryptedPeer final : public Peer {
+  public:
+    EncryptedPeer(const TlsConnector &connector, const test::OwnCertificate &own, int newest = TLS1_3_VERSION)
+        : far(own) {
+        far.use(far_.get());
+        SSL_set_max_proto_version(far.ssl(), newest);
+        auto stream = std::make_unique<TlsStream>(connector, fd_.get());
+        bool done[2] = {};
+        for (int steps = 0; steps < 100 && !(done[0] && done[1]); steps++) {
+            done[0] = done[0] || stream->shake_hands() == TlsStream::Progress::done;
+            done[1] = done[1] || far.shake_hands();
+        }
+        if (!done[0] || !done[1]) {
+            abort();
+        }
+        tls_ = std::move(stream);
+    }
+    void say_goodbye() { tls_->say_goodbye(); }
+    bool has_sent() {
+        char byte;
+        return recv(far_.get(), &byte, 1, MSG_PEEK) == 1;
+    }
+
+    FarEnd far;
+};
+
+TlsConnectorRef connector() {
+    auto made = TlsConnector::load({.mode = SslMode::require}, "db");
+    return made ? *made : nullptr;
+}
+
+TEST(it_speaks_as_openssl_does) {
+    const test::OwnCertificate own;
+    const TlsConnectorRef way = connector();
+    for (unsigned seed = 0; seed < 20; seed++) {
+        std::mt19937 dice(seed);
+        TurnSends sends;
+        TurnReceives receives;
+        const std::shared_ptr<SocketRing> ring = seed % 2 == 0 ? make_ring() : nullptr;
+        sends.use(ring);
+        receives.use(ring);
+        Outgoing out;
+        std::deque<EncryptedPeer> peers;
+        std::string to_far[3];
+        std::string heard[3];
+        std::string from_far[3];
+        size_t said[3] = {};
+        for (int i = 0; i < 3; i++) {
+            peers.emplace_back(*way, own).join_turn(sends);
+        }
+        for (int step = 0; step < 300; step++) {
+            const size_t i = dice() % 3;
+            EncryptedPeer &peer = peers[i];
+            switch (dice() % 6) {
+            case 0: sends.deliver(); break;
+            case 1: heard[i] += peer.far.read(); break;
+            case 2: (void)peer.write_more(); break;
+            case 3: {
+                from_far[i] += pattern(dice() % (dice() % 5 == 0 ? 40000 : 300), dice());
+                said[i] += peer.far.write(std::string_view(from_far[i]).substr(said[i]));
+                break;
+            }
+            case 4:
+                for (EncryptedPeer &each : peers) {
+                    if (!each.become_readable(receives)) {
+                        each.read_now();
+                    }
+                }
+                receives.deliver();
+                break;
+            default: {
+                const std::string bytes = pattern(dice() % (dice() % 9 == 0 ? 60000 : 300), dice());
+                out.add_copy(peer, bytes);
+                out.flush();
+                to_far[i] += bytes;
+            }
+            }
+        }
+        sends.deliver();
+        for (size_t i = 0; i < 3; i++) {
+            EncryptedPeer &peer = peers[i];
+            for (int tries = 0; tries < 10000 && (peer.blocked() || said[i] < from_far[i].size()); tries++) {
+                heard[i] += peer.far.read();
+                (void)peer.write_more();
+                said[i] += peer.far.write(std::string_view(from_far[i]).substr(said[i]));
+                peer.read_now();
+            }
+            for (int tries = 0; tries < 10; tries++) {
+                peer.read_now();
+            }
+            heard[i] += peer.far.read();
+            if (heard[i] != to_far[i] || peer.read() != from_far[i]) {
+                fail_msg("seed %u, peer %zu: %zu of %zu bytes heard, %zu of %zu read", seed, i, heard[i].size(),
+                         to_far[i].size(), peer.read().size(), from_far[i].size());
+            }
+        }
+    }
+}
+
+// TLS 1.3 answers it by itself, before the next byte: under the old key.
+TEST(a_new_key_is_answered_in_its_place) {
+    const test::OwnCertificate own;
+    const TlsConnectorRef way = connector();
+    TurnSends sends;
+    Outgoing out;
+    EncryptedPeer peer(*way, own);
+    peer.join_turn(sends);
+    out.add_copy(peer, "before ");
+    out.flush();
+    SSL_key_update(peer.far.ssl(), SSL_KEY_UPDATE_REQUESTED);
+    (void)peer.far.write("change");
+    peer.read_now();
+    out.add_copy(peer, "after");
+    out.flush();
+    sends.deliver();
+    const std::string heard = peer.far.read();
+    assert_string_equal(peer.read().c_str(), "change");
+    assert_string_equal(heard.c_str(), "before after");
+}
+
+// Who asks for another handshake, in TLS 1.2, waits until he is refused.
+TEST(a_refusal_does_not_wait_for_the_next_byte) {
+    const test::OwnCertificate own;
+    const TlsConnectorRef way = connector();
+    for (const bool together : {true, false}) {
+        TurnSends sends;
+        TurnReceives receives;
+        receives.use(together ? make_ring() : nullptr);
+        std::deque<EncryptedPeer> peers;
+        for (int i = 0; i < 2; i++) {
+            EncryptedPeer &peer = peers.emplace_back(*way, own, TLS1_2_VERSION);
+            peer.join_turn(sends);
+            SSL_renegotiate(peer.far.ssl());
+            (void)peer.far.shake_hands();
+            if (!peer.become_readable(receives)) {
+                peer.read_now();
+            }
+        }
+        receives.deliver();
+        sends.deliver();
+        const bool told = peers[0].has_sent() && peers[1].has_sent();
+        assert_true(told);
+    }
+}
+
+TEST(a_goodbye_is_sent_at_once) {
+    const test::OwnCertificate own;
+    const TlsConnectorRef way = connector();
+    TurnSends sends;
+    EncryptedPeer peer(*way, own);
+    peer.join_turn(sends);
+    peer.say_goodbye();
+    const std::string heard = peer.far.read();
+    const bool told = peer.far.is_told_the_end();
+    assert_string_equal(heard.c_str(), "");
+    assert_true(told);
+}

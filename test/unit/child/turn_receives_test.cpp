@@ -1,0 +1,144 @@
+// TurnReceives: what many sockets have to say in one turn is read at once, and each endpoint is told its own.
+#include "unit/child/endpoint_peer.h"
+
+#include <cerrno>
+#include <deque>
+#include <thread>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+TEST(each_is_told_what_came_for_it) {
+    constexpr size_t kPeers = 100;
+    TurnSends sends;
+    TurnReceives turn;
+    turn.use(make_ring());
+    std::deque<Peer> peers(kPeers);
+    size_t wrong = 0;
+    for (unsigned round = 0; round < 3; round++) {
+        for (size_t i = 0; i < kPeers; i++) {
+            peers[i].join_turn(sends);
+            peers[i].say(pattern(i + 1, round));
+            wrong += peers[i].become_readable(turn) ? 0 : 1;
+        }
+        turn.deliver();
+    }
+    for (size_t i = 0; i < kPeers; i++) {
+        wrong += peers[i].read() == pattern(i + 1, 0) + pattern(i + 1, 1) + pattern(i + 1, 2) ? 0 : 1;
+    }
+    assert_int_equal(wrong, 0);
+}
+
+TEST(silence_an_end_and_an_error_are_told_apart) {
+    TurnSends sends;
+    TurnReceives turn;
+    turn.use(make_ring());
+    Peer silent;
+    Peer gone;
+    Peer reset;
+    for (Peer *peer : {&silent, &gone, &reset}) {
+        peer->join_turn(sends);
+        (void)peer->become_readable(turn);
+    }
+    Outgoing out;
+    out.add_copy(reset, "unread");
+    out.flush();
+    sends.deliver();
+    gone.hang_up();
+    reset.hang_up();
+    turn.deliver();
+    assert_int_equal(silent.last_result, -EAGAIN);
+    assert_int_equal(gone.last_result, 0);
+    assert_int_equal(reset.last_result, -ECONNRESET);
+}
+
+TEST(one_alone_reads_for_itself) {
+    TurnSends sends;
+    TurnReceives turn;
+    turn.use(make_ring());
+    Peer peer;
+    peer.join_turn(sends);
+    peer.say("word");
+    (void)peer.become_readable(turn);
+    turn.deliver();
+    assert_int_equal(peer.last_result, -EINTR);
+}
+
+TEST(who_goes_is_told_nothing) {
+    TurnSends sends;
+    TurnReceives turn;
+    turn.use(make_ring());
+    Peer peers[4];
+    for (Peer &peer : peers) {
+        peer.join_turn(sends);
+        peer.say("word");
+        (void)peer.become_readable(turn);
+    }
+    turn.forget(peers[0]);
+    turn.forget(peers[0]);                             // nothing any more
+    peers[1].on_read = [&] { turn.forget(peers[2]); }; // as a server that takes its client along
+    peers[3].on_read = [&] { turn.forget(peers[1]); }; // who has been told already
+    turn.deliver();
+    assert_string_equal(peers[0].read().c_str(), "");
+    assert_string_equal(peers[1].read().c_str(), "word");
+    assert_string_equal(peers[2].read().c_str(), "");
+    assert_string_equal(peers[3].read().c_str(), "word");
+}
+
+TEST(without_a_ring_nobody_waits_for_others) {
+    TurnSends sends;
+    TurnReceives turn;
+    turn.use(nullptr);
+    Peer peer;
+    peer.join_turn(sends);
+    const bool waits = peer.become_readable(turn);
+    assert_false(waits);
+}
+
+TEST(a_ring_that_is_taken_away_leaves_nobody_unread) {
+    TurnSends sends;
+    TurnReceives turn;
+    turn.use(make_ring());
+    Peer peers[2];
+    for (Peer &peer : peers) {
+        peer.join_turn(sends);
+        peer.say("word");
+        if (!peer.become_readable(turn)) {
+            peer.read_now();
+        }
+    }
+    turn.use(nullptr); // as a reload does in the middle of a turn
+    turn.deliver();
+    assert_string_equal(peers[0].read().c_str(), "word");
+    assert_string_equal(peers[1].read().c_str(), "word");
+}
+
+// Another thread may not enter it: as if the kernel was out of memory.
+TEST(what_a_broken_ring_did_not_send_is_sent_once) {
+    const std::shared_ptr<SocketRing> ring = make_ring();
+    TurnSends sends;
+    TurnReceives receives;
+    sends.use(ring);
+    receives.use(ring);
+    Outgoing out;
+    Peer peers[2];
+    for (Peer &peer : peers) {
+        peer.join_turn(sends);
+        out.add_copy(peer, "question");
+    }
+    out.flush();
+    std::thread([&] { sends.deliver(); }).join();
+    for (Peer &peer : peers) {
+        peer.say("answer");
+        if (!peer.become_readable(receives)) {
+            peer.read_now();
+        }
+    }
+    receives.deliver();
+    for (Peer &peer : peers) {
+        const std::string heard = peer.received();
+        assert_string_equal(heard.c_str(), "question");
+        assert_string_equal(peer.read().c_str(), "answer");
+    }
+}

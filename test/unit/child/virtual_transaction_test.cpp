@@ -1,0 +1,146 @@
+// The transaction that no server knows of: what is answered to each command, and what becomes of it.
+#include "child/state/virtual_transaction.h"
+
+#include <cstdio>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+using namespace std::literals;
+
+using State = VirtualTransaction::State;
+using Answer = VirtualTransaction::Answer;
+
+struct Fixture {
+    StatementCache cache{64};
+    PreparedStatementTable table;
+    PreparedStatementRef intern(std::string_view text) { return table.intern(text, "\0\0"sv, {}, cache); }
+
+    VirtualTransaction in(State state, bool begin_known) {
+        VirtualTransaction transaction;
+        if (begin_known) {
+            transaction.begin(intern("BEGIN"));
+        }
+        switch (state) {
+        case State::none:
+        case State::deferred: break;
+        case State::failed: transaction.note_failure(); break;
+        case State::failed_here: transaction.fail_here(); break;
+        default: transaction.lose(state); break;
+        }
+        return transaction;
+    }
+};
+
+struct Case {
+    State before;
+    bool begin_known;
+    const char *command;
+    Answer answer;
+    State after;
+};
+
+const Case kCases[] = {
+    {State::deferred, true, "COMMIT", Answer::committed, State::none},
+    {State::deferred, true, "ROLLBACK", Answer::rolled_back, State::none},
+    {State::deferred, true, "BEGIN", Answer::begun_before, State::deferred},
+    {State::deferred, true, "BEGIN READ ONLY", Answer::none, State::deferred},
+    {State::deferred, true, "BEGIN NOT DEFERRABLE", Answer::none, State::deferred},
+    {State::deferred, true, "BEGIN ISOLATION LEVEL SERIALIZABLE", Answer::none, State::deferred},
+    {State::deferred, true, "COMMIT AND CHAIN", Answer::none, State::deferred},
+    {State::deferred, true, "ROLLBACK AND CHAIN", Answer::none, State::deferred},
+    {State::deferred, true, "SAVEPOINT a", Answer::none, State::deferred},
+    {State::deferred, true, "SELECT 1", Answer::none, State::deferred},
+    {State::deferred, true, "COMMIT; SELECT 1", Answer::none, State::deferred},
+
+    {State::failed, true, "COMMIT", Answer::rolled_back, State::none},
+    {State::failed, true, "ROLLBACK", Answer::rolled_back, State::none},
+    {State::failed, true, "COMMIT AND CHAIN", Answer::rolled_back, State::deferred},
+    {State::failed, true, "BEGIN", Answer::none, State::failed},
+    {State::failed, true, "SELECT 1", Answer::none, State::failed},
+    {State::failed, true, "ROLLBACK; SELECT 1", Answer::none, State::failed},
+
+    {State::failed_here, true, "COMMIT", Answer::rolled_back, State::none},
+    {State::failed_here, true, "ROLLBACK AND CHAIN", Answer::rolled_back, State::deferred},
+    {State::failed_here, true, "BEGIN", Answer::aborted, State::failed_here},
+    {State::failed_here, true, "SELECT 1", Answer::aborted, State::failed_here},
+    {State::failed_here, true, "SAVEPOINT a", Answer::aborted, State::failed_here},
+    {State::failed_here, true, "ROLLBACK; SELECT 1", Answer::none, State::failed},
+    {State::failed_here, false, "ROLLBACK", Answer::rolled_back, State::none},
+    {State::failed_here, false, "ROLLBACK AND CHAIN", Answer::aborted, State::failed_here},
+    {State::failed_here, false, "SAVEPOINT a", Answer::lost, State::failed_here},
+    {State::failed_here, false, "SELECT 1", Answer::aborted, State::failed_here},
+
+    {State::lost, false, "ROLLBACK", Answer::rolled_back, State::none},
+    {State::lost, false, "COMMIT", Answer::lost, State::none},
+    {State::lost, false, "COMMIT AND CHAIN", Answer::lost, State::failed_here},
+    {State::lost, false, "ROLLBACK AND CHAIN", Answer::lost, State::failed_here},
+    {State::lost, false, "INSERT INTO t VALUES (1)", Answer::lost, State::failed_here},
+    {State::lost, false, "ROLLBACK; SELECT 1", Answer::none, State::failed},
+    {State::lost, false, "COMMIT; SELECT 1", Answer::lost, State::failed_here},
+
+    {State::lost_batch, false, "SELECT 1", Answer::lost, State::none},
+    {State::lost_batch, false, "ROLLBACK", Answer::rolled_back, State::none},
+    {State::doubtful_batch, false, "SELECT 1", Answer::uncertain, State::none},
+    {State::doubtful_batch, false, "COMMIT", Answer::uncertain, State::none},
+};
+
+TEST(every_command) {
+    Fixture f;
+    bool right = true;
+    for (const Case &c : kCases) {
+        VirtualTransaction transaction = f.in(c.before, c.begin_known);
+        const Answer answer = transaction.on_command(f.cache.classify(c.command, {})->what(), c.command);
+        if (answer != c.answer || transaction.state() != c.after) {
+            printf("in state %d, %s: answer %d, state %d\n", static_cast<int>(c.before), c.command,
+                   static_cast<int>(answer), static_cast<int>(transaction.state()));
+            right = false;
+        }
+    }
+    assert_true(right);
+}
+
+TEST(what_is_no_command) {
+    const struct {
+        State before;
+        Loss why;
+        State after;
+        char status;
+    } cases[] = {
+        {State::failed, Loss::aborted, State::failed, 'E'},
+        {State::failed_here, Loss::aborted, State::failed_here, 'E'},
+        {State::lost, Loss::rolled_back, State::failed_here, 'E'},
+        {State::lost_batch, Loss::rolled_back, State::none, 'I'},
+        {State::doubtful_batch, Loss::unknown, State::none, 'I'},
+    };
+    Fixture f;
+    bool right = true;
+    for (const auto &c : cases) {
+        VirtualTransaction transaction = f.in(c.before, c.before == State::failed);
+        right = right && transaction.refuses();
+        right = right && transaction.refuse() == c.why && transaction.state() == c.after;
+        right = right && transaction.status() == c.status;
+    }
+    assert_true(right);
+}
+
+TEST(a_server_gets_what_it_began_with) {
+    Fixture f;
+    const PreparedStatementRef begin = f.intern("BEGIN READ ONLY");
+    VirtualTransaction transaction;
+    transaction.note_read(true); // before it began
+    transaction.begin(begin);
+    transaction.note_bound(true);
+    const char status = transaction.status();
+    const VirtualTransaction::Opening first = transaction.open();
+    const bool none_left = transaction.none() && !transaction.begun_with();
+    transaction.begin(begin);
+    transaction.note_bound(false);
+    transaction.note_read(true);
+    transaction.note_read(false);
+    const VirtualTransaction::Opening second = transaction.open();
+    assert_int_equal(status, 'T');
+    assert_true(first.begin == begin && !first.queried && first.bound);
+    assert_true(none_left);
+    assert_true(second.begin == begin && second.queried && !second.bound);
+}

@@ -1,0 +1,96 @@
+// What `pgbalancer init` writes, and where it looks for standbys.
+#include "cli/setup/configuration_draft.h"
+#include "cli/setup/member_search.h"
+#include "cli/setup/role_script.h"
+#include "pgclient/sql_text.h"
+
+#include "unit/test.h"
+
+#include <string>
+#include <vector>
+
+using namespace pgbalancer;
+
+constexpr const char *kPath = "/etc/pgbalancer/pgbalancer.conf";
+
+ServerPortrait server(const char *host, uint16_t port, const char *name = "") {
+    ServerPortrait portrait;
+    portrait.address = {.host = host, .port = port};
+    portrait.application_name = name;
+    portrait.in_recovery = name[0] != '\0';
+    return portrait;
+}
+
+std::string drafted(const std::string &text, const std::vector<ServerPortrait> &members,
+                    const std::string &manager = {}) {
+    const auto present = understand_configuration(kPath, text);
+    assert_true(static_cast<bool>(present));
+    const auto result = with_parts(*present, {draft_nodes(*present, {.members = members, .manager = manager})});
+    return result ? *result : result.error().message;
+}
+
+bool has(const std::string &text, const char *part) { return text.find(part) != std::string::npos; }
+
+TEST(what_is_there_stays_in_its_place) {
+    const std::string by_hand = "# mine\nbackend_hostname1 = db2 # the second\nbackend_weight1=0.5\nport = 6432";
+    const std::string text =
+        drafted(by_hand, {server("db1", 5432), server("db2", 5432, "s2"), server("db3", 5433, "s3")});
+    assert_true(text.starts_with(by_hand + "\n"));
+    assert_true(has(text, "backend_hostname0 = 'db1'") && has(text, "backend_hostname2 = 'db3'"));
+    assert_true(has(text, "backend_port2 = 5433") && has(text, "backend_application_name2 = 's3'"));
+    assert_false(has(text, "'db2'"));
+    assert_string_equal(drafted(text, {server("db1", 5432), server("db2", 5432), server("db3", 5433)}).c_str(),
+                        text.c_str());
+}
+
+TEST(mistakes_are_told_with_their_lines) {
+    const auto present = understand_configuration(kPath, "port = 6432\nporrt = 1\n");
+    assert_false(static_cast<bool>(present));
+    assert_true(has(present.error().message, "pgbalancer.conf:2: error: "));
+}
+
+TEST(one_name_for_several_is_none) {
+    const std::string text =
+        drafted("", {server("db1", 5432), server("db2", 5432, "walreceiver"), server("db3", 5432, "walreceiver")});
+    assert_false(has(text, "application_name"));
+}
+
+TEST(who_is_decided_by_others_is_not_promoted) {
+    const std::string text = drafted("", {server("db1", 5432), server("db2", 5432, "s2")}, "repmgr");
+    assert_true(has(text, "repmgr") && has(text, "backend_flag0 = 'DISALLOW_TO_FAILOVER'") &&
+                has(text, "backend_flag1 = 'DISALLOW_TO_FAILOVER'"));
+}
+
+// A standby elsewhere would receive from itself.
+TEST(a_loopback_address_is_for_this_machine_alone) {
+    ServerPortrait primary = server("localhost", 5432);
+    primary.is_here = true;
+    ServerPortrait standby = server("192.0.2.2", 5432, "s2");
+    assert_false(has(drafted("", {primary}), "backend_replication"));
+    standby.source = {.host = "db1.example.com", .port = 5434};
+    const std::string text = drafted("", {primary, standby});
+    assert_true(has(text, "backend_replication_hostname0 = 'db1.example.com'") &&
+                has(text, "backend_replication_port0 = 5434"));
+    standby.is_here = true;
+    assert_false(has(drafted("", {primary, standby}), "backend_replication"));
+}
+
+// A primary sees where a standby comes from, and not where it listens.
+TEST(standbys_are_looked_for_where_they_may_be) {
+    ServerPortrait primary = server("db1", 5434);
+    const std::vector<ServerAddress> elsewhere = places_of_replica(primary, {.host = "192.0.2.2", .name = "s2"});
+    assert_true(elsewhere == std::vector<ServerAddress>({{"192.0.2.2", 5434}, {"192.0.2.2", 5432}}));
+    // On the primary's own machine, which is another than this one.
+    assert_true(places_of_replica(primary, {.host = "127.0.0.1", .name = "s2"}).empty());
+    assert_true(places_of_replica(primary, {.host = "", .name = "s2"}).empty());
+}
+
+TEST(roles_are_made_with_what_is_needed) {
+    const std::string all = role_script(
+        {.user = "u", .user_verifier = "SCRAM-1", .admin = "a", .admin_verifier = "SCRAM-2", .asks_passwords = true});
+    assert_true(has(all, "ALTER ROLE \"u\" LOGIN PASSWORD 'SCRAM-1'") && has(all, "ALTER ROLE \"a\" LOGIN SUPERUSER") &&
+                has(all, "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO \"u\""));
+    const std::string least = role_script({.user = "u", .user_verifier = "SCRAM-1", .admin = {}, .admin_verifier = {}});
+    assert_false(has(least, "SUPERUSER") || has(least, "FUNCTION"));
+    assert_string_equal(sql_name("a\"b").c_str(), "\"a\"\"b\"");
+}

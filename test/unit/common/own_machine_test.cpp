@@ -1,0 +1,22 @@
+// Which addresses are this machine's.
+#include "common/own_machine.h"
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+TEST(names) {
+    for (const char *host : {"localhost", "127.0.0.1", "127.0.1.1", "::1", "/var/run/postgresql"}) {
+        assert_true(names_own_machine(host));
+    }
+    for (const char *host : {"", "db1", "localhost.example.com", "10.0.0.1", "::2"}) {
+        assert_false(names_own_machine(host));
+    }
+}
+
+TEST(addresses) {
+    assert_true(is_own_address("127.0.0.1"));
+    for (const char *address : {"192.0.2.1", "2001:db8::1", "localhost", ""}) { // the first two are nobody's
+        assert_false(is_own_address(address));
+    }
+}

@@ -1,0 +1,160 @@
+// Nodes that others know: which numbers they get, and what the configuration says of them.
+#include "config/config_text.h"
+#include "config/discovery_source.h"
+#include "config/members.h"
+#include "unit/config_text.h"
+
+#include <algorithm>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+using namespace pgbalancer::test;
+
+constexpr std::string_view kDiscovers =
+    "health_check_user = h\npool_passwd = p\nbackend_discovery = 'patroni:http://a'\n";
+
+ConfigLoad load(std::string_view file, const std::vector<DiscoveredNode> &members) {
+    const ConfigText text{.file = std::string(kDiscovers) + std::string(file),
+                          .overrides = {},
+                          .members = members_text(members),
+                          .places = {}};
+    return load_conf(text.joined());
+}
+
+// "0:db1=10.0.0.1:5432/1 ...": number, name, address and weight.
+std::string nodes_of(const ConfigLoad &load) {
+    std::string text = load.config ? "" : problems_of(load);
+    for (size_t i = 0; load.config && i < load.config->backends.size(); i++) {
+        const BackendConfig &backend = load.config->backends[i];
+        text += (i == 0 ? "" : " ") + std::to_string(backend.id) + ":" + backend.application_name + "=" +
+                backend.hostname + ":" + std::to_string(backend.port) + "/" +
+                std::to_string(static_cast<int>(backend.weight));
+    }
+    return text;
+}
+
+DiscoveredNode member(const char *name, const char *host, int number = -1) {
+    return {.number = number, .name = name, .host = host, .port = 5432, .tags = {}};
+}
+
+TEST(members_meet_the_configuration) {
+    const struct {
+        const char *what;
+        const char *file;
+        std::vector<DiscoveredNode> members;
+        const char *nodes;
+    } cases[] = {
+        {"nobody has answered yet", "", {}, ""},
+        {"nothing is said of them", "", {member("a", "h1"), member("b", "h2")}, "0:a=h1:5432/1 1:b=h2:5432/1"},
+        {"by name",
+         "backend_application_name3 = b\nbackend_weight3 = 7\nbackend_weight0 = 5\n",
+         {member("a", "h1"), member("b", "h2")},
+         "1:a=h1:5432/1 3:b=h2:5432/7"},
+        {"by the name that a node has without one",
+         "backend_weight2 = 7\n",
+         {member("server2", "h1"), member("b", "h2")},
+         "0:b=h2:5432/1 2:server2=h1:5432/7"},
+        {"by address",
+         "backend_hostname4 = h2\nbackend_weight4 = 7\n",
+         {member("a", "h1"), member("b", "h2")},
+         "0:a=h1:5432/1 4:b=h2:5432/7"},
+        {"a named one has moved",
+         "backend_hostname0 = old\nbackend_port0 = 1\nbackend_application_name0 = a\n",
+         {member("a", "new")},
+         "0:a=new:5432/1"},
+        {"a node that is configured stays one",
+         "backend_hostname0 = own\n",
+         {member("a", "h1")},
+         "0:server0=own:5432/1 1:a=h1:5432/1"},
+        {"numbers are kept", "", {member("a", "h1", 6), member("b", "h2")}, "0:b=h2:5432/1 6:a=h1:5432/1"},
+        {"also by those who are gone", "", {member("a", "", 0), member("b", "h2")}, "1:b=h2:5432/1"},
+        {"but not if the configuration gives the number to another",
+         "backend_application_name6 = b\n",
+         {member("a", "h1", 6), member("b", "h2", 7)},
+         "0:a=h1:5432/1 6:b=h2:5432/1"},
+    };
+    for (const auto &c : cases) {
+        const ConfigLoad first = load(c.file, c.members);
+        const std::string nodes = nodes_of(first);
+        const std::string again = first.config ? nodes_of(load(c.file, first.config->members)) : "";
+        if (nodes != c.nodes || again != c.nodes) {
+            fail_msg("%s: %s, then %s", c.what, nodes.c_str(), again.c_str());
+        }
+    }
+}
+
+TEST(numbers_of_those_who_are_gone_are_the_last_to_be_given_away) {
+    std::vector<DiscoveredNode> members;
+    for (int i = 0; i < kMostNodes; i++) {
+        members.push_back(member(("m" + std::to_string(i)).c_str(), i == 5 ? "" : "h", i));
+    }
+    members.push_back(member("new", "h"));
+    members.push_back(member("one too many", "h"));
+    number_members(members, {});
+    const auto taken = std::ranges::find(members, "new", &DiscoveredNode::name);
+    assert_int_equal(members.size(), kMostNodes);
+    assert_true(taken != members.end() && taken->number == 5);
+}
+
+TEST(tags) {
+    std::vector<DiscoveredNode> members{member("a", "h1"), member("b", "h2")};
+    members[0].tags = members[1].tags = "nofailover, rack=7";
+    const ConfigLoad loaded = load("backend_application_name3 = b\nbackend_tags3 = 'noloadbalance'\n", members);
+    assert_true(loaded.config && loaded.config->backends.size() == 2);
+    assert_string_equal(loaded.config->backends[0].tags.text().c_str(), "nofailover, rack=7");
+    assert_string_equal(loaded.config->backends[1].tags.text().c_str(), "noloadbalance");
+}
+
+TEST(who_is_gone) {
+    const std::vector<DiscoveredNode> known{member("a", "h1", 0), member("b", "h2", 1)};
+    const std::vector<DiscoveredNode> one{member("a", "h9"), member("c", "h3"), member("d", "")};
+    const auto partial = update_members(known, one, false);
+    const auto complete = update_members(known, one, true);
+    const auto nobody = update_members(known, {}, true);
+    const auto no_addresses = update_members(known, std::vector{member("a", "")}, true);
+    const auto back = update_members(complete, std::vector{member("b", "h7")}, false);
+    assert_true(partial == (std::vector{member("a", "h9", 0), member("b", "h2", 1), member("c", "h3")}));
+    assert_true(complete == (std::vector{member("a", "h9", 0), member("b", "", 1), member("c", "h3")}));
+    assert_true(nobody == known && no_addresses == known);
+    assert_true(back[1] == member("b", "h7", 1));
+}
+
+TEST(what_is_kept_is_read_again) {
+    const std::vector<DiscoveredNode> members{member("a b", "h1", 0), member("b", "", 1), member("c", "h", -1)};
+    const auto read = parse_members(members_text(members));
+    const auto flawed =
+        parse_members("1\t5432\th\ta\nx\t1\th\tb\n1\n\n999\t1\th\tc\n2\t0\th\td\n3\t1\th\ta\n4\t1\th\t");
+    assert_true(read == members);
+    assert_true(flawed == std::vector{member("a", "h", 1)});
+}
+
+TEST(where_to_ask) {
+    const struct {
+        const char *text;
+        const char *urls; // or the complaint
+    } cases[] = {
+        {"patroni:http://db1:8008", "http://db1:8008 "},
+        {"patroni:http://db1:8008/, https://[::1]:8008/a/", "http://db1:8008 https://[::1]:8008/a "},
+        {"consul:http://db1", "the value must begin with \"patroni:\""},
+        {"patroni:", "a list of URLs must follow \"patroni:\""},
+        {"patroni:http://a,,http://b", "a list of URLs must follow \"patroni:\""},
+        {"patroni:db1:8008", "\"db1:8008\" is not a valid URL: it must begin with http:// or https:// and a host name"},
+        {"patroni:file:///etc/passwd",
+         "\"file:///etc/passwd\" is not a valid URL: it must begin with http:// or https:// and a host name"},
+        {"patroni:http://", "\"http://\" is not a valid URL: it must begin with http:// or https:// and a host name"},
+        {"patroni:http://u:secret@db1",
+         "a URL must not contain a login: use backend_discovery_user and backend_discovery_password"},
+        {"patroni:http://db1?x", "\"http://db1?x\" must contain only a host name, a port and a path"},
+    };
+    for (const auto &c : cases) {
+        const auto urls = discovery_urls(c.text);
+        std::string text = urls ? "" : urls.error().message;
+        for (size_t i = 0; urls && i < urls->size(); i++) {
+            text += (*urls)[i] + " ";
+        }
+        if (text != c.urls) {
+            fail_msg("%s: %s", c.text, text.c_str());
+        }
+    }
+}

@@ -1,0 +1,64 @@
+// Operators' commands: what their placeholders become, and how far they say they have got.
+#include "failover/command_text.h"
+
+#include <string>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+BackendConfig node(int id, const char *host, uint16_t port, const char *directory, const char *name) {
+    BackendConfig config;
+    config.id = id;
+    config.hostname = host;
+    config.port = port;
+    config.data_directory = directory;
+    config.application_name = name;
+    return config;
+}
+
+TEST(placeholders) {
+    const BackendConfig lost = node(0, "db0", 5432, "/data/0", "server0");
+    const BackendConfig next = node(3, "db3", 5433, "", "server3");
+    const CommandNodes failover{.node = &lost, .new_primary = &next, .old_primary = &lost};
+    const CommandNodes alone{.node = &next};
+    const struct {
+        const char *command;
+        const CommandNodes &nodes;
+        const char *values;
+    } cases[] = {
+        {"failover.sh %d %h %p %D", failover, R"( with %d = "0", %h = "db0", %p = "5432", %D = "/data/0")"},
+        {"%m %H %r %R", failover, R"( with %m = "3", %H = "db3", %r = "5433", %R = "")"},
+        {"%M %P %N %S", failover, R"( with %M = "0", %P = "0", %N = "db0", %S = "5432")"},
+        {"%a %A %a 100%% %x %", failover, R"( with %a = "stop", %A = "server0")"},
+        {"%d %m %H %P %S", alone, R"( with %d = "3", %m = "-1", %H = "", %P = "-1", %S = "")"},
+        {"", failover, ""},
+        {"%%d", failover, ""},
+    };
+    for (const auto &c : cases) {
+        assert_string_equal(values_for_log(fill_in(c.command, c.nodes, "stop")).c_str(), c.values);
+    }
+}
+
+TEST(progress) {
+    const struct {
+        const char *line;
+        int percent;
+    } cases[] = {
+        {"  12345/67890 kB (18%), 0/1 tablespace", 18},
+        {"21% of 3, now 22%", 22},
+        {"100%", 100},
+        {"done", -1},
+        {"%", -1},
+        {"a %b", -1},
+        {"101%", -1},
+        {"99999999999999999999%", -1},
+        {"7% (more than 900%)", 7},
+        {"", -1},
+    };
+    for (const auto &c : cases) {
+        if (percent_in(c.line) != c.percent) {
+            fail_msg("%s: %d", c.line, percent_in(c.line));
+        }
+    }
+}

@@ -1,0 +1,220 @@
+// When the primary counts as lost for good.
+#include "failover/failover_policy.h"
+
+#include <string>
+#include <vector>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+using namespace std::chrono_literals;
+using enum NodeStatus;
+using enum NodeRole;
+
+struct Seen {
+    NodeStatus status;
+    NodeRole role;
+    bool refuses_logins = false;
+};
+
+std::vector<NodeSnapshot> snapshots(const std::vector<Seen> &seen) {
+    std::vector<NodeSnapshot> nodes;
+    for (const Seen &s : seen) {
+        nodes.emplace_back();
+        nodes.back().status = s.status;
+        nodes.back().role = s.role;
+        nodes.back().refuses_logins = s.refuses_logins;
+    }
+    return nodes;
+}
+
+constexpr NodePermission kAllowed{};
+constexpr NodePermission kDisallowed{.allow_to_failover = false};
+constexpr NodePermission kNoFailover{.nofailover = true};
+constexpr NodePermission kAlways{.always_primary = true};
+
+struct ViewCase {
+    const char *what;
+    std::vector<Seen> nodes;
+    std::vector<NodePermission> permissions;
+    int primary;
+    int former;
+    PrimaryCondition condition;
+    bool standby;
+    bool left_half_way = false;
+};
+
+TEST(views) {
+    using Is = PrimaryCondition;
+    const std::vector<NodePermission> all{kAllowed, kAllowed};
+    const ViewCase cases[] = {
+        {"all is well", {{up, primary}, {up, standby}}, all, 0, 0, Is::present, true},
+        {"it takes no new connections", {{up, primary, true}, {up, standby}}, all, 0, 0, Is::present, true},
+        {"nor does the standby, now that it is lost",
+         {{down, primary}, {quarantined, standby, true}},
+         all,
+         -1,
+         0,
+         Is::down,
+         false},
+        {"nobody answers there", {{down, primary}, {up, standby}}, all, -1, 0, Is::down, true},
+        {"it starts up", {{starting, primary}, {up, standby}}, all, -1, 0, Is::waited_for, true},
+        {"it is a standby now, and nobody else is the primary",
+         {{up, standby}, {up, standby}},
+         all,
+         -1,
+         0,
+         Is::waited_for,
+         true},
+        {"we have made it one, and got no further", {{up, standby}, {up, standby}}, all, -1, 0, Is::down, true, true},
+        {"it answers, but not what it is", {{up, unknown}, {up, standby}}, all, -1, 0, Is::not_ours, true},
+        {"an operator has taken it out", {{detached, primary}, {up, standby}}, all, -1, 0, Is::not_ours, true},
+        {"it is being taken out", {{draining, primary}, {up, standby}}, all, -1, 0, Is::not_ours, true},
+        {"what is there now belongs to another cluster",
+         {{quarantined, primary}, {up, standby}},
+         all,
+         -1,
+         0,
+         Is::down,
+         true},
+        {"no standby is left", {{down, primary}, {down, standby}}, all, -1, 0, Is::down, false},
+        {"the standby is doubted", {{down, primary}, {quarantined, standby}}, all, -1, 0, Is::down, true},
+        {"the standby is detached", {{down, primary}, {detached, standby}}, all, -1, 0, Is::down, false},
+        {"the standby may not", {{down, primary}, {up, standby}}, {kAllowed, kDisallowed}, -1, 0, Is::down, false},
+        {"the standby has the tag", {{down, primary}, {up, standby}}, {kAllowed, kNoFailover}, -1, 0, Is::down, false},
+        {"the primary has it", {{down, primary}, {up, standby}}, {kNoFailover, kAllowed}, -1, 0, Is::down, true},
+        {"the primary may not", {{down, primary}, {up, standby}}, {kDisallowed, kAllowed}, -1, 0, Is::not_ours, true},
+        {"somebody else says who the primary is",
+         {{down, primary}, {up, standby}},
+         {kAlways, kAllowed},
+         -1,
+         0,
+         Is::not_ours,
+         false},
+        {"just started, one is down", {{down, unknown}, {up, standby}}, all, -1, -1, Is::down, true},
+        {"just started, one was not asked yet",
+         {{connecting, unknown}, {up, standby}},
+         all,
+         -1,
+         -1,
+         Is::waited_for,
+         true},
+        {"just started, one does not say what it is", {{up, unknown}, {up, standby}}, all, -1, -1, Is::not_ours, true},
+        {"just started, standbys only", {{up, standby}, {up, standby}}, all, -1, -1, Is::waited_for, true},
+    };
+    for (const ViewCase &c : cases) {
+        const PrimaryView view =
+            view_primary(snapshots(c.nodes), c.permissions,
+                         {.primary = c.primary, .former = c.former, .left_half_way = c.left_half_way});
+        if (view.condition != c.condition || view.standby != c.standby || view.known != (c.former >= 0)) {
+            fail_msg("%s: condition %d, standby %d", c.what, static_cast<int>(view.condition), view.standby);
+        }
+    }
+}
+
+struct Moment {
+    std::chrono::milliseconds at;
+    PrimaryCondition condition;
+    std::chrono::milliseconds due; // kNever: not as things are
+};
+constexpr auto kNever = -1ms;
+
+struct WatchCase {
+    const char *what;
+    bool known;
+    bool standby;
+    std::vector<Moment> moments;
+    std::chrono::milliseconds confirm_time = 3s;
+};
+
+TEST(watches) {
+    using Is = PrimaryCondition;
+    const WatchCase cases[] = {
+        {"gone",
+         true,
+         true,
+         {{10s, Is::present, kNever}, {11s, Is::down, 14s}, {13s, Is::down, 14s}, {14s, Is::down, 14s}}},
+        {"gone, nothing to confirm", true, true, {{10s, Is::present, kNever}, {11s, Is::down, 11s}}, 0ms},
+        {"a restart", true, true, {{11s, Is::down, 14s}, {12s, Is::waited_for, 71s}, {13s, Is::present, kNever}}},
+        {"it was back for a moment",
+         true,
+         true,
+         {{11s, Is::down, 14s}, {12s, Is::present, kNever}, {13s, Is::down, 16s}}},
+        {"refused again while it starts",
+         true,
+         true,
+         {{11s, Is::down, 14s}, {12s, Is::waited_for, 71s}, {20s, Is::down, 23s}}},
+        {"it starts for too long", true, true, {{11s, Is::waited_for, 71s}, {71s, Is::waited_for, 71s}}},
+        {"it comes and goes for too long",
+         true,
+         true,
+         {{11s, Is::waited_for, 71s}, {70s, Is::down, 71s}, {71s, Is::waited_for, 71s}}},
+        {"an operator's matter", true, true, {{11s, Is::down, 14s}, {13s, Is::not_ours, kNever}, {14s, Is::down, 17s}}},
+        {"nobody to promote", true, false, {{11s, Is::down, kNever}, {60s, Is::down, kNever}}},
+        {"never seen: it may only be late",
+         false,
+         true,
+         {{1s, Is::down, 61s}, {30s, Is::waited_for, 61s}, {61s, Is::down, 61s}}},
+        {"confirmed more slowly than anything starts",
+         true,
+         true,
+         {{10s, Is::down, 310s}, {200s, Is::down, 310s}},
+         5min},
+    };
+    for (const WatchCase &c : cases) {
+        PrimaryWatch watch;
+        for (const Moment &m : c.moments) {
+            const auto due = watch.look({.condition = m.condition, .known = c.known, .standby = c.standby}, m.at,
+                                        {.confirm_time = c.confirm_time, .startup_grace = 60s});
+            if (due != (m.due == kNever ? std::nullopt : std::optional<std::chrono::nanoseconds>(m.due))) {
+                fail_msg("%s, at %lld ms: due at %lld ms", c.what, static_cast<long long>(m.at.count()),
+                         due ? static_cast<long long>(*due / 1ms) : -1);
+            }
+        }
+    }
+}
+
+TEST(a_standby_that_comes_late_does_not_start_the_clock_anew) {
+    PrimaryWatch watch;
+    const FailoverSettings settings;
+    const PrimaryView alone{.condition = PrimaryCondition::down, .known = true, .standby = false};
+    const PrimaryView joined{.condition = PrimaryCondition::down, .known = true, .standby = true};
+    const auto first = watch.look(alone, 10s, settings);
+    const auto second = watch.look(joined, 30s, settings);
+    assert_true(!first && second == 13s);
+}
+
+TEST(retries_become_rare) {
+    PrimaryWatch watch;
+    const PrimaryView lost{.condition = PrimaryCondition::down, .known = true, .standby = true, .answering = 1};
+    std::chrono::nanoseconds now = 10s;
+    std::vector<std::chrono::nanoseconds> delays;
+    for (int i = 0; i < 8; i++) {
+        (void)watch.look(lost, now, {.confirm_time = 0ms});
+        watch.failed(now);
+        const auto due = watch.look(lost, now, {.confirm_time = 0ms});
+        delays.push_back(due.value_or(0ns) - now);
+        now = due.value_or(now);
+    }
+    assert_true((delays == std::vector<std::chrono::nanoseconds>{1s, 2s, 4s, 8s, 16s, 32s, 60s, 60s}));
+}
+
+TEST(a_node_that_comes_back_is_asked_at_once) {
+    PrimaryWatch watch;
+    const auto look = [&](int answering, std::chrono::nanoseconds now) {
+        return watch.look({.condition = PrimaryCondition::down, .known = true, .standby = true, .answering = answering},
+                          now, {.confirm_time = 0ms});
+    };
+    (void)look(2, 10s);
+    watch.failed(10s);
+    watch.failed(11s);
+    const auto as_before = look(2, 12s);
+    const auto one_less = look(1, 12s);
+    const auto back = look(2, 12s);
+    watch.failed(12s);
+    const auto missing_still = look(2, 12s);
+    assert_true(as_before == 13s);
+    assert_true(one_less == 13s);
+    assert_true(back <= 12s);
+    assert_true(missing_still == 13s);
+}

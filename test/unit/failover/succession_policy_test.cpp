@@ -1,0 +1,319 @@
+// Which standby is promoted, and why none is.
+#include "failover/succession_policy.h"
+
+#include <string>
+#include <vector>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+constexpr uint64_t kMegabyte = 1 << 20;
+constexpr uint64_t kEnd = 1000 * kMegabyte; // of what the lost primary, node 0, had written
+
+// A standby that has received up to there and has so much left to replay.
+NodeFacts standby(int node, uint64_t received, uint64_t left = 0, double weight = 1) {
+    return {.node = node,
+            .id = node,
+            .name = "node " + std::to_string(node),
+            .weight = weight,
+            .answered = true,
+            .standing = {.in_recovery = true,
+                         .may_promote = true,
+                         .timeline = 1,
+                         .system_identifier = 7,
+                         .received_lsn = received,
+                         .replayed_lsn = received - left}};
+}
+
+template <class Change> NodeFacts but(NodeFacts facts, Change change) {
+    change(facts);
+    return facts;
+}
+NodeFacts on_timeline(NodeFacts facts, uint32_t timeline) {
+    return but(std::move(facts), [=](NodeFacts &f) { f.standing.timeline = timeline; });
+}
+NodeFacts synchronous(NodeFacts facts) {
+    return but(std::move(facts), [](NodeFacts &f) { f.synchronous = true; });
+}
+NodeFacts silent(NodeFacts facts) {
+    return but(std::move(facts), [](NodeFacts &f) {
+        f.answered = false;
+        f.complaint = "no answer in time";
+    });
+}
+NodeFacts quarantined(NodeFacts facts) {
+    return but(std::move(facts), [](NodeFacts &f) { f.status = NodeStatus::quarantined; });
+}
+NodeFacts half_replayed(NodeFacts facts) {
+    return but(std::move(facts), [](NodeFacts &f) { f.standing.may_have_more = true; });
+}
+
+struct SuccessionCase {
+    const char *what;
+    std::vector<NodeFacts> nodes;
+    SuccessionRules rules;
+    int successor;
+    const char *said; // the obstacle, or why it is the one, has this in it
+};
+
+constexpr SuccessionRules kPlain{
+    .old_primary = 0, .system_identifier = 7, .timeline = 1, .primary_lsn = kEnd, .require_lag_below = 0};
+
+template <class Change> SuccessionRules with(Change change) {
+    SuccessionRules rules = kPlain;
+    change(rules);
+    return rules;
+}
+
+void check_successions(const std::vector<SuccessionCase> &cases) {
+    for (const SuccessionCase &c : cases) {
+        const Succession result = decide_succession(c.nodes, c.rules);
+        const std::string said = result.successor < 0 ? result.obstacle : result.find(result.successor)->reason;
+        const bool explained = std::ranges::none_of(result.nodes, [](const Assessment &a) { return a.reason.empty(); });
+        if (result.successor != c.successor || said.find(c.said) == std::string::npos || !explained) {
+            fail_msg("%s: %d, \"%s\"%s", c.what, result.successor, said.c_str(),
+                     explained ? "" : ", and nothing is said of some");
+        }
+    }
+}
+
+TEST(merits) {
+    check_successions({
+        {"nobody", {}, kPlain, -1, "no standby can be promoted"},
+        {"the only one", {standby(1, kEnd)}, kPlain, 1, "the only standby"},
+        {"who has received most", {standby(1, kEnd - 1, 0, 9), standby(2, kEnd)}, kPlain, 2, "received the most"},
+        {"the newest timeline first",
+         {standby(1, kEnd), on_timeline(standby(2, 9), 2)},
+         kPlain,
+         2,
+         "received the most"},
+        {"by weight where several have",
+         {standby(1, kEnd), standby(2, kEnd, 0, 3), standby(3, kEnd, 0, 2)},
+         kPlain,
+         2,
+         "weight"},
+        {"where clients could write, before weight",
+         {but(standby(1, kEnd, 0, 3), [](NodeFacts &f) { f.no_writes = "commits would wait"; }), standby(2, kEnd)},
+         kPlain,
+         2,
+         "would accept writes"},
+        {"but not before what was received",
+         {but(standby(1, kEnd), [](NodeFacts &f) { f.no_writes = "commits would wait"; }), standby(2, kEnd - 1)},
+         kPlain,
+         1,
+         "received the most"},
+        {"the primary was the synchronous standby, and no standby has taken that place",
+         {synchronous(standby(0, 0)), standby(1, kEnd)},
+         with([](SuccessionRules &r) { r.num_sync = 1; }),
+         -1,
+         "may lack commits that were confirmed"},
+        {"a condition bars it",
+         {but(standby(1, kEnd), [](NodeFacts &f) { f.obstacle = "it would shut down"; })},
+         kPlain,
+         -1,
+         "it would shut down"},
+        {"then the first", {standby(1, kEnd), standby(2, kEnd)}, kPlain, 1, "first"},
+        {"a delayed one has received the same",
+         {standby(1, kEnd, 337 * kMegabyte, 9), standby(2, kEnd)},
+         kPlain,
+         2,
+         "less WAL left to replay"},
+        {"a delayed one has received more",
+         {standby(1, kEnd, 337 * kMegabyte), standby(2, kEnd - 1)},
+         kPlain,
+         1,
+         "most"},
+        {"what is replayed in a moment is no match for weight",
+         {standby(1, kEnd), standby(2, kEnd, 10 * kMegabyte, 2)},
+         kPlain,
+         2,
+         "weight"},
+        {"but counts between equals", {standby(1, kEnd, 2 * kMegabyte), standby(2, kEnd)}, kPlain, 2, "replay"},
+        {"unless it is next to nothing", {standby(1, kEnd, 9000), standby(2, kEnd)}, kPlain, 1, "first"},
+        {"one that has not replayed all of its files may take long",
+         {half_replayed(standby(1, kEnd)), standby(2, kEnd)},
+         kPlain,
+         2,
+         "less WAL left to replay"},
+        {"one with nothing is better than none", {on_timeline(standby(1, 0), 0)}, kPlain, 1, "only standby"},
+        {"who keeps up will have the same when it matters",
+         {but(standby(1, kEnd - 100, 0, 2), [](NodeFacts &f) { f.level = true; }),
+          but(standby(2, kEnd), [](NodeFacts &f) { f.level = true; })},
+         kPlain,
+         1,
+         "weight"},
+        {"in a switchover everybody gets everything",
+         {but(standby(1, kEnd - 100, 0, 2), [](NodeFacts &f) { f.standing.receives = true; }),
+          but(standby(2, kEnd), [](NodeFacts &f) { f.standing.receives = true; })},
+         with([](SuccessionRules &r) { r.orderly = true; }),
+         1,
+         "weight"},
+    });
+}
+
+TEST(bars) {
+    const auto forbidden = [](NodeFacts &f) { f.allowed = false; };
+    const auto tagged = [](NodeFacts &f) { f.nofailover = true; };
+    const auto powerless = [](NodeFacts &f) { f.standing.may_promote = false; };
+    const auto named = [](SuccessionRules &r) { r.wanted = 2; };
+    const auto forced = [](SuccessionRules &r) { r.wanted = 2, r.force = true; };
+    check_successions({
+        {"not one that may not", {but(standby(1, kEnd), forbidden), standby(2, 100)}, kPlain, 2, "only standby"},
+        {"nobody may",
+         {but(standby(1, kEnd), forbidden)},
+         kPlain,
+         -1,
+         "node 1: the node's flag is DISALLOW_TO_FAILOVER"},
+        {"unless an operator names it",
+         {standby(1, kEnd), but(standby(2, 9), forbidden)},
+         with(named),
+         2,
+         "only standby"},
+        {"not one with the tag", {but(standby(1, kEnd), tagged), standby(2, 9)}, kPlain, 2, "only standby"},
+        {"not even named",
+         {standby(1, kEnd), but(standby(2, 9), tagged)},
+         with(named),
+         -1,
+         "node 2: the node has the tag"},
+        {"but forced", {standby(1, kEnd), but(standby(2, 9), tagged)}, with(forced), 2, "only standby"},
+        {"nor is it found by force alone",
+         {but(standby(1, kEnd), tagged), standby(2, 9)},
+         with([](SuccessionRules &r) { r.force = true; }),
+         2,
+         "only standby"},
+        {"nobody answers", {silent(standby(1, kEnd))}, kPlain, -1, "node 1: no answer in time"},
+        {"it is lost as well",
+         {but(standby(1, kEnd), [](NodeFacts &f) { f.status = NodeStatus::down; })},
+         kPlain,
+         -1,
+         "node 1: the node is down"},
+        {"no right to promote", {but(standby(1, kEnd), powerless)}, kPlain, -1, "permission denied"},
+        {"which a command does without",
+         {but(standby(1, kEnd), powerless)},
+         with([](SuccessionRules &r) { r.by_command = true; }),
+         1,
+         "only standby"},
+        {"one was promoted already",
+         {standby(1, kEnd), but(standby(2, 9), [](NodeFacts &f) { f.standing.in_recovery = false; })},
+         kPlain,
+         2,
+         "has already been promoted"},
+        {"a quarantined one has all but the last moment",
+         {quarantined(standby(1, kEnd - 8192))},
+         kPlain,
+         1,
+         "only standby"},
+        {"it was cut off for longer",
+         {quarantined(standby(1, kEnd - 8193))},
+         kPlain,
+         -1,
+         "the standby lacks 8193 bytes of the primary's WAL"},
+        {"which an operator accepts", {standby(1, kEnd), quarantined(standby(2, 9))}, with(forced), 2, "only standby"},
+        {"it is another cluster's",
+         {but(quarantined(standby(1, kEnd)), [](NodeFacts &f) { f.standing.system_identifier = 8; })},
+         kPlain,
+         -1,
+         "another cluster"},
+        {"its history has ended",
+         {quarantined(standby(1, kEnd))},
+         with([](SuccessionRules &r) { r.timeline = 2; }),
+         -1,
+         "timeline 2"},
+    });
+}
+
+TEST(losses) {
+    const auto limited = [](uint64_t bytes) { return with([=](SuccessionRules &r) { r.require_lag_below = bytes; }); };
+    const auto acknowledged_by = [](uint32_t number) { return with([=](SuccessionRules &r) { r.num_sync = number; }); };
+    const NodeFacts lost_primary = but(silent(standby(0, 0)), [](NodeFacts &f) { f.status = NodeStatus::down; });
+    check_successions({
+        {"it lacks as much as it may", {standby(1, kEnd - 100)}, limited(100), 1, "only standby"},
+        {"it lacks more", {standby(1, kEnd - 101)}, limited(100), -1, "lacks 101 bytes"},
+        {"nothing is known of the primary",
+         {standby(1, 100)},
+         with([](SuccessionRules &r) { r.primary_lsn = 0, r.require_lag_below = 1; }),
+         1,
+         "only standby"},
+        {"another has an acknowledged commit, and may not be promoted",
+         {standby(1, kEnd - 1), synchronous(but(standby(2, kEnd), [](NodeFacts &f) { f.allowed = false; }))},
+         acknowledged_by(1),
+         -1,
+         "node 1 may lack commits that were confirmed only by node 2;"},
+        {"nor does a tag make it one that can be left out",
+         {standby(1, kEnd - 1),
+          synchronous(but(standby(2, kEnd), [](NodeFacts &f) { f.nosync = f.nofailover = true; }))},
+         acknowledged_by(1),
+         -1,
+         "node 1 may lack commits that were confirmed only by node 2;"},
+        {"another has not answered",
+         {synchronous(standby(1, kEnd)), synchronous(silent(standby(2, 0)))},
+         acknowledged_by(1),
+         -1,
+         "ctl promote 1 --force (node 2: no answer in time)"},
+        {"a commit waits for two, and only one may have more",
+         {synchronous(standby(1, kEnd)), synchronous(silent(standby(2, 0)))},
+         acknowledged_by(2),
+         1,
+         "only standby"},
+        {"these two may be it",
+         {synchronous(standby(1, kEnd)), synchronous(silent(standby(2, 0))), synchronous(silent(standby(3, 0)))},
+         acknowledged_by(2),
+         -1,
+         "node 2, node 3"},
+        {"the lost one was promoted a moment ago, and has what only it had received",
+         {synchronous(lost_primary), standby(1, kEnd)},
+         acknowledged_by(1),
+         -1,
+         "confirmed only by node 0;"},
+        {"a delayed one has received more, but nothing that was acknowledged",
+         {standby(1, kEnd, 337 * kMegabyte), synchronous(standby(2, kEnd - 100))},
+         acknowledged_by(1),
+         2,
+         "most"},
+        {"which is no merit of one that is not to be synchronous",
+         {standby(1, kEnd, 337 * kMegabyte),
+          synchronous(but(standby(2, kEnd - 100), [](NodeFacts &f) { f.nosync = true; }))},
+         acknowledged_by(1),
+         1,
+         "most"},
+        {"it has, perhaps",
+         {synchronous(standby(1, kEnd, 337 * kMegabyte)), synchronous(standby(2, kEnd - 100))},
+         acknowledged_by(1),
+         1,
+         "most"},
+        {"it is nearly done, and the other could not follow",
+         {standby(1, kEnd, 3 * kMegabyte), synchronous(standby(2, kEnd - 100))},
+         acknowledged_by(1),
+         1,
+         "most"},
+        {"the other lacks more than it may",
+         {standby(1, kEnd, 337 * kMegabyte), synchronous(standby(2, kEnd - 100))},
+         with([](SuccessionRules &r) { r.num_sync = 1, r.require_lag_below = 50; }),
+         1,
+         "most"},
+        {"nobody can tell who has what was acknowledged",
+         {standby(1, kEnd, 337 * kMegabyte), synchronous(standby(2, kEnd - 100))},
+         with([](SuccessionRules &r) { r.num_sync = 1, r.doubt = SynchronousDoubt::strangers; }),
+         1,
+         "most"},
+    });
+}
+
+// Who answers is told of the new primary, also if it was thought to be lost.
+TEST(presence) {
+    const auto down = [](NodeFacts &f) { f.status = NodeStatus::down; };
+    const auto foreign = [](NodeFacts &f) { f.standing.system_identifier = 8; };
+    const Succession result =
+        decide_succession(std::vector{standby(1, kEnd), but(standby(2, kEnd), down), silent(standby(3, kEnd)),
+                                      but(quarantined(standby(4, kEnd)), foreign),
+                                      but(standby(5, kEnd), [](NodeFacts &f) { f.standing.in_recovery = false; })},
+                          kPlain);
+    std::vector<int> there;
+    for (const Assessment &node : result.nodes) {
+        if (node.is_there) {
+            there.push_back(node.node);
+        }
+    }
+    assert_true(there == std::vector({1, 2}));
+}

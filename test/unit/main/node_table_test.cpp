@@ -1,0 +1,727 @@
+// What becomes of nodes by what health reports, operators want, operations achieve and time brings about.
+#include "main/nodes/node_table.h"
+
+#include "main/nodes/cluster_report.h"
+
+#include <cstring>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+using namespace std::chrono_literals;
+
+std::chrono::nanoseconds now;
+
+Config two_nodes() {
+    Config config;
+    config.backends.resize(2);
+    config.backends[0].id = 0;
+    config.backends[0].hostname = "first";
+    config.backends[1].id = 7;
+    config.backends[1].hostname = "second";
+    config.backends[1].weight = 3;
+    return config;
+}
+
+struct Seen {
+    ProbeOutcome outcome = ProbeOutcome::answered;
+    bool in_recovery = false;
+    uint32_t timeline = 1;
+    uint64_t system_identifier = 5;
+    bool receiving = false;
+    const char *error = "";
+    StandbyHistory history = {};
+};
+// A standby, compared with node 0 on timeline 2.
+constexpr Seen judged(uint32_t timeline, HistoryVerdict verdict) {
+    return {.in_recovery = true,
+            .timeline = timeline,
+            .receiving = true,
+            .history = {.primary = 0, .timeline = 2, .verdict = verdict}};
+}
+constexpr Seen kPrimary{};
+constexpr Seen kStandby{.in_recovery = true, .receiving = true};
+constexpr Seen kGone{.outcome = ProbeOutcome::failed, .error = "refused"};
+
+struct Fixture {
+    Config config;
+    SharedState shared = std::move(
+        *SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 2, .spare_nodes = 1}));
+    NodeTable table;
+
+    explicit Fixture(const Config &with = two_nodes(), const RememberedNodes &remembered = {})
+        : config(with), table((now = 1h, shared), config, remembered, [] { return now; }) {}
+    // A primary and its standby.
+    Fixture &begin() {
+        see(0, kPrimary);
+        see(1, kStandby);
+        return *this;
+    }
+
+    bool see(int node, const Seen &what) {
+        NodeObservation seen;
+        seen.outcome = what.outcome;
+        seen.in_recovery = what.in_recovery;
+        seen.timeline = what.timeline;
+        seen.system_identifier = what.system_identifier;
+        seen.receiving = what.receiving;
+        seen.history = what.history;
+        seen.last_check_us = wall_now_us() + 1000000; // later than whatever was promoted just now
+        seen.last_error.set(what.error);
+        shared.publish_observation(node, seen);
+        return table.observe(node);
+    }
+    // Time passes, and what is due is done when it is due.
+    void pass(std::chrono::nanoseconds time) {
+        const auto end = now + time;
+        for (auto next = table.next_look(); next && *next <= end; next = table.next_look()) {
+            now = std::max(now, *next);
+            table.look();
+        }
+        now = end;
+    }
+    NodeSnapshot snapshot(int node) {
+        NodeSnapshot result;
+        if (!shared.read_node(node, result)) {
+            result.id = -1;
+        }
+        return result;
+    }
+    NodeStatus status(int node) { return snapshot(node).status; }
+    void lease(int node) {
+        ConnectionInfo info;
+        info.node = node;
+        shared.connection(0, 0).publish(info);
+        shared.connection(0, 0).publish(
+            {.state = ConnectionState::active, .session = 0, .lease_time_us = 1, .uses = 1});
+    }
+};
+
+TEST(nodes_are_published_at_once) {
+    Fixture f;
+    const NodeSnapshot second = f.snapshot(1);
+    assert_int_equal(second.id, 7);
+    assert_true(second.status == NodeStatus::connecting && second.role == NodeRole::unknown);
+    assert_true(second.hostname.view() == "second");
+    assert_true(second.weight == 3);
+    assert_int_equal(f.shared.primary_node(), -1);
+}
+
+TEST(a_report_changes_what_is_read) {
+    Fixture f;
+    f.see(0, kStandby);
+    const uint64_t generation = f.shared.nodes_generation();
+    const bool changed = f.see(1, kPrimary);
+    const NodeSnapshot up = f.snapshot(1);
+    const int primary = f.shared.primary_node();
+    const uint64_t second_generation = f.shared.nodes_generation();
+    const bool changed_again = f.see(1, kPrimary);
+    const uint64_t third_generation = f.shared.nodes_generation();
+    const bool lost = f.see(1, kGone);
+    const NodeSnapshot down = f.snapshot(1);
+    assert_true(changed);
+    assert_true(up.status == NodeStatus::up && up.role == NodeRole::primary);
+    assert_int_equal(primary, 1);
+    assert_true(second_generation > generation);
+    assert_false(changed_again);
+    assert_int_equal(third_generation, second_generation);
+    assert_true(lost);
+    assert_true(down.status == NodeStatus::down && down.epoch > up.epoch);
+    assert_true(down.last_error.view() == "refused");
+    assert_int_equal(f.shared.primary_node(), -1);
+}
+
+TEST(nobody_is_the_primary_before_all_were_looked_at) {
+    Fixture f;
+    f.see(0, kPrimary);
+    const int before = f.shared.primary_node();
+    const NodeStatus status = f.status(0);
+    f.see(1, {.timeline = 2});
+    const int newer = f.shared.primary_node();
+    Fixture silent;
+    silent.see(0, kPrimary);
+    const bool changed = silent.table.end_first_look();
+    const int only_one = silent.shared.primary_node();
+    assert_int_equal(before, -1);
+    assert_true(status == NodeStatus::up);
+    assert_int_equal(newer, 1);
+    assert_true(f.status(0) == NodeStatus::quarantined);
+    assert_true(changed);
+    assert_int_equal(only_one, 0);
+}
+
+// Waits for the clock that checks go by, which counts microseconds.
+void see_later(Fixture &f, int node, const Seen &what) {
+    const int64_t before = wall_now_us();
+    while (wall_now_us() == before) {
+    }
+    f.see(node, what);
+}
+
+TEST(a_primary_that_was_one_beside_another_has_diverged) {
+    Fixture f;
+    f.begin().see(1, {.timeline = 2});
+    const bool in_doubt = f.table.doubts_primary();
+    see_later(f, 0, kPrimary);
+    const bool decided = !f.table.doubts_primary();
+    f.see(0, kGone);
+    const int without = f.shared.primary_node();
+    Fixture restarted(two_nodes(), f.table.remember());
+    restarted.see(1, {.timeline = 2});
+    restarted.see(0, kPrimary);
+    const int after_restart = restarted.shared.primary_node();
+    restarted.see(0, kGone);
+    const NodeAnswer forced = restarted.table.attach(1, true);
+    assert_true(in_doubt && decided);
+    assert_int_equal(without, -1);
+    assert_int_equal(after_restart, 0);
+    assert_true(forced.code == AnswerCode::done);
+    assert_int_equal(restarted.shared.primary_node(), 1);
+}
+
+TEST(a_recovered_node_has_not_diverged) {
+    Fixture f;
+    f.begin().see(1, {.timeline = 2});
+    see_later(f, 0, kPrimary);
+    f.see(1, kStandby);
+    f.see(0, kGone);
+    f.see(1, {.timeline = 2});
+    assert_int_equal(f.shared.primary_node(), 1);
+}
+
+TEST(a_second_primary_is_not_used) {
+    Fixture f;
+    f.begin().see(1, kPrimary);
+    const int kept = f.shared.primary_node();
+    const NodeSnapshot second = f.snapshot(1);
+    f.see(0, kGone);
+    const int without = f.shared.primary_node();
+    f.see(1, {.timeline = 2});
+    const int promoted = f.shared.primary_node();
+    f.see(0, kPrimary);
+    const NodeSnapshot returned = f.snapshot(0);
+    assert_int_equal(kept, 0);
+    assert_true(second.status == NodeStatus::quarantined);
+    assert_non_null(strstr(second.last_error.bytes, "second primary"));
+    assert_int_equal(without, -1);
+    assert_int_equal(promoted, 1);
+    assert_int_equal(f.shared.primary_node(), 1);
+    assert_true(returned.status == NodeStatus::quarantined);
+    assert_non_null(strstr(returned.last_error.bytes, "timeline 1"));
+}
+
+TEST(others_may_say_who_leads) {
+    Config config = two_nodes();
+    config.backend_discovery = "patroni:http://db1";
+    Fixture f(config);
+    f.begin().table.follow(0);
+    const int agreed = f.shared.primary_node();
+    // Promoted while the former leader, cut off, takes itself for the primary.
+    f.table.follow(1);
+    const int meanwhile = f.shared.primary_node();
+    const NodeSnapshot former = f.snapshot(0);
+    f.see(1, {.timeline = 2});
+    const int promoted = f.shared.primary_node();
+    // Health is the first to know.
+    f.see(0, kStandby);
+    f.see(1, kGone);
+    f.see(0, {.timeline = 3});
+    const NodeStatus early = f.status(0);
+    const int unheard = f.shared.primary_node();
+    f.table.follow(0);
+    const int heard = f.shared.primary_node();
+    // Nobody says anything for long.
+    f.table.follow(-1);
+    const int silent = f.shared.primary_node();
+    assert_int_equal(agreed, 0);
+    assert_int_equal(meanwhile, -1);
+    assert_true(former.status == NodeStatus::quarantined);
+    assert_non_null(strstr(former.last_error.bytes, "leader is node"));
+    assert_int_equal(promoted, 1);
+    assert_true(early == NodeStatus::up);
+    assert_int_equal(unheard, -1);
+    assert_int_equal(heard, 0);
+    assert_int_equal(silent, 0);
+}
+
+// The last event about the primary.
+Event primary_told(const SharedState &shared) {
+    Event last;
+    shared.for_each_event(
+        [&last](const Event &event) { last = event.type == EventType::primary_changed ? event : last; });
+    return last;
+}
+
+TEST(a_promotion_counts_before_health_has_seen_it) {
+    Fixture f;
+    f.begin().see(0, kGone);
+    const Event told_before = primary_told(f.shared);
+    f.table.promote(1, 0);
+    const int promoted = f.shared.primary_node();
+    const Event told = primary_told(f.shared);
+    assert_true(told_before.type == EventType::primary_changed && told.type == EventType::primary_changed);
+    assert_true(told_before.node == -1 && told_before.old_primary == 0 && !is_milestone(told_before));
+    assert_true(told.node == 1 && told.old_primary == 0 && is_milestone(told));
+    // A check that began before.
+    NodeObservation old;
+    old.outcome = ProbeOutcome::answered;
+    old.in_recovery = true;
+    old.last_check_us = 1;
+    f.shared.publish_observation(1, old);
+    const bool changed = f.table.observe(1);
+    assert_int_equal(promoted, 1);
+    assert_false(changed);
+    assert_int_equal(f.shared.primary_node(), 1);
+    f.see(1, {.timeline = 2});
+    f.see(0, kPrimary);
+    assert_true(f.status(0) == NodeStatus::quarantined);
+    assert_int_equal(f.shared.primary_node(), 1);
+}
+
+// Health had told of it while it did not count, and has nothing new to tell.
+TEST(a_former_primary_is_used_when_it_is_a_standby) {
+    Fixture f;
+    f.begin().table.promote(1, 0);
+    const NodeStatus at_first = f.status(0);
+    NodeObservation seen;
+    seen.outcome = ProbeOutcome::answered;
+    seen.in_recovery = seen.receiving = true;
+    seen.system_identifier = 5;
+    seen.last_check_us = 1;
+    f.shared.publish_observation(0, seen);
+    f.pass(1s);
+    const NodeStatus before = f.status(0);
+    seen.last_check_us = wall_now_us() + 1000000;
+    f.shared.publish_observation(0, seen);
+    f.pass(1s);
+    assert_true(at_first == NodeStatus::down && before == NodeStatus::down);
+    assert_true(f.status(0) == NodeStatus::up);
+}
+
+TEST(a_standby_that_does_not_follow_is_not_used_for_long) {
+    Fixture f;
+    f.begin();
+    f.see(0, {.timeline = 2});
+    f.see(1, {.in_recovery = true, .timeline = 1});
+    const NodeStatus at_first = f.status(1);
+    f.pass(11s);
+    const NodeStatus later = f.status(1);
+    f.see(1, judged(1, HistoryVerdict::unknown));
+    const NodeStatus receiving = f.status(1);
+    f.see(1, judged(1, HistoryVerdict::follows));
+    const NodeStatus following = f.status(1);
+    assert_true(at_first == NodeStatus::up);
+    assert_true(later == NodeStatus::quarantined && receiving == NodeStatus::quarantined);
+    assert_true(following == NodeStatus::up);
+    assert_false(f.table.next_look().has_value());
+}
+
+TEST(a_standby_gets_no_reads_until_it_is_seen_on_the_new_timeline) {
+    Fixture f;
+    const bool on_the_first = f.begin().snapshot(1).unconfirmed;
+    f.see(0, {.timeline = 2});
+    const NodeSnapshot at_first = f.snapshot(1);
+    f.see(1, judged(2, HistoryVerdict::same_number));
+    assert_false(on_the_first);
+    assert_true(at_first.status == NodeStatus::up && at_first.unconfirmed);
+    assert_false(f.snapshot(1).unconfirmed);
+}
+
+TEST(a_diverged_standby_is_remembered_until_it_follows) {
+    Fixture f;
+    f.begin().see(0, {.timeline = 2});
+    f.see(1, judged(2, HistoryVerdict::diverged));
+    const NodeSnapshot found = f.snapshot(1);
+    Fixture restarted(two_nodes(), f.table.remember());
+    restarted.see(0, {.timeline = 2});
+    restarted.see(1, judged(2, HistoryVerdict::same_number));
+    const NodeSnapshot remembered = restarted.snapshot(1);
+    restarted.see(1, judged(2, HistoryVerdict::follows));
+    Fixture forced(two_nodes(), f.table.remember());
+    forced.see(0, {.timeline = 2});
+    forced.see(1, judged(2, HistoryVerdict::same_number));
+    const NodeAnswer refused = forced.table.attach(1, false);
+    const NodeAnswer attached = forced.table.attach(1, true);
+    assert_true(found.status == NodeStatus::quarantined && found.fault == NodeFault::diverged);
+    assert_true(remembered.status == NodeStatus::quarantined && remembered.fault == NodeFault::once_diverged);
+    assert_true(restarted.status(1) == NodeStatus::up);
+    assert_true(refused.code == AnswerCode::conflict && attached.code == AnswerCode::done);
+    assert_true(f.table.attach(1, true).code == AnswerCode::conflict);
+}
+
+TEST(a_standby_to_which_nothing_comes_any_more) {
+    constexpr Seen hungry{.in_recovery = true};
+    Fixture f;
+    f.see(0, kPrimary);
+    f.see(1, hungry); // perhaps it lives on an archive
+    f.pass(1min);
+    const NodeStatus archive = f.status(1);
+    f.see(1, kStandby);
+    f.see(1, hungry);
+    f.pass(9s);
+    const NodeStatus soon = f.status(1);
+    f.pass(1s);
+    const NodeStatus later = f.status(1);
+    f.see(1, kStandby);
+    const NodeStatus again = f.status(1);
+    assert_true(archive == NodeStatus::up && soon == NodeStatus::up);
+    assert_true(later == NodeStatus::quarantined && again == NodeStatus::up);
+}
+
+// The control file speaks of the last restart point, which may lie before the last change of timelines.
+TEST(without_a_primary_there_is_nobody_to_follow) {
+    Fixture f;
+    f.begin();
+    f.see(0, {.timeline = 2});
+    f.see(1, judged(1, HistoryVerdict::follows));
+    f.see(0, kGone);
+    f.see(1, {.in_recovery = true, .timeline = 1});
+    f.pass(1min);
+    const NodeStatus meanwhile = f.status(1);
+    f.see(0, {.timeline = 2});
+    f.pass(9s);
+    const NodeStatus soon = f.status(1);
+    f.pass(1s);
+    assert_true(meanwhile == NodeStatus::up && soon == NodeStatus::up);
+    assert_true(f.status(1) == NodeStatus::quarantined);
+}
+
+TEST(starting_up_has_a_limit) {
+    Fixture f;
+    f.begin().see(0, {.outcome = ProbeOutcome::starting, .error = "the database system is starting up"});
+    const NodeStatus at_first = f.status(0);
+    f.pass(59s);
+    const NodeStatus before = f.status(0);
+    f.pass(1s);
+    const NodeStatus after = f.status(0);
+    assert_true(at_first == NodeStatus::starting && before == NodeStatus::starting);
+    assert_true(after == NodeStatus::down);
+    assert_false(f.table.next_look().has_value());
+}
+
+TEST(who_comes_and_goes_must_stay_for_a_while) {
+    Fixture f;
+    f.begin().see(1, kGone);
+    f.see(1, kStandby);
+    const NodeStatus first_return = f.status(1);
+    f.see(1, kGone);
+    f.see(1, kStandby);
+    const NodeStatus second_return = f.status(1);
+    f.pass(999ms);
+    const NodeStatus not_yet = f.status(1);
+    f.pass(1ms);
+    const NodeStatus steady = f.status(1);
+    f.pass(61s);
+    f.see(1, kGone);
+    f.see(1, kStandby);
+    const NodeStatus long_after = f.status(1);
+    assert_true(first_return == NodeStatus::up);
+    assert_true(second_return == NodeStatus::quarantined && not_yet == NodeStatus::quarantined);
+    assert_true(steady == NodeStatus::up && long_after == NodeStatus::up);
+}
+
+TEST(who_is_needed_need_not_stay_for_a_while) {
+    Fixture f;
+    f.begin();
+    for (int i = 0; i < 5; i++) {
+        f.see(1, kGone);
+        f.see(1, kStandby);
+    }
+    const NodeStatus with_primary = f.status(1);
+    f.see(0, kGone);
+    assert_true(with_primary == NodeStatus::quarantined);
+    assert_true(f.status(1) == NodeStatus::up);
+}
+
+TEST(a_recovery_is_no_loss) {
+    Fixture f;
+    f.begin().see(1, kGone);
+    f.see(1, kStandby);
+    f.see(1, kGone);
+    f.see(1, kStandby);
+    const NodeStatus before = f.status(1);
+    f.table.recovered(1);
+    const NodeStatus after = f.status(1);
+    f.see(1, kGone);
+    f.see(1, kStandby);
+    assert_true(before == NodeStatus::quarantined && after == NodeStatus::up);
+    assert_true(f.status(1) == NodeStatus::up);
+}
+
+TEST(without_failback_who_was_lost_stays_out) {
+    Config config = two_nodes();
+    config.auto_failback = false;
+    Fixture f(config);
+    f.begin().see(1, kGone);
+    f.see(1, kStandby);
+    const NodeStatus returned = f.status(1);
+    const NodeAnswer answer = f.table.attach(1, false);
+    f.see(0, kGone);
+    f.see(0, kPrimary);
+    assert_true(returned == NodeStatus::detached);
+    assert_true(answer.code == AnswerCode::done && f.status(1) == NodeStatus::up);
+    assert_int_equal(f.shared.primary_node(), 0);
+}
+
+TEST(a_node_drains_before_it_is_detached) {
+    Fixture f;
+    f.begin().lease(1);
+    const NodeAnswer answer = f.table.detach(1, 0s, false);
+    const NodeStatus at_first = f.status(1);
+    f.pass(10min);
+    const NodeStatus leased = f.status(1);
+    f.shared.connection(0, 0).clear();
+    f.pass(1s);
+    const NodeStatus free = f.status(1);
+    f.see(1, kGone);
+    f.see(1, kStandby);
+    const NodeStatus still = f.status(1);
+    assert_true(answer.code == AnswerCode::done);
+    assert_true(at_first == NodeStatus::draining && leased == NodeStatus::draining);
+    assert_true(free == NodeStatus::detached && still == NodeStatus::detached);
+}
+
+TEST(draining_may_have_a_limit) {
+    Fixture f;
+    f.begin().lease(1);
+    (void)f.table.detach(1, 5s, false);
+    f.pass(4s);
+    const NodeStatus before = f.status(1);
+    f.pass(1s);
+    const NodeStatus after = f.status(1);
+    (void)f.table.attach(1, false);
+    (void)f.table.detach(1, 0s, true);
+    assert_true(before == NodeStatus::draining && after == NodeStatus::detached);
+    assert_true(f.status(1) == NodeStatus::detached);
+}
+
+TEST(an_old_error_is_no_reason_for_a_detachment) {
+    Fixture f;
+    f.begin();
+    f.see(1, {.outcome = ProbeOutcome::failed, .error = "Connection refused"});
+    Seen well = kStandby;
+    well.error = "Connection refused"; // which health remembers
+    f.see(1, well);
+    f.pass(1min);
+    const bool up = f.status(1) == NodeStatus::up;
+    (void)f.table.detach(1, 5s, false);
+    const NodeSnapshot draining = f.snapshot(1);
+    Event event;
+    const bool told = f.shared.read_event(f.shared.last_event(), event);
+    assert_true(up && told && draining.status == NodeStatus::draining);
+    assert_string_equal(draining.last_error.bytes, "detached by request");
+    assert_string_equal(event.text.bytes, "up -> draining: detached by request");
+}
+
+TEST(the_primary_is_detached_by_force_only) {
+    Fixture f;
+    f.begin();
+    const NodeAnswer refused = f.table.detach(0, 0s, false);
+    const int kept = f.shared.primary_node();
+    const NodeAnswer forced = f.table.detach(0, 0s, true);
+    const int without = f.shared.primary_node();
+    const NodeAnswer back = f.table.attach(0, false);
+    assert_true(refused.code == AnswerCode::conflict);
+    assert_int_equal(kept, 0);
+    assert_true(forced.code == AnswerCode::done && back.code == AnswerCode::done);
+    assert_int_equal(without, -1);
+    assert_int_equal(f.shared.primary_node(), 0);
+}
+
+TEST(only_who_belongs_here_is_attached) {
+    Fixture f;
+    f.begin();
+    (void)f.table.detach(1, 0s, true);
+    f.see(1, kGone);
+    const NodeAnswer gone = f.table.attach(1, false);
+    f.see(1, kPrimary);
+    const NodeAnswer second = f.table.attach(1, false);
+    const NodeAnswer by_force = f.table.attach(1, true);
+    f.see(1, {.in_recovery = true, .system_identifier = 6});
+    const NodeAnswer foreign = f.table.attach(1, false);
+    const NodeStatus status = f.status(1);
+    f.see(1, kGone);
+    const NodeAnswer later = f.table.attach(1, true);
+    f.see(1, kStandby);
+    assert_true(gone.code == AnswerCode::conflict && strstr(gone.message.c_str(), "refused") != nullptr);
+    assert_true(second.code == AnswerCode::conflict && by_force.code == AnswerCode::conflict);
+    assert_true(foreign.code == AnswerCode::conflict && strstr(foreign.message.c_str(), "another cluster") != nullptr);
+    assert_true(status == NodeStatus::detached);
+    assert_true(later.code == AnswerCode::done && f.status(1) == NodeStatus::up);
+}
+
+// The primary's disk is lost for good, and a copy on an equal timeline is all there is.
+TEST(an_operator_may_say_whose_data_are_the_clusters) {
+    Fixture f;
+    f.begin().see(0, kGone);
+    f.see(1, kPrimary);
+    const int nobody = f.shared.primary_node();
+    const NodeAnswer refused = f.table.attach(1, false);
+    const NodeAnswer forced = f.table.attach(1, true);
+    assert_int_equal(nobody, -1);
+    assert_true(refused.code == AnswerCode::conflict && forced.code == AnswerCode::done);
+    assert_int_equal(f.shared.primary_node(), 1);
+}
+
+TEST(a_weight_lasts_until_the_configuration_says_another) {
+    Fixture f;
+    f.begin();
+    const uint64_t epoch = f.snapshot(0).epoch;
+    double former = 0;
+    const NodeAnswer set = f.table.set_weight(0, 9, former);
+    const NodeAnswer refused = f.table.set_weight(0, -1, former);
+    const double in_force = f.snapshot(0).weight;
+    const uint64_t same_epoch = f.snapshot(0).epoch; // positions are compared with it
+    f.table.configure(f.config);
+    const double reloaded = f.snapshot(0).weight;
+    f.config.backends[0].weight = 2;
+    f.table.configure(f.config);
+    const double configured = f.snapshot(0).weight;
+    assert_true(set.code == AnswerCode::done && refused.code == AnswerCode::invalid);
+    assert_true(in_force == 9 && reloaded == 9 && configured == 2);
+    assert_int_equal(epoch, same_epoch);
+}
+
+TEST(changes_are_history) {
+    Fixture f;
+    f.see(0, kStandby);
+    Event status;
+    Event role;
+    const bool read = f.shared.read_event(1, status) && f.shared.read_event(2, role);
+    assert_true(read);
+    assert_int_equal(f.shared.last_event(), 2);
+    assert_true(status.type == EventType::node_status && status.node == 0 && status.epoch == 1);
+    assert_true(role.type == EventType::node_role && role.text.view() == "unknown -> standby");
+}
+
+TEST(a_reload_counts_at_once) {
+    Fixture f;
+    f.begin();
+    Config next = f.config;
+    next.backends[0].weight = 9;
+    next.backends[1].always_primary = true;
+    f.table.configure(next);
+    const double weight = f.snapshot(0).weight;
+    assert_true(weight == 9);
+    assert_int_equal(f.shared.primary_node(), 1);
+}
+
+// As reloadable_part() does it: nobody's place changes.
+TEST(nodes_come_and_go) {
+    Fixture f;
+    f.begin();
+    Config next = f.config;
+    next.backends[1].removed = true;
+    next.backends.push_back(next.backends[0]);
+    next.backends[2].id = 9;
+    f.table.configure(next);
+    const NodeStatus removed = f.status(1);
+    const NodeStatus added = f.status(2);
+    const int count = f.shared.node_count();
+    const int found = f.table.find_id(9);
+    const int lost = f.table.find_id(7);
+    const bool heard = f.see(1, kPrimary);
+    f.see(2, kStandby);
+    next.backends[1].removed = false;
+    f.table.configure(next);
+    const NodeStatus back = f.status(1);
+    f.see(1, kStandby);
+    assert_true(removed == NodeStatus::removed && added == NodeStatus::connecting && back == NodeStatus::connecting);
+    assert_int_equal(count, 3);
+    assert_int_equal(found, 2);
+    assert_int_equal(lost, -1);
+    assert_false(heard);
+    assert_true(f.status(1) == NodeStatus::up && f.status(2) == NodeStatus::up);
+    assert_int_equal(f.shared.primary_node(), 0);
+}
+
+TEST(a_place_may_become_another_nodes) {
+    Fixture f;
+    f.begin();
+    bump(f.shared.node_counters(0, 1).selects, 5);
+    Config next = f.config;
+    next.backends[1].removed = true;
+    f.table.configure(next);
+    next.backends[1].removed = false;
+    next.backends[1].id = 9;
+    next.backends[1].hostname = "192.0.2.9";
+    f.table.configure(next);
+    const NodeStatus given = f.status(1);
+    const NodeSnapshot shown = f.snapshot(1);
+    NodeObservation seen;
+    const bool known = f.shared.read_observation(1, seen) && seen.outcome != ProbeOutcome::none;
+    int of_former = 0;
+    f.shared.for_each_event(
+        [&](const Event &event) { of_former += event.node == 1 && event.text.view().ends_with("-> removed") ? 1 : 0; });
+    assert_true(given == NodeStatus::connecting && shown.id == 9 && shown.hostname.view() == "192.0.2.9");
+    assert_int_equal(f.shared.node_counters(0, 1).selects.load(), 0);
+    assert_int_equal(of_former, 0);
+    assert_false(known);
+    f.see(1, kStandby);
+    assert_true(f.status(1) == NodeStatus::up);
+}
+
+TEST(the_primary_may_get_another_address) {
+    Fixture f;
+    f.begin();
+    Config next = f.config;
+    next.backends[0].removed = true;
+    next.backends.push_back(f.config.backends[0]);
+    next.backends[2].hostname = "192.0.2.1";
+    f.table.configure(next);
+    const int meanwhile = f.shared.primary_node();
+    f.see(2, kPrimary);
+    assert_int_equal(meanwhile, -1);
+    assert_int_equal(f.shared.primary_node(), 2);
+    assert_true(f.status(2) == NodeStatus::up);
+}
+
+TEST(what_is_remembered_is_in_force_after_a_restart) {
+    Fixture before;
+    before.begin();
+    double former = 0;
+    (void)before.table.detach(1, 0s, true);
+    (void)before.table.set_weight(0, 4, former);
+    before.see(0, {.timeline = 3});
+    before.shared.note_synchronous(1, true);
+    before.shared.note_num_sync(2);
+    const RememberedNodes remembered = before.table.remember();
+
+    Fixture after(two_nodes(), remembered);
+    const bool waited_for = after.shared.is_synchronous(1) && !after.shared.is_synchronous(0);
+    const uint32_t num_sync = after.shared.num_sync();
+    const NodeStatus at_once = after.status(1);
+    const double weight = after.snapshot(0).weight;
+    after.see(0, {.timeline = 2});
+    after.see(1, kStandby);
+    const int older = after.shared.primary_node();
+    after.see(0, {.timeline = 3});
+    const int same = after.shared.primary_node();
+    const uint64_t epoch = after.table.epoch();
+
+    Config moved = two_nodes();
+    moved.backends[1].port++;
+    Fixture elsewhere(moved, remembered);
+    const bool another_waited_for = elsewhere.shared.is_synchronous(1);
+    assert_true(at_once == NodeStatus::detached && weight == 4);
+    assert_true(waited_for && num_sync == 2 && !another_waited_for);
+    assert_int_equal(older, -1);
+    assert_int_equal(same, 0);
+    assert_true(epoch > remembered.epoch);
+    assert_true(elsewhere.status(1) == NodeStatus::connecting);
+}
+
+TEST(a_node_of_unknown_role_says_why) {
+    Fixture f;
+    constexpr Seen kRefused{.outcome = ProbeOutcome::alive, .error = "password authentication failed"};
+    f.see(0, kRefused);
+    f.see(1, kRefused);
+    const std::string nodes = report_nodes(f.shared);
+    const std::string description = f.table.description();
+    f.see(0, kPrimary);
+    f.see(1, kStandby);
+    const std::string used = report_nodes(f.shared) + f.table.description();
+    assert_non_null(strstr(nodes.c_str(), "Z  password authentication failed\n7 "));
+    assert_non_null(strstr(description.c_str(), "up, role unknown: password authentication failed\n"));
+    assert_null(strstr(used.c_str(), "failed"));
+}

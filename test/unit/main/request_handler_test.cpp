@@ -1,0 +1,346 @@
+// What operators are told who wait for something while others undo it.
+#include "main/requests/request_handler.h"
+
+#include "common/clock.h"
+#include "common/log.h"
+
+#include <cstdlib>
+#include <cstring>
+#include <fstream>
+#include <map>
+#include <unistd.h>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+using namespace std::chrono_literals;
+
+struct StubOperations final : Operations {
+    bool moving = false;
+    Begun promote(int, bool) override { return {}; }
+    Begun recover(int, bool) override { return {}; }
+    Begun restart(const Restart &) override { return {}; }
+    bool moves_primary() const override { return moving; }
+    bool running() const override { return moving; }
+    std::string missing_means(OperationKind, bool) const override { return {}; }
+    std::string forecast() const override { return {}; }
+};
+
+struct StubService final : RequestHandler::Service {
+    bool ends = false;
+    void stop(ShutDownMode) override { ends = true; }
+    Status reload(const std::string &) override { return Ok{}; }
+    Status reopen_logs() override { return Ok{}; }
+    bool stopping() const override { return ends; }
+    void on_nodes_changed() override {}
+};
+
+struct Told {
+    AnswerCode code;
+    std::string message;
+};
+
+struct Operator final : Requester {
+    std::map<uint64_t, Told> told; // by tag
+    bool take_answer(const AnswerBody &answer, int) override {
+        told[answer.tag] = {.code = answer.code, .message = answer.message};
+        return true;
+    }
+};
+
+Config primary_and_standby() {
+    Config config;
+    config.backends.resize(2);
+    config.backends[1].id = 1;
+    return config;
+}
+
+// A primary and a standby, and a worker in which a transaction goes on at the standby.
+struct Fixture {
+    Config config = primary_and_standby();
+    SharedState shared = std::move(
+        *SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 2, .spare_nodes = 1}));
+    NodeTable nodes{shared, config};
+    EventLoop loop;
+    StubOperations operations;
+    StubService service;
+    Scheduler scheduler{shared, nodes, operations};
+    RequestHandler requests{loop, shared, nodes, operations, scheduler, service};
+    Operator who;
+    uint64_t last_tag = 0;
+
+    Fixture() {
+        LogOptions quiet;
+        quiet.level = LogLevel::fatal;
+        (void)log_configure(quiet);
+        (void)shared.begin_worker(0);
+        see(0, false);
+        see(1, true);
+        ConnectionInfo info;
+        info.node = 1;
+        shared.connection(0, 0).publish(info);
+        shared.connection(0, 0).publish(
+            {.state = ConnectionState::active, .session = 0, .lease_time_us = 1, .uses = 1});
+    }
+    void see(int node, bool in_recovery) {
+        NodeObservation seen;
+        seen.outcome = ProbeOutcome::answered;
+        seen.in_recovery = in_recovery;
+        seen.receiving = in_recovery;
+        seen.timeline = 1;
+        seen.system_identifier = 5;
+        seen.last_check_us = wall_now_us() + 1000000;
+        shared.publish_observation(node, seen);
+        nodes.observe(node);
+    }
+    uint64_t ask(RequestKind kind, int node = -1, uint32_t seconds = 0) {
+        RequestBody request{};
+        request.tag = ++last_tag;
+        request.kind = kind;
+        request.node = node;
+        request.seconds = seconds;
+        requests.handle(request, {}, who);
+        return request.tag;
+    }
+    bool waits(uint64_t tag) const { return !who.told.contains(tag); }
+    // The answer, however long it takes.
+    Told answer(uint64_t tag) {
+        while (waits(tag) && loop.turn()) {
+            nodes.look();
+        }
+        return who.told.at(tag);
+    }
+    void comply() { shared.worker(0).held.store(shared.hold()); }
+};
+
+// What is logged while it exists.
+struct LogLines {
+    char path[32] = "/tmp/pgbalancer-log-XXXXXX";
+    LogLines() {
+        close(mkstemp(path));
+        LogOptions options;
+        options.destination = LogDestination::file;
+        options.file = path;
+        (void)log_configure(options);
+    }
+    ~LogLines() {
+        LogOptions quiet;
+        quiet.level = LogLevel::fatal;
+        (void)log_configure(quiet);
+        unlink(path);
+    }
+    int count(const std::string &words) const {
+        std::ifstream file(path);
+        int lines = 0;
+        for (std::string line; std::getline(file, line);) {
+            lines += line.find(words) != std::string::npos ? 1 : 0;
+        }
+        return lines;
+    }
+};
+
+TEST(test_a_pause_that_holds) {
+    Fixture f;
+    const uint64_t pause = f.ask(RequestKind::pause, -1, 3600);
+    const bool waited = f.waits(pause);
+    f.comply();
+    const Told told = f.answer(pause);
+    assert_true(waited);
+    assert_true(told.code == AnswerCode::done);
+    assert_string_equal(told.message.c_str(), "paused: no transaction is running");
+}
+
+TEST(test_a_pause_that_something_outlasts) {
+    Fixture f;
+    const Told waited = f.answer(f.ask(RequestKind::pause, -1, 1));
+    const Told at_once = f.answer(f.ask(RequestKind::pause));
+    assert_true(waited.code == AnswerCode::incomplete);
+    assert_true(at_once.code == AnswerCode::done);
+    assert_non_null(strstr(waited.message.c_str(), "still running"));
+}
+
+// Workers comply with that there is nothing to hold.
+TEST(test_a_pause_that_another_ends) {
+    Fixture f;
+    const uint64_t first = f.ask(RequestKind::pause, -1, 3600);
+    const uint64_t second = f.ask(RequestKind::pause, -1, 3600);
+    const Told resumed = f.answer(f.ask(RequestKind::resume));
+    f.comply();
+    const Told told[] = {f.answer(first), f.answer(second)};
+    assert_true(resumed.code == AnswerCode::done);
+    for (const Told &each : told) {
+        assert_true(each.code == AnswerCode::conflict);
+        assert_non_null(strstr(each.message.c_str(), "resumed"));
+    }
+}
+
+TEST(test_a_pause_that_a_shutdown_ends) {
+    Fixture f;
+    const uint64_t pause = f.ask(RequestKind::pause, -1, 3600);
+    f.ask(RequestKind::stop);
+    f.comply();
+    const Told told = f.answer(pause);
+    const Told resumed = f.answer(f.ask(RequestKind::resume));
+    const Told again = f.answer(f.ask(RequestKind::pause));
+    assert_true(told.code == AnswerCode::unavailable);
+    assert_true(resumed.code == AnswerCode::done); // who waits may go on
+    assert_true(again.code == AnswerCode::unavailable);
+}
+
+// Two operators, or one who is not sure: what holds already is no error and no event.
+TEST(test_maintenance_is_turned_on_and_off) {
+    Fixture f;
+    const auto events = [&f](EventType type) {
+        int count = 0;
+        f.shared.for_each_event([&](const Event &event) { count += event.type == type ? 1 : 0; });
+        return count;
+    };
+    const Told on = f.answer(f.ask(RequestKind::begin_maintenance));
+    const int64_t since = f.shared.maintenance_since_us();
+    const Told again = f.answer(f.ask(RequestKind::begin_maintenance));
+    const Told shown = f.answer(f.ask(RequestKind::show_maintenance));
+    const bool kept = since != 0 && f.shared.maintenance_since_us() == since;
+    f.operations.moving = true;
+    const Told late = f.answer(f.ask(RequestKind::begin_maintenance));
+    const Told off = f.answer(f.ask(RequestKind::end_maintenance));
+    f.ask(RequestKind::end_maintenance);
+    assert_true(kept && !f.shared.in_maintenance());
+    assert_non_null(strstr(on.message.c_str(), "maintenance: on since 20"));
+    assert_string_equal(again.message.c_str(), on.message.c_str());
+    assert_string_equal(shown.message.c_str(), on.message.c_str());
+    assert_non_null(strstr(late.message.c_str(), "in progress will still finish"));
+    assert_string_equal(off.message.c_str(), "maintenance: off");
+    assert_int_equal(events(EventType::maintenance_began), 1);
+    assert_int_equal(events(EventType::maintenance_ended), 1);
+}
+
+// One that was left on, also over a restart, is brought to mind.
+TEST(test_maintenance_is_brought_to_mind) {
+    Fixture f;
+    const LogLines log;
+    f.shared.note_maintenance(wall_now_us());
+    Maintenance maintenance(f.loop, f.shared, 1ms);
+    const int at_start = log.count("maintenance: on since");
+    while (log.count("maintenance: on since") < 3 && f.loop.turn()) {
+    }
+    maintenance.turn(false);
+    assert_int_equal(at_start, 1);
+    assert_int_equal(log.count("maintenance: off"), 1);
+}
+
+TEST(test_a_detach_that_another_undoes) {
+    Fixture f;
+    const uint64_t detach = f.ask(RequestKind::detach, 1, 60);
+    const bool waited = f.waits(detach);
+    const Told attached = f.answer(f.ask(RequestKind::attach, 1));
+    const Told told = f.answer(detach);
+    assert_true(waited);
+    assert_true(attached.code == AnswerCode::done);
+    assert_true(told.code == AnswerCode::conflict);
+    assert_non_null(strstr(told.message.c_str(), "up"));
+}
+
+TEST(test_a_detach_that_takes_long) {
+    Fixture f;
+    const Told told = f.answer(f.ask(RequestKind::detach, 1, 60));
+    f.shared.connection(0, 0).clear();
+    const Told again = f.answer(f.ask(RequestKind::detach, 1, 60));
+    assert_true(told.code == AnswerCode::done);
+    assert_string_equal(told.message.c_str(), "node 1 is draining");
+    assert_true(again.code == AnswerCode::done);
+    assert_string_equal(again.message.c_str(), "node 1 is detached");
+}
+
+TEST(test_a_detach_that_is_waited_for) {
+    Fixture f;
+    RequestBody request{};
+    request.tag = 77;
+    request.kind = RequestKind::detach;
+    request.node = 1;
+    request.seconds = 60;
+    request.patient = true;
+    f.requests.handle(request, {}, f.who);
+    const Told other = f.answer(f.ask(RequestKind::detach, 1, 60)); // after half a second
+    const bool waited = f.waits(77);
+    f.shared.connection(0, 0).clear();
+    const Told told = f.answer(77);
+    assert_string_equal(other.message.c_str(), "node 1 is draining");
+    assert_true(waited);
+    assert_string_equal(told.message.c_str(), "node 1 is detached");
+}
+
+// Whoever makes another the primary has not seen that this one is back.
+TEST(test_a_primary_does_not_come_back_amid_a_failover) {
+    Fixture f;
+    f.nodes.detach(0, 0s, true);
+    f.operations.moving = true;
+    const Told refused = f.answer(f.ask(RequestKind::attach, 0));
+    const int primary = f.nodes.primary();
+    f.nodes.detach(1, 0s, true);
+    const Told standby = f.answer(f.ask(RequestKind::attach, 1));
+    f.operations.moving = false;
+    const Told attached = f.answer(f.ask(RequestKind::attach, 0));
+    assert_true(refused.code == AnswerCode::conflict);
+    assert_int_equal(primary, -1);
+    assert_true(standby.code == AnswerCode::done);
+    assert_true(attached.code == AnswerCode::done);
+}
+
+// Unlike attach it does not ask whether the node answers now.
+TEST(test_a_node_is_enabled_whatever_it_answers) {
+    Fixture f;
+    f.nodes.detach(1, 0s, true);
+    NodeObservation lost;
+    lost.outcome = ProbeOutcome::failed;
+    lost.last_check_us = wall_now_us() + 2000000;
+    f.shared.publish_observation(1, lost);
+    f.nodes.observe(1);
+    const Told attached = f.answer(f.ask(RequestKind::attach, 1));
+    const Told enabled = f.answer(f.ask(RequestKind::enable, 1));
+    assert_true(attached.code == AnswerCode::conflict);
+    assert_true(enabled.code == AnswerCode::done);
+    assert_string_equal(enabled.message.c_str(), "node 1 is down");
+}
+
+// What is asked for a certain time. `node` and `leader` are as in RequestBody.
+TEST(test_what_is_kept_for_later) {
+    Fixture f;
+    const int64_t later = wall_now_us() + 3600000000;
+    const auto ask = [&](RequestKind kind, int node, int64_t at_us, int leader = -1) {
+        RequestBody request{};
+        request.tag = ++f.last_tag;
+        request.kind = kind;
+        request.node = node;
+        request.at_us = at_us;
+        request.leader = leader;
+        f.requests.handle(request, {}, f.who);
+        return f.who.told.at(request.tag).code;
+    };
+    using enum RequestKind;
+    struct {
+        const char *what;
+        AnswerCode expected, told;
+    } const cases[] = {
+        {"a switchover to any standby", AnswerCode::done, ask(promote, -1, later)},
+        {"another takes its place", AnswerCode::done, ask(promote, 1, later + 1, 0)},
+        {"from a node that is not the primary", AnswerCode::conflict, ask(promote, 1, later, 1)},
+        {"the same at once", AnswerCode::conflict, ask(promote, 1, 0, 1)},
+        {"from a node that is none", AnswerCode::conflict, ask(promote, 1, later, 7)},
+        {"to the primary", AnswerCode::conflict, ask(promote, 0, later)},
+        {"in the past", AnswerCode::invalid, ask(promote, 1, 1)},
+        {"a restart", AnswerCode::done, ask(restart, 1, later + 2)},
+        {"a second one of that node", AnswerCode::conflict, ask(restart, 1, later)},
+        {"one of another node", AnswerCode::done, ask(restart, 0, later)},
+        {"one of no node", AnswerCode::invalid, ask(restart, 7, later)},
+    };
+    const std::vector<Schedule> kept = f.shared.schedules();
+    for (const auto &[what, expected, told] : cases) {
+        if (told != expected) {
+            fail_msg("%s: %d", what, static_cast<int>(told));
+        }
+    }
+    assert_int_equal(kept.size(), 3); // the next first
+    assert_true(kept[0].kind == OperationKind::restart && kept[0].node == 0);
+    assert_true(kept[1].kind == OperationKind::switchover && kept[1].node == 0 && kept[1].candidate == 1);
+    assert_true(kept[2].kind == OperationKind::restart && kept[2].node == 1);
+}

@@ -1,0 +1,227 @@
+// What survives a restart, and files that somebody has edited or that were cut off.
+#include "main/nodes/state_file.h"
+
+#include <cstdio>
+#include <cstdlib>
+#include <cstring>
+#include <unistd.h>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+SavedState example() {
+    SavedState state;
+    state.nodes = {.epoch = 12,
+                   .system_identifier = 18446744073709551615ULL,
+                   .timeline = 3,
+                   .primary = 7,
+                   .num_sync = 2,
+                   .nodes = {}};
+    state.nodes.nodes.push_back({.id = 7,
+                                 .hostname = "db\"7",
+                                 .port = 5433,
+                                 .detached = true,
+                                 .diverged = true,
+                                 .synchronous = true,
+                                 .weight = 0.25,
+                                 .configured_weight = 1});
+    state.nodes.nodes.push_back({.id = 9, .hostname = "/run", .port = 1, .detached = false, .weight = {}});
+    Event event;
+    event.number = 300;
+    event.type = EventType::failover;
+    event.node = 7;
+    event.duration_us = 5000;
+    event.text.set("up -> quarantined: \xc3"); // cut within a character
+    state.events.push_back(event);
+    Operation operation;
+    operation.id = 4;
+    operation.kind = OperationKind::switchover;
+    operation.state = OperationState::running;
+    operation.message.set("on its way");
+    state.operations.push_back(operation);
+    state.maintenance_since_us = 1700000000000000;
+    Schedule schedule;
+    schedule.id = 298;
+    schedule.kind = OperationKind::restart;
+    schedule.force = true;
+    schedule.node = 7;
+    schedule.conditions = {.pending = 1, .role = NodeRole::standby, .older_than = 160004};
+    schedule.seconds = 30;
+    schedule.at_us = 1798077600000000;
+    state.schedules.push_back(schedule);
+    schedule.id = 299;
+    schedule.kind = OperationKind::switchover;
+    schedule.candidate = 9;
+    state.schedules.push_back(schedule);
+    return state;
+}
+
+// By the first release; but for a few events it is the whole file.
+constexpr const char *kOfFirstRelease = R"({
+ "version": 1,
+ "epoch": 4,
+ "system_identifier": "0",
+ "timeline": 0,
+ "primary": -1,
+ "num_sync": 0,
+ "nodes": [
+  {
+   "node": 0,
+   "hostname": "127.0.0.1",
+   "port": 18998,
+   "detached": false,
+   "diverged": false,
+   "synchronous": false,
+   "weight": null,
+   "configured_weight": 1.0
+  },
+  {
+   "node": 1,
+   "hostname": "db1.example.com",
+   "port": 5433,
+   "detached": true,
+   "diverged": false,
+   "synchronous": false,
+   "weight": 0.25,
+   "configured_weight": 1.0
+  }
+ ],
+ "operations": [],
+ "events": [
+  {
+   "number": 2,
+   "type": 1,
+   "node": 0,
+   "old_primary": -1,
+   "epoch": 1,
+   "time_us": 1797911532114608,
+   "duration_us": 0,
+   "text": "connecting -> down: connection to server at \"127.0.0.1\", port 18998 failed: Connection refused; Is the server running on that host and accepting TCP/IP connections?"
+  },
+  {
+   "number": 4,
+   "type": 6,
+   "node": 1,
+   "old_primary": -1,
+   "epoch": 3,
+   "time_us": 1797911536110450,
+   "duration_us": 0,
+   "text": "1 -> 0.25"
+  },
+  {
+   "number": 6,
+   "type": 12,
+   "node": -1,
+   "old_primary": -1,
+   "epoch": 0,
+   "time_us": 1797911536972783,
+   "duration_us": 0,
+   "text": "/etc/pgbalancer/pgbalancer.conf"
+  }
+ ]
+})";
+
+TEST(files_of_the_first_release_are_read) {
+    const auto read = read_state(kOfFirstRelease);
+    assert_true(static_cast<bool>(read));
+    assert_true(read->nodes.epoch == 4 && read->nodes.primary == -1 && read->nodes.nodes.size() == 2);
+    const RememberedNode &node = read->nodes.nodes[1];
+    assert_true(node.id == 1 && node.hostname == "db1.example.com" && node.port == 5433 && node.detached);
+    assert_true(node.weight == 0.25 && node.configured_weight == 1 && !read->nodes.nodes[0].detached);
+    assert_int_equal(read->events.size(), 3);
+    assert_true(read->events[0].type == EventType::node_status && read->events[1].type == EventType::node_weight);
+    assert_true(read->events[2].type == EventType::configured && read->events[2].number == 6);
+    assert_true(read->maintenance_since_us == 0 && read->schedules.empty());
+}
+
+TEST(what_is_written_is_read) {
+    const auto read = read_state(write_state(example()));
+    assert_true(static_cast<bool>(read));
+    assert_true(read->nodes.epoch == 12 && read->nodes.system_identifier == 18446744073709551615ULL);
+    assert_true(read->nodes.timeline == 3 && read->nodes.primary == 7 && read->nodes.num_sync == 2);
+    assert_int_equal(read->nodes.nodes.size(), 2);
+    const RememberedNode &node = read->nodes.nodes[0];
+    assert_true(node.id == 7 && node.hostname == "db\"7" && node.port == 5433 && node.detached && node.diverged);
+    assert_true(node.weight == 0.25 && node.configured_weight == 1 && node.synchronous);
+    assert_false(read->nodes.nodes[1].weight.has_value());
+    assert_true(read->maintenance_since_us == 1700000000000000);
+    assert_int_equal(read->events.size(), 1);
+    assert_true(read->events[0].number == 300 && read->events[0].type == EventType::failover);
+    assert_true(read->events[0].text.view() == "up -> quarantined: ?");
+    assert_int_equal(read->schedules.size(), 2);
+    const Schedule &schedule = read->schedules[0];
+    assert_true(schedule.id == 298 && schedule.kind == OperationKind::restart && schedule.force && schedule.node == 7);
+    assert_true(schedule.conditions == example().schedules[0].conditions && schedule.seconds == 30);
+    assert_true(schedule.at_us == 1798077600000000 && schedule.candidate == -1 && read->schedules[1].candidate == 9);
+    assert_int_equal(read->operations.size(), 1);
+    assert_true(read->operations[0].id == 4 && read->operations[0].message.view() == "on its way");
+}
+
+TEST(nonsense_is_refused_or_left_out) {
+    for (const char *text : {"", "[]", "{", "{\"version\": 2}", "{\"version\": \"1\"}", "\xff"}) {
+        if (read_state(text)) {
+            fail_msg("accepted: %s", text);
+        }
+    }
+    const auto odd = read_state(R"({"version": 1, "epoch": -5, "timeline": 99999999999, "nodes": [3, {"node": "x"}],
+                                    "events": [{"number": 1, "type": 200}], "operations": {"a": 1}})");
+    assert_true(static_cast<bool>(odd));
+    assert_true(odd->nodes.epoch == 0 && odd->nodes.timeline == 0);
+    assert_int_equal(odd->nodes.nodes.size(), 2);
+    assert_true(odd->nodes.nodes[1].id == -1 && !odd->nodes.nodes[1].synchronous && odd->nodes.num_sync == 0);
+    assert_true(odd->events[0].type == kLastEventType && odd->maintenance_since_us == 0);
+    assert_true(odd->operations.empty() && odd->schedules.empty());
+}
+
+// A file in a directory of its own.
+struct Place {
+    char directory[32] = "/tmp/pgbalancer-state-XXXXXX";
+    std::string path;
+    Place() : path(std::string(mkdtemp(directory)) + "/state") {}
+    ~Place() {
+        unlink(path.c_str());
+        rmdir(directory);
+    }
+};
+
+TEST(numbers_become_places_again) {
+    Place place;
+    FILE *file = fopen(place.path.c_str(), "w");
+    const std::string text = write_state(example());
+    const bool written = file != nullptr && fwrite(text.data(), 1, text.size(), file) == text.size();
+    fclose(file);
+    Config config;
+    config.backends.resize(3);
+    config.backends[0].id = 1;
+    config.backends[1].id = 3;
+    config.backends[2].id = 7;
+    auto shared = SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 3});
+    StateFile state(place.path);
+    const RememberedNodes nodes = state.restore(*shared, config);
+    Event event;
+    Operation operation;
+    const bool found = shared->read_event(300, event) && shared->read_operation(4, operation);
+    const std::vector<Schedule> schedules = shared->schedules();
+    Event dropped; // the switchover: there is no node 9 any more
+    const bool told = shared->read_event(301, dropped) && dropped.type == EventType::schedule;
+    const uint64_t next = shared->append_event({});
+    for (uint64_t i = 0; i < kEventEntries; i++) { // the failover is there after that, and after the restart
+        shared->append_event({});
+    }
+    const NodeTable table(*shared, config, nodes);
+    state.save(table, *shared);
+    auto after = SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 3});
+    const uint64_t epoch = state.restore(*after, config).epoch;
+    Event again;
+    after->for_each_event([&again](const Event &one) { again = one.number == 300 ? one : again; });
+    const bool kept = again.number == 300;
+    assert_true(written && found && kept);
+    assert_int_equal(event.node, 2);
+    assert_int_equal(again.node, 2);
+    assert_true(operation.state == OperationState::failed);
+    assert_true(told && schedules.size() == 1 && schedules[0].id == 298);
+    assert_int_equal(schedules[0].node, 2);
+    assert_int_equal(next, 302);
+    assert_true(epoch >= 12);
+}

@@ -1,0 +1,108 @@
+// The HTTP server over socket pairs, turn by turn: a large answer holds up nobody, and what follows it waits for it.
+#include "restapi/http/http_server.h"
+
+#include "common/event_loop.h"
+
+#include <algorithm>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+constexpr size_t kPieces = 200;
+constexpr size_t kPieceBytes = 10000;
+
+struct Answering final : HttpServer::Owner {
+    HttpServer *server = nullptr;
+    void on_request(HttpTicket ticket, HttpRequest request, const HttpPeer &) override {
+        HttpResponse response{.body = "begin"};
+        if (request.path == "/large") {
+            response.more.assign(kPieces, std::string(kPieceBytes, 'x'));
+        }
+        server->respond(ticket, std::move(response));
+    }
+    HeadVerdict on_head(const HttpRequest &, const HttpPeer &) override { return {}; }
+    HttpResponse on_bad_request(const HttpRequest &, const HttpPeer &, int, const std::string &) override { return {}; }
+};
+
+class Client {
+  public:
+    explicit Client(HttpServer &server) {
+        int ends[2] = {-1, -1};
+        if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends) == 0) {
+            fd_.reset(ends[1]);
+            server.serve(UniqueFd(ends[0]), *PeerAddress::from_text("127.0.0.1"));
+        }
+    }
+    void ask(const std::string &path, const std::string &fields = "") {
+        const std::string request = "GET " + path + " HTTP/1.1\r\nHost: localhost\r\n" + fields + "\r\n";
+        (void)!write(fd_.get(), request.data(), request.size());
+    }
+    // What has come since the last time.
+    size_t read() {
+        char bytes[65536];
+        const size_t before = got_.size();
+        for (ssize_t n = 0; (n = ::read(fd_.get(), bytes, sizeof bytes)) != -1;
+             got_.append(bytes, static_cast<size_t>(n))) {
+            if (n == 0) {
+                closed_ = true;
+                break;
+            }
+        }
+        return got_.size() - before;
+    }
+    const std::string &got() const { return got_; }
+    bool closed() const { return closed_; }
+
+  private:
+    UniqueFd fd_;
+    std::string got_;
+    bool closed_ = false;
+};
+
+TEST(nobody_waits_for_a_large_answer) {
+    EventLoop loop;
+    Answering owner;
+    HttpServer server(loop, owner, {});
+    owner.server = &server;
+    Client large(server);
+    Client small(server);
+    large.ask("/large");
+    size_t most_in_a_turn = 0;
+    while (large.got().empty() && loop.turn()) {
+        most_in_a_turn = std::max(most_in_a_turn, large.read());
+    }
+    small.ask("/small");
+    size_t meanwhile = 0;
+    while (small.got().empty() && loop.turn()) {
+        const size_t more = large.read();
+        most_in_a_turn = std::max(most_in_a_turn, more);
+        meanwhile += more;
+        small.read();
+    }
+    assert_true(most_in_a_turn > 0 && most_in_a_turn <= 2 * kPieceBytes);
+    assert_true(meanwhile <= 6 * kPieceBytes);
+}
+
+TEST(answers_keep_their_order) {
+    EventLoop loop;
+    Answering owner;
+    HttpServer server(loop, owner, {});
+    owner.server = &server;
+    Client client(server);
+    client.ask("/large");
+    client.ask("/small");
+    client.ask("/large", "Connection: close\r\n");
+    while (!client.closed() && loop.turn()) {
+        client.read();
+    }
+    const std::string large = "begin" + std::string(kPieces * kPieceBytes, 'x');
+    const std::string length = "Content-Length: " + std::to_string(large.size()) + "\r\n";
+    const std::string &got = client.got();
+    const size_t first = got.find("\r\n\r\n" + large + "HTTP/1.1 200 OK\r\n");
+    const size_t second = got.find("\r\n\r\nbeginHTTP/1.1 200 OK\r\n", first + 1);
+    const bool whole = got.ends_with("\r\n\r\n" + large) && got.find(length) < first && got.rfind(length) > second;
+    assert_true(first != std::string::npos && second != std::string::npos && whole);
+}

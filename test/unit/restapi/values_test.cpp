@@ -1,0 +1,182 @@
+// The small values that answers are made of: JSON, metrics, rates, and which route a path means.
+#include "restapi/core/rate_sampler.h"
+#include "restapi/helios/helios_face.h"
+#include "restapi/http/json.h"
+#include "restapi/http/metrics_text.h"
+#include "restapi/native/native_face.h"
+
+#include <cmath>
+#include <set>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+TEST(json_holds_any_text) {
+    const std::string text = Json::object({{"text", "a\"\n\xe4\xc3\xa4"},
+                                           {"nul", std::string_view("a\0b", 3)},
+                                           {"real", 35.16},
+                                           {"nan", std::nan("")},
+                                           {"whole", uint64_t{9007199254740993}},
+                                           {"yes", true},
+                                           {"none", std::optional<int>()}})
+                                 .text();
+    assert_string_equal(text.c_str(), "{\"text\":\"a\\\"\\n\xef\xbf\xbd\xc3\xa4\",\"nul\":\"a\\u0000b\",\"real\":35.16,"
+                                      "\"nan\":null,\"whole\":9007199254740993,\"yes\":true,\"none\":null}");
+}
+
+TEST(what_is_no_utf8_is_replaced) {
+    struct {
+        const char *text;
+        const char *valid;
+    } const cases[] = {
+        {"\xf0\x9f\x98\x80", "\xf0\x9f\x98\x80"},
+        {"\xc0\x80", "\xef\xbf\xbd\xef\xbf\xbd"},                 // overlong
+        {"\xed\xa0\x80", "\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd"}, // a surrogate
+        {"\xe2\x82", "\xef\xbf\xbd\xef\xbf\xbd"},                 // cut off
+        {"\xf4\x90\x80\x80", "\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd"},
+    };
+    for (const auto &[text, valid] : cases) {
+        const std::string got = valid_utf8(text);
+        assert_string_equal(got.c_str(), valid);
+    }
+}
+
+TEST(a_body_that_is_no_json_says_where) {
+    const auto broken = Json::parse("{\"a\": }");
+    const auto twice = Json::parse("{\"a\":1,\"a\":2}");
+    const auto deep = Json::parse(std::string(100000, '['));
+    const auto number = Json::parse("1");
+    const std::string message = broken ? "" : broken.error().message;
+    assert_true(message.find("line 1, column 7") != std::string::npos);
+    assert_false(twice || deep || number);
+}
+
+std::string metrics(MetricsFormat format) {
+    MetricsText text(format);
+    text.single("up", MetricType::gauge, "Up", 1);
+    text.family("queries", MetricType::counter, "Queries");
+    text.sample({{"type", "a\"\\\nb"}, {"x", "y"}}, 12345678901);
+    text.family("seconds", MetricType::histogram, "Seconds");
+    text.sample("_bucket", {{"le", "0.5"}}, 0.25);
+    return text.finish();
+}
+
+TEST(openmetrics_is_for_who_wants_it) {
+    using enum MetricsFormat;
+    constexpr std::pair<const char *, MetricsFormat> cases[] = {
+        {"", prometheus},
+        {"*/*", prometheus},
+        {"text/plain", prometheus},
+        {"application/openmetrics-text", openmetrics},
+        {"Application/OpenMetrics-Text ; version=1.0.0; charset=utf-8", openmetrics},
+        {"application/openmetrics-text;q=0", prometheus},
+        {"application/openmetrics-text; version=1.0.0; q=0.000, */*", prometheus},
+        {"application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.1", openmetrics},
+        {"text/plain, application/openmetrics-text;q=0.9", prometheus},
+        {"text/html, ,;, application/openmetrics-text;q", openmetrics},
+        {"application/openmetrics-text-2", prometheus},
+    };
+    for (const auto &[accept, format] : cases) {
+        if (wanted_format(accept) != format) {
+            fail_msg("%s", accept);
+        }
+    }
+}
+
+TEST(metrics_have_both_forms) {
+    const std::string prometheus = metrics(MetricsFormat::prometheus);
+    const std::string open = metrics(MetricsFormat::openmetrics);
+    const std::string samples = "pgbalancer_queries_total{type=\"a\\\"\\\\\\nb\",x=\"y\"} 12345678901\n"
+                                "# HELP pgbalancer_seconds Seconds\n# TYPE pgbalancer_seconds histogram\n"
+                                "pgbalancer_seconds_bucket{le=\"0.5\"} 0.25\n";
+    const std::string up = "# HELP pgbalancer_up Up\n# TYPE pgbalancer_up gauge\npgbalancer_up 1\n";
+    const std::string expected =
+        up + "# HELP pgbalancer_queries_total Queries\n# TYPE pgbalancer_queries_total counter\n" + samples;
+    const std::string expected_open =
+        up + "# HELP pgbalancer_queries Queries\n# TYPE pgbalancer_queries counter\n" + samples + "# EOF\n";
+    assert_string_equal(prometheus.c_str(), expected.c_str());
+    assert_string_equal(open.c_str(), expected_open.c_str());
+}
+
+TEST(rates_are_those_of_the_last_seconds) {
+    RateSampler sampler;
+    const LoadRates none = sampler.rates();
+    sampler.add(0, {.queries = 1000000, .errors = 1000000});
+    for (int second = 1; second <= 20; second++) {
+        const auto n = static_cast<uint64_t>(second);
+        sampler.add(
+            second * 1000000,
+            {.queries = 1000000 + 100 * n, .errors = 1000000 + 25 * n, .timed = 100 * n, .time_us = 200000 * n});
+    }
+    const LoadRates rates = sampler.rates();
+    assert_true(none.queries_per_second == 0 && none.error_rate == 0);
+    assert_true(rates.queries_per_second == 100);
+    assert_true(rates.avg_response_time_ms == 2);
+    assert_true(rates.error_rate == 0.25);
+}
+
+TEST(paths_mean_routes) {
+    const RouteMatch node = find_route(native_face().routes, HttpMethod::head, "/api/v1/nodes/7");
+    const std::string argument = node.arguments.empty() ? "" : node.arguments[0];
+    const RouteMatch wrong_method = find_route(native_face().routes, HttpMethod::put, "/api/v1/nodes/7");
+    assert_true(node.route != nullptr && node.route->pattern == "/api/v1/nodes/:id");
+    assert_string_equal(argument.c_str(), "7");
+    assert_null(wrong_method.route);
+    assert_string_equal(wrong_method.allowed.c_str(), "GET, HEAD, OPTIONS");
+    for (const char *path :
+         {"", "*", "/api/v1/nodes/", "/api/v1/nodes/7/", "/api/v1/nodes//weight", "/api/v1", "//", "x"}) {
+        const bool found = !find_route(native_face().routes, HttpMethod::get, path).allowed.empty();
+        if (found) {
+            fail_msg("\"%s\" is a path of something", path);
+        }
+    }
+}
+
+// Two routes of the same method on one path: the second would never be reached.
+TEST(routes_are_unique) {
+    std::set<std::string> seen;
+    for (const ApiRoute &route : native_face().routes) {
+        const std::string name = std::string(method_text(route.method)) + " " + std::string(route.pattern);
+        const bool fresh = seen.insert(name).second;
+        if (!fresh || route.handler == nullptr || route.summary.empty() || route.answer.empty()) {
+            fail_msg("%s", name.c_str());
+        }
+    }
+}
+
+// A node's address may be a path itself.
+TEST(some_arguments_have_several_parts) {
+    struct {
+        HttpMethod method;
+        const char *path;
+        const char *argument; // null: no such route
+    } const cases[] = {
+        {HttpMethod::get, "/nodes/db1:5432", "db1:5432"},
+        {HttpMethod::get, "/nodes//run/postgresql:5432", "/run/postgresql:5432"},
+        {HttpMethod::post, "/nodes/db1:5432/enable", "db1:5432"},
+        {HttpMethod::post, "/nodes//run/enable:5432/disable", "/run/enable:5432"},
+        {HttpMethod::post, "/nodes/db1:5432", nullptr},
+        {HttpMethod::post, "/nodes/enable", nullptr},
+        {HttpMethod::get, "/nodes/", nullptr},
+    };
+    for (const auto &[method, path, argument] : cases) {
+        const RouteMatch match = find_route(helios_face().routes, method, path);
+        const std::string got = match.route != nullptr ? match.arguments.at(0) : "none";
+        assert_string_equal(got.c_str(), argument == nullptr ? "none" : argument);
+    }
+}
+
+// The first is Prometheus' own header, the last but one what browsers' libraries send.
+TEST(exposition_text_is_for_who_names_it) {
+    const std::pair<const char *, bool> cases[] = {
+        {"application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.2", true},
+        {"text/plain", true},
+        {"*/*", false},
+        {"application/json, text/plain, */*", false},
+        {"", false},
+    };
+    for (const auto &[accept, text] : cases) {
+        assert_int_equal(wants_metrics_text(accept), text);
+    }
+}

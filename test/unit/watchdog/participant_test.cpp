@@ -1,0 +1,706 @@
+// Clusters of simulated machines: what must never be, whatever happens to them, and what must be in the end.
+#include "unit/watchdog/simulation.h"
+
+#include "common/number_text.h"
+
+#include <algorithm>
+#include <cstdlib>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+using namespace pgbalancer::test;
+
+int number_from(const char *name, int otherwise) {
+    const char *value = getenv(name);
+    return value == nullptr ? otherwise : parse_number<int>(value).value_or(otherwise);
+}
+
+TEST(they_become_a_cluster) {
+    std::string problems;
+    for (int seed = 1; seed <= 50; seed++) {
+        const int size = 1 + seed % 5;
+        Simulation world(size, static_cast<uint64_t>(seed));
+        world.start_all();
+        const int64_t began = world.now_us();
+        const bool whole = world.until([&] { return world.is_whole(); }, 10 * kSecondUs);
+        const auto took = (world.now_us() - began) / kMs;
+        if (!whole || took > 2000) {
+            problems += "seed " + std::to_string(seed) + ": " + std::to_string(took) + " ms " + world.problem + "\n";
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+bool has_voters(Simulation &world, Voters voters) {
+    for (int i = 0; i < world.size(); i++) {
+        const WatchdogView view = world[i].view();
+        for (int j = 0; world[i].is_up() && j < world.size(); j++) {
+            if (view.peers[static_cast<size_t>(j)].voter != ((voters & voter(j)) != 0)) {
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+// Everything that may happen to machines and links, at random.
+void disturb(Simulation &world) {
+    const auto pick = [&world](int count) { return static_cast<int>(world.chance() % static_cast<uint64_t>(count)); };
+    const int machine = pick(world.size());
+    const auto start_later = [&world, machine, pick](int most_ms) {
+        world.after(pick(most_ms) * kMs, [&world, machine] {
+            if (!world[machine].is_up()) {
+                world[machine].start();
+            }
+        });
+    };
+    const int what = pick(10);
+    world.show("disturb " + std::to_string(what) + " at " + std::to_string(machine));
+    switch (what) {
+    case 0: world.separate(static_cast<Voters>(world.chance()), true); break;
+    case 1: world.cut(machine, pick(world.size()), true); break;
+    case 2:
+    case 3: world.heal(); break;
+    case 4: world[machine].pause_until(world.now_us() + pick(3000) * kMs); break;
+    case 5:
+        if (world[machine].runs()) {
+            world[machine].kill_process();
+            world.after(pick(1000) * kMs, [&world, machine] {
+                if (world[machine].is_up() && !world[machine].runs()) {
+                    world[machine].start_process();
+                }
+            });
+        }
+        break;
+    case 6:
+        if (world[machine].is_up()) {
+            world[machine].lose_power();
+            start_later(4000);
+        }
+        break;
+    case 7: world[machine].slow_ms = pick(4) == 0 ? 3000 : 5; break;
+    case 8:
+        if (world[machine].runs()) {
+            world[machine].leave();
+            world.after(2 * kSecondUs, [&world, machine] { world[machine].kill(); });
+            world.after(2100 * kMs, [start_later] { start_later(4000); });
+        }
+        break;
+    case 9: // of more at a time nobody could know what was agreed
+        if (world.is_whole() && has_voters(world, (Voters{1} << world.size()) - 1)) {
+            world[machine].kill();
+            world[machine].lose_disk();
+            world[machine].start();
+            world.until([&] { return world.is_whole(); }, 10 * kSecondUs);
+        }
+        break;
+    }
+}
+
+TEST(never_two) {
+    const int first = number_from("SIMULATION_SEED", 1);
+    const int count = number_from("SIMULATION_COUNT", 10);
+    std::string problems;
+    int promotions = 0;
+    for (int seed = first; seed < first + count; seed++) {
+        Simulation world(2 + seed % 4, static_cast<uint64_t>(seed));
+        world.start_all();
+        world.until([&] { return world.is_whole(); });
+        for (int i = 0; i < 20 && world.problem.empty(); i++) {
+            disturb(world);
+            world.run_for(static_cast<int64_t>(world.chance() % 2000) * kMs);
+        }
+        world.heal();
+        for (int i = 0; i < world.size(); i++) {
+            world[i].slow_ms = 5;
+        }
+        const bool whole = world.until([&] { return world.is_whole(); }, 30 * kSecondUs);
+        if (!whole) {
+            problems += "SIMULATION_SEED=" + std::to_string(seed) + " (" + std::to_string(world.size()) +
+                        " peers): " + (world.problem.empty() ? "not whole in the end" : world.problem) + "\n";
+        }
+        promotions += world.promotions;
+    }
+    assert_string_equal(problems.c_str(), "");
+    assert_true(promotions > count);
+}
+
+// The leader's lease rests on a peer that forgets everything and now hears only the other, who wants to lead.
+TEST(promises_outlast_the_process_that_made_them) {
+    std::string problems;
+    for (int seed = 1; seed <= 20; seed++) {
+        Simulation world(3, static_cast<uint64_t>(seed));
+        world.promotes = false;
+        world.start_all();
+        world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+        const int leader = world.leader();
+        world.separate(voter((leader + 2) % 3), true);
+        world.run_for(2 * kSecondUs);
+        world.heal();
+        world.separate(voter(leader), true);
+        world[(leader + 1) % 3].kill_process();
+        world[(leader + 1) % 3].start_process();
+        const bool replaced = world.until([&] { return !world[leader].leads() && world.leader() >= 0; }, 5 * kSecondUs);
+        problems += world.problem + (replaced ? "" : "nobody leads");
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+// Two who may not write anyway are not waited for. Had they not heard of the hold, they would go on without the leader,
+// and with the server that he has replaced.
+TEST(nobody_is_promoted_before_a_majority_knows_of_the_hold) {
+    std::string problems;
+    for (int seed = 1; seed <= 20; seed++) {
+        Simulation world(3, static_cast<uint64_t>(seed));
+        world.start_all();
+        world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+        const int leader = world.leader();
+        const auto others = {(leader + 1) % 3, (leader + 2) % 3};
+        std::ranges::for_each(others, [&](int i) { world[i].stands_still = true; });
+        const int before = world.promotions;
+        const bool goes_on = world.until([&] { return world.promotions > before + 1; });
+        const bool held =
+            world.until([&] { return agreed_number(world[leader].state(), "hold").first > world.primary; });
+        world.separate(voter(leader), true);
+        std::ranges::for_each(others, [&](int i) { world[i].stands_still = false; });
+        world.run_for(5 * kSecondUs);
+        world.heal();
+        const bool whole = world.until([&] { return world.is_whole(); });
+        if (!goes_on || !held || !whole) {
+            problems += "seed " + std::to_string(seed) + ": " + world.problem + "\n";
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+// ---- Coming and going ----
+
+TEST(the_last_one_goes_on_alone) {
+    Simulation world(3, 1);
+    world.start_all();
+    const bool formed = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int first = world.leader();
+    world[first].leave();
+    const bool one_left = world.until([&] { return !world[first].is_up() && world.is_whole(); }, 2 * kSecondUs);
+    const int second = world.leader();
+    const int last = 3 - first - second;
+    world[last].leave();
+    const bool two_left = world.until([&] { return !world[last].is_up() && world.is_whole(); }, 2 * kSecondUs);
+    const bool alone = world.run_for(10 * kSecondUs) && world.is_whole() && has_voters(world, voter(second));
+    const bool shown = world[second].view().peers[static_cast<size_t>(last)].state == PeerState::stopped;
+    // It restarts, and the others come back.
+    world[second].kill();
+    world[second].start();
+    const bool restarted = world.until([&] { return world.is_whole(); }, 4 * kSecondUs);
+    world[first].start();
+    world[last].start();
+    const bool back = world.until([&] { return world.is_whole() && has_voters(world, 0b111); }, 5 * kSecondUs);
+    assert_true(formed && one_left);
+    assert_true(two_left && alone && shown && restarted && back);
+    assert_string_equal(world.problem.c_str(), "");
+}
+
+// It has the address, too, although nobody can ask the one that was lost.
+TEST(the_last_one_leads_although_another_was_lost) {
+    std::string problems;
+    for (int seed = 1; seed <= 20; seed++) {
+        Simulation world(3, static_cast<uint64_t>(seed));
+        world.start_all();
+        world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+        const int first = world.leader(); // either may be the one that stops
+        const int lost = (first + 1) % 3;
+        const int stops = seed % 2 == 0 ? first : (first + 2) % 3;
+        const int last = 3 - lost - stops;
+        world[lost].kill();
+        world.until([&] { return world.is_whole(); });
+        world.run_for(2 * kSecondUs);
+        world[stops].leave();
+        const bool alone = world.until(
+            [&] { return !world[stops].is_up() && world.is_whole() && world[last].has_address(); }, 5 * kSecondUs);
+        world[lost].start();
+        world.run_for(static_cast<int64_t>(world.chance() % 2000) * kMs);
+        world[stops].start();
+        const bool back = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+        if (!alone || !back) {
+            problems +=
+                "seed " + std::to_string(seed) + (alone ? ": not back " : ": not alone ") + world.problem + "\n";
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+// Else nobody would be left who knows that the other has come back.
+TEST(who_goes_while_another_comes_lets_it_in_first) {
+    std::string problems;
+    for (int delay = 20; delay < 500; delay += 10) { // once it has said who it is
+        Simulation world(2, 4);
+        world.start_all();
+        world.until([&] { return world.is_whole() && has_voters(world, 0b11); });
+        const int first = world.leader();
+        world[first].leave();
+        world.until([&] { return !world[first].is_up() && world.is_whole(); });
+        world[first].start();
+        world.until(
+            [&] { return world[1 - first].view().peers[static_cast<size_t>(first)].state == PeerState::alive; });
+        world.run_for(delay * kMs);
+        world[1 - first].leave();
+        world.until([&] { return !world[1 - first].is_up(); }, 3 * kSecondUs);
+        if (!world.until([&] { return world.leader() == first; }, 5 * kSecondUs)) {
+            problems += " " + std::to_string(delay);
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+// One of two may write whatever becomes of the other. It must not go by that when they are three.
+TEST(who_is_cut_off_knows_who_votes) {
+    std::string problems;
+    int joined = 0;
+    for (int offset = 0; offset < 40; offset += 4) {
+        Simulation world(3, static_cast<uint64_t>(offset));
+        world.start_all();
+        world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+        world[2].leave();
+        world.until([&] { return !world[2].is_up() && world.is_whole() && has_voters(world, 0b011); });
+        const int cut_off = 1 - world.leader();
+        world[2].start();
+        world.run_for(400 * kMs + offset * 5 * kMs);
+        world.separate(voter(cut_off), true);
+        world.run_for(4 * kSecondUs);
+        joined += world.leader() >= 0 ? 1 : 0;
+        problems += world.problem;
+    }
+    assert_string_equal(problems.c_str(), "");
+    assert_in_range(joined, 1, 9); // it happens before, and after
+}
+
+TEST(who_lacks_the_leader_alone_says_so) {
+    Simulation world(3, 1);
+    world.start_all();
+    const bool begun = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int leader = world.leader();
+    const int apart = (leader + 1) % 3;
+    world.cut(leader, apart, true);
+    world.cut(apart, leader, true);
+    world.run_for(5 * kSecondUs);
+    const std::string reason(world[apart].view().reason.view());
+    const std::string right = "pgbalancer " + std::to_string((leader + 2) % 3) + " follows pgbalancer " +
+                              std::to_string(leader) + ", which this pgbalancer cannot reach";
+    assert_true(begun && world.leader() == leader);
+    assert_string_equal(reason.c_str(), right.c_str());
+}
+
+TEST(who_left_waits_for_who_went_on) {
+    Simulation world(3, 2);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    for (const int i : {0, 1, 2}) {
+        world[i].leave();
+        world.until([&] { return !world[i].is_up(); }, 3 * kSecondUs);
+    }
+    const bool all_gone = !world[0].is_up() && !world[1].is_up() && !world[2].is_up();
+    world[0].start();
+    world[1].start();
+    const bool waits =
+        world.run_for(10 * kSecondUs) && world.leader() < 0 && world[0].writes_to() < 0 && world[1].writes_to() < 0;
+    world[2].start();
+    const bool back = world.until([&] { return world.is_whole() && has_voters(world, 0b111); }, 5 * kSecondUs);
+    assert_true(all_gone && waits && back);
+}
+
+TEST(all_killed_at_once_come_back_to_what_was_agreed) {
+    Simulation world(3, 3);
+    world.start_all();
+    world.until([&] { return world.is_whole() && world.promotions >= 5; });
+    world.promotes = false;
+    world.run_for(3 * kSecondUs);
+    const std::string before = world[0].state();
+    for (int i = 0; i < 3; i++) {
+        world[i].kill();
+    }
+    world.start_all();
+    const bool back = world.until([&] { return world.is_whole(); }, 4 * kSecondUs);
+    const bool same = world[0].state() == before && world[1].state() == before && world[2].state() == before;
+    assert_true(back && same && !before.empty());
+}
+
+TEST(a_lost_disk_is_replaced) {
+    std::string problems;
+    for (int size = 2; size <= 5; size++) {
+        Simulation world(size, static_cast<uint64_t>(size));
+        world.start_all();
+        const Voters all = (Voters{1} << size) - 1;
+        world.until([&] { return world.is_whole() && has_voters(world, all) && world.promotions >= 2; });
+        const int leader = world.leader();
+        world[leader].kill();
+        world[leader].lose_disk();
+        world[leader].start();
+        if (!world.until([&] { return world.is_whole() && has_voters(world, all); }, 10 * kSecondUs)) {
+            problems += std::to_string(size) + " peers " + world.problem + "\n";
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+// A follower's disk is set back by two promotions. Returns its number.
+int restore_a_follower(Simulation &world) {
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, (Voters{1} << world.size()) - 1); });
+    const int follower = (world.leader() + 1) % world.size();
+    const Machine::Snapshot snapshot = world[follower].snapshot();
+    const int before = world.promotions;
+    world.until([&] { return world.promotions >= before + 2 && world.is_whole(); });
+    world[follower].kill();
+    world[follower].restore(snapshot);
+    world[follower].start();
+    return follower;
+}
+
+TEST(a_member_with_an_old_disk_joins_anew) {
+    std::string problems;
+    for (int seed = 0; seed < 8; seed++) {
+        Simulation world(2 + seed % 4, static_cast<uint64_t>(seed));
+        restore_a_follower(world);
+        const Voters all = (Voters{1} << world.size()) - 1;
+        if (!world.until([&] { return world.is_whole() && has_voters(world, all); })) {
+            problems += "seed " + std::to_string(seed) + ": " + world.problem + "\n";
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+// Its vote could make a leader of the third, which lacks what was agreed last.
+TEST(a_member_with_an_old_disk_waits_for_a_majority_and_does_not_vote) {
+    Simulation world(3, 1);
+    const int old = restore_a_follower(world);
+    const int leader = world.leader();
+    const int third = 3 - old - leader;
+    world.promotes = false;
+    world.run_for(kSecondUs);
+    world[third].kill();
+    const bool waits = world.run_for(10 * kSecondUs) && world[old].writes_to() < 0;
+    const bool says_why = world[old].view().hindrance.view().find("an old copy") != std::string_view::npos;
+    world[leader].kill();
+    world[third].start();
+    const bool elects = world.until([&] { return world.leader() >= 0; }, 10 * kSecondUs);
+    world[leader].start();
+    const bool whole = world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    assert_true(waits && says_why);
+    assert_false(elects);
+    assert_true(whole);
+}
+
+TEST(one_of_a_former_cluster_is_kept_apart) {
+    Simulation world(3, 4);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    for (int i = 0; i < 3; i++) {
+        world[i].kill();
+    }
+    world[0].lose_disk();
+    world[1].lose_disk();
+    world[0].start();
+    world[1].start();
+    world.primary = 0; // nobody knows of the promotions before
+    world.promotes = false;
+    const bool anew = world.until([&] { return world.is_whole(); }, 5 * kSecondUs);
+    world[2].start();
+    const bool apart = world.run_for(10 * kSecondUs) && world[2].writes_to() < 0 && world[0].writes_to() >= 0 &&
+                       world[1].writes_to() >= 0 && world[2].runs();
+    world[2].kill();
+    world[2].lose_disk();
+    world[2].start();
+    const bool joined = world.until([&] { return world.is_whole() && has_voters(world, 0b111); }, 5 * kSecondUs);
+    assert_true(anew && apart && joined);
+}
+
+// Neither a process that ends nor a leader that is replaced is noticed by who writes at the others.
+TEST(writers_go_on) {
+    Simulation world(3, 11);
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    world.run_for(kSecondUs);
+    std::string stopped;
+    const auto watch = [&](const char *what) {
+        const bool found = world.until(
+            [&] {
+                return std::ranges::any_of(std::array{0, 1, 2},
+                                           [&](int i) { return world[i].is_up() && world[i].writes_to() < 0; });
+            },
+            5 * kSecondUs);
+        stopped += found ? std::string(what) + "; " : "";
+    };
+    for (const int machine : {(world.leader() + 1) % 3, world.leader()}) {
+        world[machine].kill_process();
+        world[machine].start_process();
+        watch("its process has ended");
+    }
+    world[world.leader()].kill();
+    watch("the leader was killed");
+    assert_string_equal(stopped.c_str(), "");
+}
+
+// Whoever may not write knows whether that will pass: not at a machine that is cut off, but at one that hung, and while
+// others are elected.
+TEST(whether_waiting_for_it_is_worth_it) {
+    std::string wrong;
+    for (int seed = 0; seed < 20; seed++) {
+        Simulation world(3, static_cast<uint64_t>(seed));
+        world.promotes = false;
+        world.start_all();
+        world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+        const int one = (world.leader() + 1) % 3;
+        const auto ends = [&](bool majority) {
+            const bool ended = world.until([&] { return world[one].writes_to() < 0; }, 5 * kSecondUs);
+            return ended && world[one].shm().majority == majority;
+        };
+        world.run_for(kSecondUs);
+        world[one].pause_until(world.now_us() + 2300 * kMs);
+        bool believed = ends(true);
+        believed = !world.until([&] { return !world[one].shm().majority; }, 2 * kSecondUs) && believed;
+        wrong += believed && world.is_whole() ? "" : std::to_string(seed) + ": it hung; ";
+        world.separate(voter(one), true);
+        wrong += ends(false) ? "" : std::to_string(seed) + ": it is cut off; ";
+    }
+    assert_string_equal(wrong.c_str(), "");
+}
+
+// ---- Who leads ----
+
+TEST(the_higher_priority_leads_after_a_while) {
+    Simulation world(3, 5, {1, 1, 5});
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    // Founded by the best; so it has to be lost first.
+    const bool founder = world.leader() == 2;
+    world[2].kill();
+    const bool replaced = world.until([&] { return world.leader() >= 0; }, 4 * kSecondUs) && world.leader() != 2;
+    world[2].start();
+    const bool stays = world.run_for(20 * kSecondUs) && world.leader() != 2;
+    const bool returns = world.until([&] { return world.leader() == 2; }, 20 * kSecondUs);
+    assert_true(founder && replaced && stays && returns);
+}
+
+TEST(who_sees_the_primary_alone_leaves_it_to_the_others) {
+    Simulation world(3, 6);
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int first = world.leader();
+    for (int i = 0; i < 3; i++) {
+        world[i].find_primary(i != first);
+    }
+    const bool waits = world.run_for(2 * kSecondUs) && world.leader() == first;
+    const bool hands_over = world.until([&] { return world.leader() >= 0 && world.leader() != first; }, 3 * kSecondUs);
+    const bool stays = world.run_for(40 * kSecondUs) && world.leader() != first;
+    assert_true(waits && hands_over && stays);
+}
+
+TEST(the_unfit_leads_only_where_nobody_else_can) {
+    Simulation world(3, 7);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int first = world.leader();
+    world[first].shm().unfit_to_lead = true;
+    const bool hands_over = world.until([&] { return world.leader() >= 0 && world.leader() != first; }, 3 * kSecondUs);
+    const int second = world.leader();
+    for (int i = 0; i < 3; i++) {
+        world[i].shm().unfit_to_lead = true;
+    }
+    const bool stays = world.run_for(10 * kSecondUs) && world.leader() == second;
+    assert_true(hands_over && stays);
+}
+
+TEST(the_address_goes_along) {
+    Simulation world(3, 8);
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int first = world.leader();
+    const int second = (first + 1) % 3;
+    const int third = (first + 2) % 3;
+    world.run_for(5 * kSecondUs);
+    const uint64_t ticket = world[third].ask(RequestKind::transfer_lead, second);
+    const int64_t asked = world.now_us();
+    const bool transferred = world.until([&] { return world[second].has_address(); });
+    const int64_t took = world.now_us() - asked;
+    const bool told = world[third].answers.contains(ticket) && world[third].answers[ticket].code == AnswerCode::begun;
+    // Who is killed says nothing: the kernel has to take it away.
+    world.run_for(5 * kSecondUs);
+    world[second].kill();
+    const int64_t killed = world.now_us();
+    const bool again = world.until([&] { return world[first].has_address() || world[third].has_address(); });
+    const int64_t took_longer = world.now_us() - killed;
+    assert_true(transferred && told && again);
+    assert_string_equal(world.problem.c_str(), "");
+    assert_in_range(took, 0, 800 * kMs);
+    assert_in_range(took_longer, 2000 * kMs, 3500 * kMs);
+}
+
+// Each letter is what happens to the leader of that moment. h: it hands over. s: it stops in good order, and starts
+// again. k: it is killed, and starts when another leads. r: it is killed, and starts at once. c: it is cut off.
+bool befall(Simulation &world, char what) {
+    const int leader = world.leader();
+    const auto replaced = [&] { return world.until([&] { return world.leader() >= 0 && world.leader() != leader; }); };
+    bool done = true;
+    switch (what) {
+    case 'h': {
+        // A leader that has just begun refuses a successor that it has not heard from yet.
+        const int successor = (leader + 1 + static_cast<int>(world.chance() % 2)) % 3;
+        for (int attempt = 0; attempt < 10; attempt++) {
+            const uint64_t ticket = world[leader].ask(RequestKind::transfer_lead, successor);
+            world.until([&] { return world[leader].answers.contains(ticket); });
+            if (world[leader].answers[ticket].code != AnswerCode::conflict) {
+                break;
+            }
+            world.run_for(20 * kMs);
+        }
+        return replaced();
+    }
+    case 's':
+        world[leader].leave();
+        done = world.until([&] { return !world[leader].is_up(); });
+        world[leader].start();
+        return done;
+    case 'c':
+        world.separate(voter(leader), true);
+        done = replaced();
+        world.heal();
+        return done;
+    default:
+        world[leader].kill();
+        done = what == 'r' || replaced();
+        world[leader].start();
+        return done;
+    }
+}
+
+TEST(the_address_is_never_at_two_in_any_order_of_changes) {
+    const char *const orders[] = {"hk", "hc", "hr", "sk", "sc", "sr", "hhk", "khk", "chc", "rhk", "hsk", "shc"};
+    std::string problems;
+    uint64_t seed = 0;
+    for (const std::string_view order : orders) {
+        for (const int64_t pause_ms : {0, 3000}) { // shorter and longer than an address lives
+            Simulation world(3, ++seed);
+            world.promotes = false;
+            world.start_all();
+            const auto settle = [&] {
+                return world.until([&] { return world.is_whole() && has_voters(world, 0b111); }) &&
+                       world.until([&] { return world.leader() >= 0 && world[world.leader()].has_address(); });
+            };
+            bool well = settle();
+            for (const char what : order) {
+                well = well && world.run_for(pause_ms * kMs) && world.leader() >= 0 && befall(world, what) && settle();
+            }
+            if (!well) {
+                problems += std::string(order) + " with " + std::to_string(pause_ms) + " ms: " + world.problem + "\n";
+            }
+        }
+    }
+    assert_string_equal(problems.c_str(), "");
+}
+
+TEST(an_operation_is_finished_before_leadership_is_handed_over) {
+    Simulation world(3, 8);
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int first = world.leader();
+    const int second = (first + 1) % 3;
+    world[first].is_busy = true;
+    world.run_for(100 * kMs);
+    world[second].ask(RequestKind::transfer_lead, second);
+    world.run_for(5 * kSecondUs);
+    const int meanwhile = world.leader();
+    world[first].is_busy = false;
+    const bool transferred = world.until([&] { return world.leader() == second; });
+    // One that never ends keeps nobody.
+    world.run_for(5 * kSecondUs);
+    world[second].is_busy = true;
+    world.run_for(100 * kMs);
+    world[second].ask(RequestKind::transfer_lead, first);
+    const bool again = world.until([&] { return world.leader() == first; }, 40 * kSecondUs);
+    assert_int_equal(meanwhile, first);
+    assert_true(transferred && again);
+}
+
+// ---- Requests ----
+
+TEST(requests_reach_the_leader_or_are_answered_in_time) {
+    Simulation world(3, 9);
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const int leader = world.leader();
+    const int other = (leader + 1) % 3;
+    const int third = (leader + 2) % 3;
+    const uint64_t asked = world[other].ask(RequestKind::detach, 7);
+    const bool answered = world.until([&] { return world[other].answers.contains(asked); }, kSecondUs);
+    const AnswerBody answer = world[other].answers[asked];
+    const bool asked_leader = world[leader].questions == 1 && world[third].questions == 0;
+    world[leader].kill();
+    world[third].kill();
+    world.run_for(2 * kSecondUs);
+    const uint64_t in_vain = world[other].ask(RequestKind::detach, 7);
+    const bool refused = world.until([&] { return world[other].answers.contains(in_vain); }, 3 * kSecondUs);
+    const AnswerBody refusal = world[other].answers[in_vain];
+    assert_true(answered && asked_leader && answer.code == AnswerCode::done && answer.operation == 7);
+    assert_true(refused && refusal.code == AnswerCode::unavailable);
+    assert_string_equal(
+        refusal.message,
+        "the watchdog has no leader: a quorum needs 2 of the 3 voting pgbalancers, and 1 can be reached");
+}
+
+// Its own clock is the only one that it cannot doubt.
+TEST(a_clock_that_is_off_is_noticed) {
+    constexpr int64_t kDayUs = 86400 * kSecondUs;
+    Simulation world(3, 1);
+    world.start_all();
+    world.until([&] { return world.is_whole(); });
+    world.run_for(kSecondUs);
+    const int64_t well = world[0].view().peers[2].clock_ahead_us;
+    world[2].wall_offset_us += kDayUs;
+    world.run_for(kSecondUs);
+    const int64_t ahead = world[0].view().peers[2].clock_ahead_us;
+    const int64_t behind = world[2].view().peers[0].clock_ahead_us;
+    const int64_t others = world[0].view().peers[1].clock_ahead_us;
+    assert_int_equal(well, 0);
+    assert_int_equal(others, 0);
+    assert_true(ahead > kDayUs - kSecondUs && ahead <= kDayUs);
+    assert_true(behind < kSecondUs - kDayUs && behind >= -kDayUs);
+}
+
+TEST(who_will_not_come_back_is_removed) {
+    Simulation world(3, 10);
+    world.promotes = false;
+    world.start_all();
+    world.until([&] { return world.is_whole() && has_voters(world, 0b111); });
+    const uint64_t early = world[0].ask(RequestKind::remove_peer, 2);
+    const uint64_t nobody = world[0].ask(RequestKind::remove_peer, 9);
+    world.run_for(kSecondUs);
+    const AnswerCode refused = world[0].answers[early].code;
+    const AnswerCode unknown = world[0].answers[nobody].code;
+    world[2].kill();
+    world.until([&] { return world.is_whole(); }, 4 * kSecondUs);
+    world.run_for(kSecondUs);
+    (void)world[0].ask(RequestKind::remove_peer, 2);
+    const bool removed = world.until([&] { return has_voters(world, 0b011); }, 3 * kSecondUs);
+    // One of two cannot agree on anything, unless it is told to go on alone.
+    world[1].kill();
+    const bool stuck = world.run_for(5 * kSecondUs) && world.leader() < 0 && world[0].writes_to() >= 0;
+    (void)world[0].ask(RequestKind::remove_peer, 1);
+    world.run_for(3 * kSecondUs);
+    const bool still = world.leader() < 0;
+    (void)world[0].ask(RequestKind::remove_peer, 1, true);
+    const bool alone = world.until([&] { return world.is_whole(); }, 6 * kSecondUs);
+    assert_int_equal(refused, AnswerCode::conflict);
+    assert_int_equal(unknown, AnswerCode::invalid);
+    assert_true(removed && stuck && still && alone);
+}
+
+BEFORE_TESTS {
+    if (getenv("SIMULATION_SHOWS") == nullptr) {
+        (void)log_configure({.destination = LogDestination::standard_error, .file = {}, .level = LogLevel::fatal});
+    }
+}

@@ -1,0 +1,173 @@
+// What the watchdog processes write to each other and to their disks, and what they make of what others write.
+#include "main/agreement/agreed_text.h"
+#include "watchdog/agreed/request_text.h"
+#include "watchdog/leases/agreed_memory.h"
+#include "watchdog/leases/pulse.h"
+#include "watchdog/members/member_record.h"
+
+#include <string>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+Pulse full_pulse() {
+    return {.version = "5.0.0",
+            .cluster = "0123456789abcdef",
+            .member = (uint64_t{1} << 47) + 3,
+            .process = ~uint64_t{0},
+            .sent_us = 123'456'789'012,
+            .wall_us = 1'700'000'000'000'000,
+            .to_process = 17,
+            .echo_us = 5,
+            .leads = true,
+            .term = 9,
+            .leader = 3,
+            .promise_us = 480'000,
+            .released_us = -7,
+            .free_us = 11,
+            .voters = 0b101,
+            .planned = 0b111,
+            .granted_us = 13,
+            .founded = true,
+            .revision = 21,
+            .in_force = 20,
+            .complied = 19,
+            .gap = "ssl_cert: no such file",
+            .witness = true,
+            .address = true,
+            .unfit = true,
+            .no_disk = true,
+            .leaving = true,
+            .founder = 2,
+            .lost = {1, uint64_t{1} << 63},
+            .known = {3, 4}};
+}
+
+TEST(a_pulse_says_what_was_meant) {
+    const Pulse pulse = full_pulse();
+    const std::optional<Pulse> read = Pulse::from_text(pulse.text());
+    const std::optional<Pulse> plain = Pulse::from_text(Pulse().text());
+    assert_true(read == pulse);
+    assert_true(plain == Pulse());
+}
+
+TEST(other_releases_are_understood) {
+    const std::optional<Pulse> later =
+        Pulse::from_text("pulse\nterm 4\nmood good\nterm_of_office 5\n\nterm 6\nand something behind it");
+    const std::optional<Pulse> odd = Pulse::from_text("pulse\nterm -4\nvoters 99999999999\nfree\nfounder x\nleads yes");
+    assert_true(later && later->term == 4);
+    assert_true(odd == Pulse());
+    for (const char *text : {"", "\n", "pulses\nterm 4", "puls"}) {
+        assert_false(Pulse::from_text(text).has_value());
+    }
+    // Cut anywhere, it is a pulse that says less, or none.
+    const std::string text = full_pulse().text();
+    for (size_t size = 0; size < text.size(); size++) {
+        (void)Pulse::from_text(text.substr(0, size));
+    }
+}
+
+TEST(requests_and_answers_arrive_as_they_were) {
+    for (int kind = 0; kind <= static_cast<int>(RequestKind::remove_peer); kind++) {
+        RequestBody request{};
+        request.kind = static_cast<RequestKind>(kind);
+        request.force = true;
+        request.mode = ShutDownMode::fast;
+        request.node = 5;
+        request.seconds = 60;
+        request.weight = 0.1234567890123;
+        request.at_us = 1'700'000'000'000'000;
+        request.leader = 2;
+        request.conditions = {.pending = 1, .role = NodeRole::standby, .older_than = 160002};
+        request.schedule = 77;
+        request.patient = true;
+        PeerMessageWriter writer("ask");
+        put_request(writer, request);
+        const std::string text = writer.take_with("work_mem = '4MB'\n\n");
+        const PeerMessageReader reader(text);
+        const std::optional<RequestBody> read = request_of(reader);
+        if (!read || read->kind != request.kind || read->force != request.force || read->mode != request.mode ||
+            read->node != request.node || read->seconds != request.seconds || read->weight != request.weight ||
+            read->at_us != request.at_us || read->leader != request.leader ||
+            !(read->conditions == request.conditions) || read->schedule != request.schedule ||
+            read->patient != request.patient || reader.enclosed() != "work_mem = '4MB'\n\n") {
+            fail_msg("request %d", kind);
+        }
+    }
+    const std::string unknown = "ask\nrequest dance\nnode 4\n";
+    const bool understood = request_of(PeerMessageReader(unknown)).has_value();
+
+    AnswerBody answer{};
+    answer.code = AnswerCode::conflict;
+    answer.operation = 12;
+    set_message(answer, "two\nlines, and C:\\new " + std::string(600, 'x'));
+    PeerMessageWriter writer("answer");
+    put_answer(writer, answer);
+    const std::string text = writer.take();
+    const AnswerBody read = answer_of(PeerMessageReader(text));
+    const AnswerBody strange = answer_of(PeerMessageReader("answer\ncode maybe\n"));
+    assert_false(understood);
+    assert_true(read.code == answer.code && read.operation == 12);
+    assert_string_equal(read.message, answer.message);
+    assert_int_equal(strange.code, AnswerCode::unavailable);
+}
+
+TEST(what_is_remembered_is_found_again) {
+    const MemberRecord record{.cluster = "abc", .member = 259, .left = true, .outlives = true, .promise_us = 480'000};
+    const AgreedMemory memory{
+        .revision = 7, .command = 9, .founded = true, .planned = 0b11, .state = "{\"revision\":7}\n"};
+    const bool whole = MemberRecord::from_text(record.text()) == record;
+    const AgreedMemory read = AgreedMemory::from_text(memory.text());
+    assert_true(whole);
+    assert_true(read.revision == 7 && read.command == 9 && read.founded && read.planned == 0b11 &&
+                read.state == memory.state);
+    for (const char *text : {"", "pgbalancer member 1\n", "pgbalancer member 1\ncluster a\n",
+                             "pgbalancer member 2\ncluster a\nmember 3\n", "something else"}) {
+        assert_false(MemberRecord::from_text(text).has_value());
+        assert_int_equal(AgreedMemory::from_text(text).revision, 0);
+    }
+}
+
+// By the first version that had several pgbalancers: work_dir/watchdog/member and agreed.
+constexpr const char *kFirstMember = R"(pgbalancer member 1
+cluster 81402d935f1ad13a
+member 264581196452353
+left 0
+outlives 0
+promise_us 480000
+)";
+constexpr const char *kFirstAgreed =
+    R"(pgbalancer agreed 1
+revision 8
+founded 1
+voters 1
+
+)"
+    R"({"revision":8,"values":{"cluster":{"revision":5,"value":{"epoch":2,"num_sync":0,"primary":-1)"
+    R"(,"system_identifier":"0","timeline":0}},"founded":{"revision":3,"value":1})"
+    R"(,"maintenance":{"revision":5,"value":{"since_us":0}},"nodes":{"revision":8)"
+    R"(,"value":[{"at_once":false,"configured_weight":1.0,"detached":false,"diverged":false)"
+    R"(,"hostname":"127.0.0.1","node":0,"patience":0,"port":18998,"synchronous":false)"
+    R"(,"weight":null},{"at_once":true,"configured_weight":1.0,"detached":true,"diverged":false)"
+    R"(,"hostname":"db1.example.com","node":1,"patience":0,"port":5433,"synchronous":false)"
+    R"(,"weight":0.25}]},"operation":{"revision":5,"value":{"ended_us":0,"hold":0,"hold_us":0,"kind":0)"
+    R"(,"message":"","node":-1,"number":0,"old_primary":-1,"peer":-1,"percent":0,"phase":"")"
+    R"(,"promised":-1,"promoted":false,"started_us":0,"state":0}},"parameters":{"revision":5)"
+    R"(,"value":{"lines":"# Written by pgbalancer: parameters changed by request. Do not edit while it runs.\n"}})"
+    R"(,"paused":{"revision":5,"value":{"since_us":0}},"schedules":{"revision":5,"value":{"last":0)"
+    R"(,"list":[]}},"voters":{"revision":4,"value":1}},"events":[{"revision":8)"
+    R"(,"value":{"duration_us":0,"epoch":4,"node":1,"number":6,"old_primary":-1,"peer":0)"
+    R"(,"text":"1 -> 0.25","time_us":1797911548912062,"type":6}}]})";
+
+TEST(files_of_the_first_version_are_read) {
+    const auto record = MemberRecord::from_text(kFirstMember);
+    const AgreedMemory memory = AgreedMemory::from_text(kFirstAgreed);
+    const auto agreed = read_agreed(memory.state);
+    assert_true(record && record->cluster == "81402d935f1ad13a" && record->member == 264581196452353);
+    assert_true(!record->left && !record->outlives && record->promise_us == 480'000);
+    assert_true(memory.revision == 8 && memory.founded && memory.planned == 1);
+    assert_true(agreed && agreed->revision == 8 && agreed->state.nodes.nodes.size() == 2);
+    assert_true(agreed->state.nodes.nodes[1].detached && agreed->state.nodes.nodes[1].weight == 0.25);
+    assert_true(agreed->events.size() == 1 && agreed->events[0].event.type == EventType::node_weight);
+}

@@ -1,0 +1,207 @@
+// Who is no peer does not get in, whatever he says, and costs little.
+#include "unit/watchdog/strangers.h"
+#include "watchdog/transport/peer_call.h"
+#include "watchdog/transport/peer_door.h"
+
+#include <algorithm>
+#include <csignal>
+#include <list>
+#include <malloc.h>
+#include <utility>
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+using namespace pgbalancer::test;
+
+TEST(another_key_is_refused) {
+    Pair pair;
+    pair.second.wd_authkey = "battery staple";
+    const bool refused = pair.part({"refused a watchdog connection from 127.0.0.1: the peer has a different wd_authkey",
+                                    "no connection to peer 1 at 127.0.0.1:" + std::to_string(pair.relay.port())});
+    assert_true(refused);
+}
+
+TEST(nobody_is_who_he_is_not) {
+    // The address of peer 1 leads to peer 2, and peer 0 has a namesake.
+    Pair elsewhere;
+    elsewhere.second.peers.push_back({.id = 2, .hostname = "127.0.0.1", .wd_port = 1});
+    elsewhere.second.pgbalancer_node_id = 2;
+    const bool wrong_place =
+        elsewhere.part({"refused a watchdog connection from 127.0.0.1: the caller wants peer 1, but reached peer 2"});
+    Pair unknown;
+    unknown.second.peers.erase(unknown.second.peers.begin());
+    const bool not_configured = unknown.part({"refused a watchdog connection from 127.0.0.1: the caller claims to be "
+                                              "peer 0, but the configuration of peer 1 has no hostname0"});
+    assert_true(wrong_place && not_configured);
+}
+
+TEST(a_key_speaks_for_one_number) {
+    Pair pair;
+    for (Config *config : {&pair.first, &pair.second}) {
+        config->peers.push_back({.id = 2, .hostname = "127.0.0.1", .wd_port = 1});
+    }
+    pair.second.pgbalancer_node_id = 1;
+    const bool met = pair.meet();
+    const auto credentials = PeerCredentials::create(pair.first);
+    PeerContact contact(pair.first.peers[1]);
+    std::string problem;
+    Hello hello;
+    hello.from = 2;
+    hello.to = 1;
+    PeerCall call(&pair.loop.loop, **credentials, contact, hello, {},
+                  [&](const PeerCall::Outcome &outcome) { problem = outcome.problem; });
+    pair.loop.until([&] { return !problem.empty(); });
+    assert_true(met && !pair.b->has(2));
+    assert_string_equal(problem.c_str(), "the peer refuses: the key presented belongs to peer 0");
+}
+
+TEST(certificates_name_their_peers) {
+    struct {
+        const char *host; // of both, as configured
+        const char *caller;
+        const char *called;
+        const char *problem; // empty: they get on
+    } const cases[] = {
+        {"127.0.0.1", "IP:127.0.0.1", "IP:127.0.0.1", ""},
+        {"localhost", "DNS:localhost", "DNS:db1.example, DNS:localhost", ""},
+        {"127.0.0.1", "DNS:127.0.0.1", "IP:127.0.0.1",
+         "refused a watchdog connection from 127.0.0.1: the peer's certificate does not name"},
+        {"127.0.0.1", "IP:127.0.0.1", "IP:127.0.0.2", "no connection to peer 1"},
+        {"localhost", "DNS:*.localhost, DNS:local*", "DNS:localhost",
+         "refused a watchdog connection from 127.0.0.1: the peer's certificate"},
+    };
+    std::string wrong;
+    Authority authority;
+    for (const auto &[host, caller, called, problem] : cases) {
+        Pair pair;
+        for (Config *config : {&pair.first, &pair.second}) {
+            config->peers[0].hostname = config->peers[1].hostname = host;
+        }
+        authority.certify(pair.first, caller);
+        authority.certify(pair.second, called);
+        const std::string line = problem;
+        if (!(line.empty() ? pair.meet() : pair.part({line}))) {
+            wrong += line + "\n" + pair.log.text();
+        }
+    }
+    assert_string_equal(wrong.c_str(), "");
+}
+
+TEST(certificates_take_the_place_of_a_key) {
+    Authority authority;
+    Pair pair;
+    const std::string key = pair.first.wd_authkey;
+    bool good = pair.meet();
+    for (const std::string &beside : {key, std::string()}) {
+        for (const auto &[peer, config] : {std::pair{pair.a.get(), &pair.first}, {pair.b.get(), &pair.second}}) {
+            if (!config->wd_ssl) {
+                authority.certify(*config, "IP:127.0.0.1");
+            }
+            config->wd_authkey = beside;
+            good = good && peer->network->configure(*config) && pair.are_connected();
+            pair.relay.cut();
+            good = good && pair.loop.until([&] { return !pair.a->has(1) && !pair.b->has(0); }) && pair.are_connected();
+        }
+    }
+    const size_t refused = pair.log.count("refused");
+    assert_true(good && pair.second.wd_authkey.empty());
+    assert_int_equal(refused, 0);
+}
+
+TEST(other_authorities_are_not_trusted) {
+    Authority ours;
+    Authority theirs;
+    Pair pair;
+    ours.certify(pair.first, "IP:127.0.0.1");
+    theirs.certify(pair.second, "IP:127.0.0.1");
+    const bool refused = pair.part({"refused a watchdog connection from 127.0.0.1: the handshake failed"});
+    assert_true(refused);
+}
+
+TEST(a_recording_has_no_effect) {
+    Pair pair;
+    bool good =
+        pair.meet() && pair.a->network->send(1, "once") && pair.loop.until([&] { return pair.b->count("once") == 1; });
+    const std::string recording = pair.relay.said();
+    for (int i = 0; i < 3 && good; i++) {
+        Stranger again(pair.two.port, recording);
+        good = pair.loop.until([&] { return again.is_out(); }) && again.heard() > 0;
+    }
+    const size_t lines = pair.log.count("refused a watchdog connection from 127.0.0.1: the handshake failed");
+    assert_true(good && pair.b->has(0));
+    assert_int_equal(pair.b->told.size(), 2);
+    assert_int_equal(lines, 1);
+}
+
+std::string first_flight() {
+    std::unique_ptr<SSL_CTX, FreeSsl> context(SSL_CTX_new(TLS_client_method()));
+    TlsSession client(std::unique_ptr<SSL, FreeSsl>(SSL_new(context.get())), std::make_unique<TlsIntroduction>());
+    client.will_call();
+    char nothing[1];
+    (void)static_cast<bool>(client.read(nothing));
+    return client.take_outgoing();
+}
+
+TEST(strangers_have_no_effect) {
+    Pair pair;
+    const bool met = pair.meet();
+    const std::vector<std::string> flights{"GET / HTTP/1.1\r\n\r\n", first_flight(), std::string(1000, '\0'),
+                                           first_flight().substr(0, 100) + std::string(500, 'x'), ""};
+    size_t messages = 0;
+    size_t bytes = 0;
+    std::list<Stranger> present;
+    for (int i = 0; i < 10000; i++) {
+        present.emplace_back(pair.two.port, flights[static_cast<size_t>(i) % flights.size()]);
+        if (present.size() > 100) {
+            present.pop_front();
+        }
+        messages += pair.a->network->send(1, "as if nothing were") ? 1 : 0;
+        uv_run(&pair.loop.loop, UV_RUN_NOWAIT);
+        if (i == 500) {
+            bytes = mallinfo2().uordblks;
+        }
+    }
+    const bool told = pair.loop.until([&] { return pair.b->count("as if nothing were") == messages; });
+    // What the test itself keeps does not count.
+    const size_t heard = std::exchange(pair.b->told, {}).size();
+    const size_t more = mallinfo2().uordblks - std::min(bytes, mallinfo2().uordblks);
+    const size_t lines = pair.log.count("refused a watchdog connection from 127.0.0.1");
+    assert_true(met && told);
+    assert_int_equal(messages, 10000);
+    assert_int_equal(heard, 1 + messages);
+    assert_in_range(lines, 3, 6); // one for each kind
+    assert_in_range(more, 0, 1 << 20);
+}
+
+struct Porter final : PeerDoor::Owner {
+    std::vector<std::string> refused;
+    std::string judge(const Hello &, const TlsLink &) override { return "nobody is let in"; }
+    void on_visitor(PeerDoor::Visitor) override {}
+    void on_refused(const std::string &address, const std::string &why, bool) override {
+        refused.push_back(address + ": " + why);
+    }
+};
+
+TEST(silence_does_not_keep_others_out) {
+    Loop loop;
+    const Listener listener;
+    Porter porter;
+    const auto credentials = PeerCredentials::create(peer_config(0, {listener.port}));
+    PeerDoor door(&loop.loop, {listener.fd.get()}, porter);
+    PeerPatience patience;
+    patience.greeting = std::chrono::milliseconds(300);
+    door.use(**credentials, patience);
+    Stranger first(listener.port, "", "127.0.0.2");
+    std::list<Stranger> crowd;
+    for (size_t i = 0; i < 2 * PeerDoor::kMostStrangers; i++) {
+        crowd.emplace_back(listener.port, "");
+    }
+    const auto left = [&] { return std::ranges::count_if(crowd, [](Stranger &one) { return !one.is_out(); }); };
+    const bool few = loop.until([&] { return left() < static_cast<long>(PeerDoor::kMostStrangers); });
+    const bool stays = !first.is_out() && left() > 0;
+    const bool all_gone = loop.until([&] { return left() == 0 && first.is_out(); });
+    assert_true(few && stays && all_gone);
+    assert_int_equal(porter.refused.size(), PeerDoor::kMostStrangers);
+    assert_string_equal(porter.refused[0].c_str(), "127.0.0.2: the caller did not identify itself in time");
+}
