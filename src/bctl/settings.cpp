@@ -2,57 +2,18 @@
 
 #include "bctl/private_file.h"
 #include "common/host_port.h"
+#include "common/yaml.h"
 
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
 #include <filesystem>
-#include <yaml.h>
 
 namespace pgbalancer::bctl {
 
 namespace {
 
 constexpr std::string_view kNames[] = {"url", "token", "cacert", "cert", "key"};
-
-// One YAML document, loaded as a whole.
-class YamlDocument {
-  public:
-    explicit YamlDocument(std::string_view text) {
-        yaml_parser_t parser;
-        if (yaml_parser_initialize(&parser) == 0) {
-            abort(); // out of memory
-        }
-        yaml_parser_set_input_string(&parser, reinterpret_cast<const unsigned char *>(text.data()), text.size());
-        loaded_ = yaml_parser_load(&parser, &document_) != 0;
-        if (!loaded_) {
-            problem_ = std::string(parser.problem != nullptr ? parser.problem : "not readable") + " in line " +
-                       std::to_string(parser.problem_mark.line + 1);
-        }
-        yaml_parser_delete(&parser);
-    }
-    ~YamlDocument() {
-        if (loaded_) {
-            yaml_document_delete(&document_);
-        }
-    }
-    YamlDocument(const YamlDocument &) = delete;
-    YamlDocument &operator=(const YamlDocument &) = delete;
-
-    const std::string &problem() const { return problem_; } // empty if parsing succeeded
-    const yaml_node_t *root() { return yaml_document_get_root_node(&document_); }
-    // Returns the text of a scalar node, or null for any other node.
-    const char *text(int index) {
-        const yaml_node_t *node = yaml_document_get_node(&document_, index);
-        return node != nullptr && node->type == YAML_SCALAR_NODE ? reinterpret_cast<char *>(node->data.scalar.value)
-                                                                 : nullptr;
-    }
-
-  private:
-    yaml_document_t document_;
-    bool loaded_ = false;
-    std::string problem_;
-};
 
 std::string without_slash(std::string url) {
     while (url.ends_with('/')) {
@@ -80,28 +41,19 @@ std::string double_quoted(std::string_view value) {
 } // namespace
 
 Attempt<FileSettings> read_settings_text(std::string_view text) {
-    YamlDocument document(text);
-    if (!document.problem().empty()) {
-        return usage_failure(document.problem());
+    const auto pairs = read_yaml_mapping(text);
+    if (!pairs) {
+        return usage_failure(pairs.error().message);
     }
     FileSettings settings;
-    const yaml_node_t *root = document.root();
-    if (root == nullptr) {
-        return settings;
-    }
-    if (root->type != YAML_MAPPING_NODE) {
-        return usage_failure("expected lines of the form \"name: value\"");
-    }
-    for (const auto *pair = root->data.mapping.pairs.start; pair < root->data.mapping.pairs.top; pair++) {
-        const char *name = document.text(pair->key);
-        const char *value = document.text(pair->value);
-        if (name == nullptr || std::ranges::find(kNames, std::string_view(name)) == std::end(kNames)) {
-            return usage_failure("unknown setting \"" + std::string(name != nullptr ? name : "?") + "\"");
+    for (const auto &[name, value] : *pairs) {
+        if (!name || std::ranges::find(kNames, std::string_view(*name)) == std::end(kNames)) {
+            return usage_failure(fmt::format("unknown setting \"{}\"", name.value_or("?")));
         }
-        if (value == nullptr) {
-            return usage_failure("\"" + std::string(name) + "\" must be a string");
+        if (!value) {
+            return usage_failure(fmt::format("\"{}\" must be a string", *name));
         }
-        settings[name] = value;
+        settings[*name] = *value;
     }
     return settings;
 }

@@ -2,9 +2,9 @@
 
 #include "common/typed_text.h"
 #include "common/words.h"
+#include "common/yaml.h"
 #include "config/list_text.h"
 #include "config/parameter_lookup.h"
-#include "config/yaml_parser.h"
 
 #include <algorithm>
 #include <iterator>

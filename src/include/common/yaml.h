@@ -1,14 +1,19 @@
-// yaml_parser.h: libyaml's event parser behind an owning type; the only file that names libyaml's functions.
+// yaml.h: libyaml behind owning types; the only file that calls libyaml. Pure.
+//
+// YamlParser delivers a text event by event, with line numbers. read_yaml_mapping() loads a small, flat file at once.
 #pragma once
 
+#include "common/result.h"
 #include "common/typed_text.h"
 #include "common/words.h"
 
 #include <algorithm>
 #include <cstdlib>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 #include <yaml.h>
 
 namespace pgbalancer {
@@ -52,14 +57,20 @@ class YamlEvent {
     yaml_event_t event_{};
 };
 
+// One entry of a mapping. A name or value that is not a scalar is nullopt.
+struct YamlPair {
+    std::optional<std::string> name;
+    std::optional<std::string> value;
+};
+
 // The text must outlive the parser.
 class YamlParser {
   public:
-    explicit YamlParser(std::string_view text) : text_(text) {
+    explicit YamlParser(std::string_view text, yaml_encoding_t encoding = YAML_UTF8_ENCODING) : text_(text) {
         if (yaml_parser_initialize(&parser_) == 0) {
             abort(); // out of memory
         }
-        yaml_parser_set_encoding(&parser_, YAML_UTF8_ENCODING);
+        yaml_parser_set_encoding(&parser_, encoding);
         yaml_parser_set_input_string(&parser_, reinterpret_cast<const unsigned char *>(text.data()), text.size());
     }
     ~YamlParser() { yaml_parser_delete(&parser_); }
@@ -94,6 +105,8 @@ class YamlParser {
     }
 
   private:
+    friend Result<std::vector<YamlPair>> read_yaml_mapping(std::string_view text);
+
     bool is_encoding_problem() const { return parser_.error == YAML_READER_ERROR; }
     static bool is_indented_by_tab(std::string_view line) {
         return line.substr(0, std::min(line.find_first_not_of(" \t"), line.size())).find('\t') !=
@@ -104,5 +117,34 @@ class YamlParser {
     std::string_view text_;
     yaml_parser_t parser_{};
 };
+
+// Returns the entries of the first document, which must be a mapping or empty. Aliases are resolved.
+inline Result<std::vector<YamlPair>> read_yaml_mapping(std::string_view text) {
+    YamlParser reader(text, YAML_ANY_ENCODING);
+    yaml_document_t document;
+    if (yaml_parser_load(&reader.parser_, &document) == 0) {
+        return make_error("{} in line {}", reader.problem(), reader.parser_.problem_mark.line + 1);
+    }
+    const std::unique_ptr<yaml_document_t, decltype(&yaml_document_delete)> owner(&document, yaml_document_delete);
+    const auto scalar = [&document](int index) -> std::optional<std::string> {
+        const yaml_node_t *node = yaml_document_get_node(&document, index);
+        if (node == nullptr || node->type != YAML_SCALAR_NODE) {
+            return std::nullopt;
+        }
+        return reinterpret_cast<const char *>(node->data.scalar.value);
+    };
+    std::vector<YamlPair> pairs;
+    const yaml_node_t *root = yaml_document_get_root_node(&document);
+    if (root == nullptr) {
+        return pairs;
+    }
+    if (root->type != YAML_MAPPING_NODE) {
+        return Error{"expected lines of the form \"name: value\""};
+    }
+    for (const auto *pair = root->data.mapping.pairs.start; pair < root->data.mapping.pairs.top; pair++) {
+        pairs.push_back({scalar(pair->key), scalar(pair->value)});
+    }
+    return pairs;
+}
 
 } // namespace pgbalancer
