@@ -174,8 +174,9 @@ def test_no_failover_stops_standbys_whose_limits_are_too_low(moving, guard, lowe
 @pytest.mark.skipif(postgres_major() < 14, reason="before PostgreSQL 14 such a standby shuts down by itself")
 def test_an_operator_raises_a_limit_loses_the_primary_and_follows_the_hint(moving, guard, tmp_path):
     slow = f"[ %d = 0 ] || sleep 2.5; {installed('restart_command')}"  # a failover is tried again meanwhile
-    balancer = guard(restart_command=slow, recovery_command=f"touch {tmp_path}/recovered", **data_directories(moving))
     moving.primary.set(max_connections=210)
+    balancer = guard(restart_command=slow, recovery_command=f"touch {tmp_path}/recovered", **data_directories(moving))
+    await_condition(lambda: "node 1 cannot replay its WAL" in balancer.log_text(), 20, "the standby's limits are known")
     balancer.command("ctl", "restart", "0")
     assert "after the primary's restart, node 1 cannot replay its WAL" in await_outcome(balancer, "restart")
     await_obstacle(balancer, "max_connections is 200")

@@ -102,6 +102,7 @@ def test_connections_are_counted(make_balancer, dbname):
     helios = RestClient(balancer.settings["rest_api_helios_port"])
     with balancer.connect(dbname=dbname) as client:
         client.execute("SELECT 1")
+        await_condition(lambda: helios.get("/pools").json[0]["idle_connections"], 10, "the server connection is back in the pool")
         before, (pool,) = helios.get("/metrics").json, helios.get("/pools").json
         assert before["connections_active"] == before["connections_accepted"] - before["connections_closed"] == 1
         assert pool["total_connections_created"] - pool["total_connections_closed"] >= pool["idle_connections"] > 0
