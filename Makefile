@@ -68,6 +68,10 @@ endif
 
 # The steps of check and demo use all cores, unless the caller's make has its own idea of -j.
 submake = $(MAKE) $(if $(filter -j% --jobserver%,$(MAKEFLAGS)),,-j$(shell nproc))
+# So does a plain `make`. A -j on the command line takes precedence.
+ifeq ($(MAKELEVEL)$(MAKECMDGOALS),0)
+MAKEFLAGS += -j$(shell nproc)
+endif
 
 # --- Configuration ---
 
@@ -345,23 +349,16 @@ bench:
 deps:
 	@scripts/install-dependencies all
 
-step = @printf '\n== %s\n' "$(1)"
+# Usage: $(call timed,TITLE,COMMAND)
+timed = @printf '\n== %s\n' "$(1)"; began=$$(date +%s); $(2) && echo "== $(1): $$(($$(date +%s) - began)) s"
 
 check: deps
-	$(call step,build)
-	+@$(submake) all unit-tests
-	+@$(submake) fuzz-build FUZZ_OPTIMISATION=-O0
-	$(call step,format; linters; layers; generated files; clang-tidy)
-	+@$(submake) format-check check-layers check-generated tidy
-	$(call step,fuzzing; a few seconds each)
-	@FUZZ_SEED=1 $(MAKE) fuzz FUZZ_SECONDS=1 FUZZ_OPTIMISATION=-O0
-	$(call step,PostgreSQL's own tests; a selection)
-	@$(MAKE) check-postgres POSTGRES_ARGS=--quick
-	$(call step,unit tests)
-	@$(MAKE) check-unit
-	@$(python) test/bench/figures_test.py
-	$(call step,system tests)
-	@$(MAKE) check-system
+	+$(call timed,build,$(submake) all unit-tests)
+	+$(call timed,unit tests,$(MAKE) check-unit && $(python) test/bench/figures_test.py)
+	+$(call timed,format; linters; layers; generated files; clang-tidy,$(submake) format-check check-layers check-generated tidy)
+	+$(call timed,fuzzing,FUZZ_SEED=1 $(MAKE) fuzz FUZZ_SECONDS=1 FUZZ_OPTIMISATION=-O0)
+	+$(call timed,a selection of PostgreSQL's own tests,$(MAKE) check-postgres POSTGRES_ARGS=--quick)
+	+$(call timed,system tests,$(MAKE) check-system)
 	@cat $(BUILD)/unit-tests.summary
 
 check-long: deps
