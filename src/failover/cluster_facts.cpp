@@ -4,29 +4,14 @@
 
 namespace pgbalancer {
 
-std::string name_for_people(const BackendConfig &backend) {
-    return "node " + std::to_string(backend.id) + " (" + backend.hostname + ":" + std::to_string(backend.port) + ")";
-}
-
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
-    const BackendConfig &backend = config.backends[static_cast<size_t>(node)];
     NodeSnapshot snapshot;
     while (!shared.read_node(node, snapshot)) {
         std::this_thread::yield(); // the supervisor is updating the node's entry
     }
-    return {.node = node,
-            .id = backend.id,
-            .name = name_for_people(backend),
-            .status = snapshot.status,
-            .role = snapshot.role,
-            .weight = snapshot.weight,
-            .allowed = backend.allow_to_failover,
-            .nofailover = backend.tags.nofailover(),
-            .nosync = backend.tags.nosync(),
-            .synchronous = shared.is_synchronous(node),
-            .refuses_logins = snapshot.refuses_logins,
-            .diverged = snapshot.fault == NodeFault::diverged || snapshot.fault == NodeFault::once_diverged,
-            .unconfirmed = snapshot.unconfirmed};
+    NodeFacts facts = node_facts(node, snapshot, config.backends[static_cast<size_t>(node)]);
+    facts.synchronous = shared.is_synchronous(node);
+    return facts;
 }
 
 void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool orderly) {

@@ -50,37 +50,27 @@ PrimaryCondition condition_of_unknown(std::span<const NodeSnapshot> nodes) {
 
 } // namespace
 
-NodePermission NodePermission::of(const BackendConfig &backend) {
-    return {.allow_to_failover = backend.allow_to_failover,
-            .always_primary = backend.always_primary,
-            .nofailover = backend.tags.nofailover()};
-}
-
-PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const NodePermission> permissions,
+PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const BackendConfig> backends,
                          const PrimaryPast &past) {
     const int former = past.former;
     PrimaryView view;
     view.known = former >= 0;
     for (size_t i = 0; i < nodes.size(); i++) {
-        if (permissions[i].always_primary) {
+        if (backends[i].always_primary) {
             return view;
         }
         // Quarantined nodes count too: a failover can check their history even where the health process cannot.
         const bool answers = nodes[i].status == NodeStatus::up || nodes[i].status == NodeStatus::quarantined;
         view.answering += answers ? 1 : 0;
-        const NodeFacts facts{.node = static_cast<int>(i),
-                              .status = nodes[i].status,
-                              .role = nodes[i].role,
-                              .allowed = permissions[i].allow_to_failover,
-                              .nofailover = permissions[i].nofailover,
-                              .refuses_logins = nodes[i].refuses_logins};
-        view.standby = view.standby || (facts.node != former && promotion_bar(facts, {}).empty());
+        NodeFacts facts = node_facts(static_cast<int>(i), nodes[i], backends[i]);
+        facts.diverged = false; // a diverged standby lets the failover start, which then rejects it and reports why
+        view.standby = view.standby || (facts.node != former && why_not_promotable(facts, {}).empty());
     }
     if (past.primary >= 0) {
         view.condition = PrimaryCondition::present;
     } else if (former < 0) {
         view.condition = condition_of_unknown(nodes);
-    } else if (permissions[static_cast<size_t>(former)].allow_to_failover) {
+    } else if (backends[static_cast<size_t>(former)].allow_to_failover) {
         view.condition = condition_of(nodes[static_cast<size_t>(former)], past.left_half_way);
     }
     return view;

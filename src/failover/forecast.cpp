@@ -140,12 +140,10 @@ class Forecaster {
             return std::string(kOthersDecide);
         }
         std::vector<NodeSnapshot> snapshots(nodes_.size());
-        std::vector<NodePermission> permissions;
         for (size_t i = 0; i < nodes_.size(); i++) {
             const BackendConfig &backend = config_.backends[i];
             snapshots[i].status = nodes_[i].status;
             snapshots[i].role = nodes_[i].role;
-            permissions.push_back(NodePermission::of(backend));
             if (backend.always_primary && !backend.removed) {
                 return nodes_[i].name + " is never replaced as the primary: its flag is ALWAYS_PRIMARY";
             }
@@ -153,8 +151,8 @@ class Forecaster {
         if (!result_.lost && result_.primary >= 0) {
             snapshots[static_cast<size_t>(result_.primary)].status = NodeStatus::down;
         }
-        const PrimaryView view = view_primary(snapshots, permissions, {.primary = -1, .former = result_.primary});
-        if (result_.primary >= 0 && !permissions[static_cast<size_t>(result_.primary)].allow_to_failover) {
+        const PrimaryView view = view_primary(snapshots, config_.backends, {.primary = -1, .former = result_.primary});
+        if (result_.primary >= 0 && !config_.backends[static_cast<size_t>(result_.primary)].allow_to_failover) {
             return nodes_[static_cast<size_t>(result_.primary)].name +
                    " would not be replaced: its flag is DISALLOW_TO_FAILOVER";
         }

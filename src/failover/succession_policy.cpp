@@ -3,6 +3,7 @@
 #include "shm/names.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <tuple>
 
 namespace pgbalancer {
@@ -143,7 +144,7 @@ class Judge {
         const ServerStanding &standing = node.standing;
         assessment.is_there = node.answered && standing.in_recovery &&
                               (rules_.system_identifier == 0 || standing.system_identifier == rules_.system_identifier);
-        const std::string bar = promotion_bar(node, rules_);
+        const std::string bar = why_not_promotable(node, rules_);
         if (!bar.empty()) {
             assessment.reason = bar;
             if (rules_.wanted < 0 || node.node == rules_.wanted || !rules_.orderly) {
@@ -329,12 +330,31 @@ class Judge {
 
 } // namespace
 
+std::string node_label(const BackendConfig &backend) {
+    return fmt::format("node {} ({}:{})", backend.id, backend.hostname, backend.port);
+}
+
+NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig &backend) {
+    return {.node = node,
+            .id = backend.id,
+            .name = node_label(backend),
+            .status = snapshot.status,
+            .role = snapshot.role,
+            .weight = snapshot.weight,
+            .allowed = backend.allow_to_failover,
+            .nofailover = backend.tags.nofailover(),
+            .nosync = backend.tags.nosync(),
+            .refuses_logins = snapshot.refuses_logins,
+            .diverged = snapshot.fault == NodeFault::diverged || snapshot.fault == NodeFault::once_diverged,
+            .unconfirmed = snapshot.unconfirmed};
+}
+
 bool may_succeed(const NodeFacts &node) {
     return (node.status == NodeStatus::up && node.role != NodeRole::primary) ||
            (node.status == NodeStatus::quarantined && node.role == NodeRole::standby);
 }
 
-std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules) {
+std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rules) {
     const bool wanted = node.node == rules.wanted;
     if (!may_succeed(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
         return "the node is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));

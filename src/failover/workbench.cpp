@@ -87,7 +87,7 @@ std::chrono::microseconds Workbench::lease_left() const {
                                                 : kForEver);
 }
 
-std::string Workbench::name(int node) const { return name_for_people(backend(node)); }
+std::string Workbench::name(int node) const { return node_label(backend(node)); }
 
 ServerAddress Workbench::address(int node) const {
     const BackendConfig &server = backend(node);

@@ -9,9 +9,6 @@
 
 namespace pgbalancer {
 
-// Returns the node's name for messages, such as "node 1 (db1.example.com:5432)".
-std::string name_for_people(const BackendConfig &backend);
-
 // Returns the node's state and configuration. The fields for the server's own answer stay unset.
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node);
 

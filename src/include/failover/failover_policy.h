@@ -35,14 +35,6 @@ struct PrimaryView {
     int answering = 0;    // number of nodes that are up or quarantined, in any role
 };
 
-struct NodePermission {
-    bool allow_to_failover = true;
-    bool always_primary = false;
-    bool nofailover = false; // the node is never promoted, but a failover still replaces it if it is the lost primary
-
-    static NodePermission of(const BackendConfig &backend);
-};
-
 struct PrimaryPast {
     int primary = -1; // index of the node that takes writes, -1 = none
     int former = -1;  // index of the previous primary; -1 if there was none since the start
@@ -50,8 +42,8 @@ struct PrimaryPast {
     bool left_half_way = false;
 };
 
-// `permissions` has the same size as `nodes`.
-PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const NodePermission> permissions,
+// `backends` has an entry for each of `nodes`.
+PrimaryView view_primary(std::span<const NodeSnapshot> nodes, std::span<const BackendConfig> backends,
                          const PrimaryPast &past);
 
 // Tracks how long the primary has been missing. Call look() after every change, and at the time that it returns.

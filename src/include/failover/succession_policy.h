@@ -5,6 +5,7 @@
 // position in the node table.
 #pragma once
 
+#include "config/config.h"
 #include "shm/layout.h"
 
 #include <cstdint>
@@ -39,6 +40,12 @@ struct NodeFacts {
     std::string no_writes = {}; // what would keep clients from writing after the node's promotion
 };
 
+// Returns the node's name for messages, such as "node 1 (db1.example.com:5432)".
+std::string node_label(const BackendConfig &backend);
+
+// Returns the facts that the node's state and configuration give. The fields for the server's own answer stay unset.
+NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig &backend);
+
 // Returns true if the node's status and role allow a promotion, so that the node is worth querying.
 bool may_succeed(const NodeFacts &node);
 
@@ -59,7 +66,7 @@ struct SuccessionRules {
 
 // Returns why the node may not be promoted, regardless of the other nodes, or an empty text if it may. A node that has
 // not been queried is judged only by its status and its configuration.
-std::string promotion_bar(const NodeFacts &node, const SuccessionRules &rules);
+std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rules);
 
 // The verdict on one node as a candidate for promotion.
 struct Assessment {

@@ -237,14 +237,10 @@ std::optional<std::chrono::nanoseconds> ClusterOperations::failover_due() {
         watch_ = {}; // a newly promoted primary may be lost before it was ever seen up, so start afresh
         withheld_ = false;
     }
-    std::vector<NodePermission> permissions;
-    for (const BackendConfig &backend : parts_.config.backends) {
-        permissions.push_back(NodePermission::of(backend));
-    }
     const bool left_half_way =
         operation_.kind == OperationKind::switchover && operation_.state == OperationState::failed;
     const PrimaryView view =
-        view_primary(snapshots(), permissions,
+        view_primary(snapshots(), parts_.config.backends,
                      {.primary = shared_.primary_node(), .former = former_primary_, .left_half_way = left_half_way});
     const bool alone = view.condition == PrimaryCondition::down && !view.standby && !(running() && restarts_primary());
     if (!std::exchange(alone_, alone) && alone && decides()) {
@@ -285,10 +281,10 @@ Operations::Begun ClusterOperations::promote(int node, bool force) {
         if (node == primary) {
             return refuse("the node is already the primary");
         }
-        const std::string bar = promotion_bar(facts_of(shared_, parts_.config, node),
-                                              {.orderly = primary >= 0, .wanted = node, .force = force});
+        const NodeSnapshot wanted = snapshots()[static_cast<size_t>(node)];
+        const NodeFacts facts = node_facts(node, wanted, parts_.config.backends[static_cast<size_t>(node)]);
+        const std::string bar = why_not_promotable(facts, {.orderly = primary >= 0, .wanted = node, .force = force});
         if (!bar.empty()) {
-            const NodeSnapshot wanted = snapshots()[static_cast<size_t>(node)];
             const std::string cause(wanted.is_used() ? std::string_view() : wanted.last_error.view());
             return refuse("the node cannot be promoted: " + bar + (cause.empty() ? "" : ": " + cause));
         }

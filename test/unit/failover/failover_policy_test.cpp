@@ -28,15 +28,23 @@ std::vector<NodeSnapshot> snapshots(const std::vector<Seen> &seen) {
     return nodes;
 }
 
-constexpr NodePermission kAllowed{};
-constexpr NodePermission kDisallowed{.allow_to_failover = false};
-constexpr NodePermission kNoFailover{.nofailover = true};
-constexpr NodePermission kAlways{.always_primary = true};
+enum Flag { kAllowed, kDisallowed, kNoFailover, kAlways };
+
+std::vector<BackendConfig> backends(const std::vector<Flag> &flags) {
+    std::vector<BackendConfig> all;
+    for (const Flag flag : flags) {
+        BackendConfig &backend = all.emplace_back();
+        backend.allow_to_failover = flag != kDisallowed;
+        backend.always_primary = flag == kAlways;
+        backend.tags = *NodeTags::parse(flag == kNoFailover ? "nofailover" : "");
+    }
+    return all;
+}
 
 struct ViewCase {
     const char *what;
     std::vector<Seen> nodes;
-    std::vector<NodePermission> permissions;
+    std::vector<Flag> flags;
     int primary;
     int former;
     PrimaryCondition condition;
@@ -46,7 +54,7 @@ struct ViewCase {
 
 TEST(views) {
     using Is = PrimaryCondition;
-    const std::vector<NodePermission> all{kAllowed, kAllowed};
+    const std::vector<Flag> all{kAllowed, kAllowed};
     const ViewCase cases[] = {
         {"all is well", {{up, primary}, {up, standby}}, all, 0, 0, Is::present, true},
         {"it takes no new connections", {{up, primary, true}, {up, standby}}, all, 0, 0, Is::present, true},
@@ -104,7 +112,7 @@ TEST(views) {
     };
     for (const ViewCase &c : cases) {
         const PrimaryView view =
-            view_primary(snapshots(c.nodes), c.permissions,
+            view_primary(snapshots(c.nodes), backends(c.flags),
                          {.primary = c.primary, .former = c.former, .left_half_way = c.left_half_way});
         if (view.condition != c.condition || view.standby != c.standby || view.known != (c.former >= 0)) {
             fail_msg("%s: condition %d, standby %d", c.what, static_cast<int>(view.condition), view.standby);
