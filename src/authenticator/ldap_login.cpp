@@ -1,4 +1,4 @@
-#include "authenticator/ldap_login.h"
+#include "authenticator/password_check.h"
 
 #include "common/c_handle.h"
 #include "common/words.h"

@@ -1,4 +1,4 @@
-#include "authenticator/pam_login.h"
+#include "authenticator/password_check.h"
 
 #include <cstdlib>
 #include <cstring>

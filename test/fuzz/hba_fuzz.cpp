@@ -1,5 +1,5 @@
 // pool_hba: any file is either read or refused with a reason, and no rule lets in those it does not name.
-#include "child/login/auth_hba.h"
+#include "child/login/hba.h"
 #include "support/same_file.h"
 
 #include <cstdlib>

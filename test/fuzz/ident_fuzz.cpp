@@ -1,5 +1,5 @@
 // pool_ident: any file is either read or refused with a reason, and no map lets in those it does not name.
-#include "child/login/auth_ident.h"
+#include "child/login/hba_names.h"
 #include "support/same_file.h"
 
 #include <cstdlib>

@@ -3,8 +3,8 @@
 //
 // The input is what one client sends from its first packet on. FE ED cuts it, and the byte behind says what happens
 // there: see act(). The first byte chooses the settings. The user's name decides how it is asked for its password.
-#include "child/login/auth_md5.h"
-#include "child/login/auth_scram.h"
+#include "child/login/passwords.h"
+#include "child/login/scram.h"
 #include "child/protocol/startup.h"
 #include "support/worker_fuzzing.h"
 

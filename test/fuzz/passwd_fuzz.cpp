@@ -1,5 +1,5 @@
 // pool_passwd: any file is either read or refused with a reason; SASLprep takes any password.
-#include "child/login/auth_passwd.h"
+#include "child/login/passwords.h"
 #include "common/auth_saslprep.h"
 
 #include <cstdlib>

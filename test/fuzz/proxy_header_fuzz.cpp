@@ -1,6 +1,6 @@
 // What a proxy sends first: nothing is read outside of it, it does not matter where it is cut nor what follows, and
 // what is taken means the same when it is written down again.
-#include "child/protocol/proxy_header.h"
+#include "child/protocol/proxy_protocol.h"
 
 #include <cstdlib>
 #include <string>

@@ -2,8 +2,7 @@
 //
 // The first byte chooses the side, the lines after it are the peer's messages. {N} stands for the nonce of the login,
 // which a peer learns and a fuzzer cannot guess. Entries are verifiers of two iterations, so that nothing is slow.
-#include "child/login/auth_scram.h"
-#include "child/login/auth_scram_message.h"
+#include "child/login/scram.h"
 
 #include <cstdlib>
 #include <vector>

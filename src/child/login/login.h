@@ -1,23 +1,19 @@
-// login.h: the state machine of a client's login, from the first packet to a verified user name.
+// login.h: counts the clients that are logging in ("at the door"), and delays the error after repeated wrong passwords.
 //
-// Login takes the client's input, and returns the reply and an Outcome. The session checks the connection limits
-// between the startup packet and authenticate(). The object is freed when the client has logged in. No I/O; a password
-// that is not cached costs a key derivation.
+// The more often an address fails, the later its clients get the error. A client keeps its login slot during the delay,
+// even if it disconnects. So the limits on these slots (session/admission.cpp) bound the rate of guesses. A correct
+// password is never delayed. The counts are per address and cover all workers (shm/door_layout.h). No I/O.
 #pragma once
 
-#include "authenticator/login_question.h"
-#include "child/login/auth_error.h"
-#include "child/login/auth_hba.h"
-#include "child/login/auth_key_cache.h"
-#include "child/login/auth_md5.h"
-#include "child/login/auth_passwd.h"
-#include "child/login/auth_policy.h"
-#include "child/login/auth_scram.h"
-#include "child/login/door.h"
-#include "child/login/fetched_secrets.h"
+#include "authenticator/password_check.h"
+#include "child/login/hba.h"
+#include "child/login/password_lookup.h"
+#include "child/login/passwords.h"
+#include "child/login/scram.h"
 #include "child/protocol/startup.h"
 #include "child/protocol/tls_stream.h"
 #include "common/auth_address.h"
+#include "shm/shared_state.h"
 
 #include <cstddef>
 #include <cstdint>
@@ -28,6 +24,36 @@
 #include <utility>
 
 namespace pgbalancer {
+
+// The login slot of one client. The client counts as logging in for as long as this object lives.
+class DoorPlace {
+  public:
+    DoorPlace(SharedState &shared, int worker, const PeerAddress &address, int64_t now_ms);
+    ~DoorPlace();
+    DoorPlace(const DoorPlace &) = delete;
+    DoorPlace &operator=(const DoorPlace &) = delete;
+
+    int64_t since_ms() const { return since_ms_; }
+
+  private:
+    SharedState &shared_;
+    int64_t since_ms_;
+    AddressCells cells_;
+    int worker_;
+};
+
+// Returns the number of clients from this address that are logging in. The result may be too high, but never too low.
+uint64_t clients_at_door(const SharedState &shared, const PeerAddress &address);
+
+// Records a wrong password from this address. Returns the delay for the error in milliseconds, at most `most_ms`.
+int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t most_ms);
+
+// PART
+// the state machine of a client's login, from the first packet to a verified user name.
+//
+// Login takes the client's input, and returns the reply and an Outcome. The session checks the connection limits
+// between the startup packet and authenticate(). The object is freed when the client has logged in. No I/O; a password
+// that is not cached costs a key derivation.
 
 class Login {
   public:

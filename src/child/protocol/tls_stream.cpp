@@ -1,19 +1,108 @@
 #include "child/protocol/tls_stream.h"
 
-#include "child/protocol/kernel_tls.h"
-#include "child/protocol/tls_acceptor.h"
-#include "child/protocol/tls_connector.h"
+#include "child/credentials.h"
+#include "child/protocol/tls_context.h"
+#include "child/protocol/wire.h"
+#include "common/c_handle.h"
+#include "common/system_error.h"
+#include "common/tls_credentials.h"
+#include "common/unique_fd.h"
 
 #include <algorithm>
 #include <arpa/inet.h>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
+#include <linux/tls.h>
+#include <netinet/tcp.h>
+#include <openssl/bio.h>
 #include <openssl/err.h>
 #include <openssl/x509v3.h>
+#include <poll.h>
+#include <sys/socket.h>
 #include <utility>
 
 namespace pgbalancer {
+
+struct TlsRecords::Callbacks {
+    static TlsRecords &of(BIO *bio) { return *static_cast<TlsRecords *>(BIO_get_data(bio)); }
+
+    static int read(BIO *bio, char *room, int size) {
+        TlsRecords &records = of(bio);
+        BIO_clear_retry_flags(bio);
+        const auto most = static_cast<size_t>(size);
+        if (!records.arrived_.empty()) {
+            const size_t n = std::min(most, records.arrived_.size());
+            memcpy(room, records.arrived_.data(), n);
+            records.arrived_ = records.arrived_.subspan(n);
+            return static_cast<int>(n);
+        }
+        if (records.arrived_.data() != nullptr) { // the offered bytes are used up; do not read the socket again
+            errno = EAGAIN;
+            BIO_set_retry_read(bio);
+            return -1;
+        }
+        const ssize_t n = recv(records.fd_, room, most, 0);
+        records.ended_ = n == 0;
+        if (n < 0 && (errno == EAGAIN || errno == EINTR)) {
+            BIO_set_retry_read(bio);
+        }
+        return static_cast<int>(n);
+    }
+
+    static int write(BIO *bio, const char *bytes, int size) {
+        TlsRecords &records = of(bio);
+        BIO_clear_retry_flags(bio);
+        (records.out_ != nullptr ? *records.out_ : records.rest_).append(bytes, static_cast<size_t>(size));
+        return size;
+    }
+
+    static long control(BIO *bio, int what, long, void *) {
+        switch (what) {
+        case BIO_CTRL_FLUSH: return 1;
+        case BIO_CTRL_EOF: return of(bio).ended_ ? 1 : 0;
+        default: return 0;
+        }
+    }
+
+    static const BIO_METHOD *method() {
+        static const CHandle<BIO_METHOD, BIO_meth_free> made = [] {
+            CHandle<BIO_METHOD, BIO_meth_free> method(
+                BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "records of many sockets"));
+            if (method && (BIO_meth_set_read(method.get(), read) != 1 || BIO_meth_set_write(method.get(), write) != 1 ||
+                           BIO_meth_set_ctrl(method.get(), control) != 1)) {
+                method = nullptr;
+            }
+            return method;
+        }();
+        return made.get();
+    }
+};
+
+BIO *TlsRecords::make_bio() {
+    const BIO_METHOD *method = Callbacks::method();
+    BIO *bio = method == nullptr ? nullptr : BIO_new(method);
+    if (bio != nullptr) {
+        BIO_set_data(bio, this);
+        BIO_set_init(bio, 1);
+    }
+    return bio;
+}
+
+void TlsRecords::write_to(std::string *out) {
+    out_ = out;
+    if (out != nullptr && !rest_.empty()) {
+        out->append(rest_);
+        rest_ = {};
+    }
+}
+
+void TlsRecords::send_rest() {
+    if (!rest_.empty()) {
+        (void)send(fd_, rest_.data(), rest_.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
+        rest_ = {};
+    }
+}
 
 namespace {
 
@@ -246,6 +335,209 @@ std::unique_ptr<EncryptedClient> TlsStream::client() {
         return nullptr;
     }
     return client;
+}
+
+TlsOpening::Step TlsOpening::go_on() {
+    if (stream_ != nullptr) {
+        return shake_hands();
+    }
+    return asked_ ? read_answer() : ask();
+}
+
+TlsOpening::Step TlsOpening::fail(std::string why, Step how) {
+    problem_ = std::move(why);
+    return how;
+}
+
+TlsOpening::Step TlsOpening::ask() {
+    std::string request;
+    MessageWriter w(request);
+    w.begin_untyped().u32(kSslRequestCode).end();
+    // An empty socket buffer takes these eight bytes unless the socket is broken.
+    if (send(fd_, request.data(), request.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(request.size())) {
+        return fail(std::string("could not send SSL negotiation packet: ") + strerror(errno), Step::lost);
+    }
+    asked_ = true;
+    return Step::wants_to_read;
+}
+
+TlsOpening::Step TlsOpening::read_answer() {
+    char answer = 0;
+    // Read only one byte. Later bytes must go to OpenSSL, so that unencrypted data is never accepted as a reply.
+    const ssize_t n = recv(fd_, &answer, 1, 0);
+    if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK || errno == EINTR)) {
+        return Step::wants_to_read;
+    }
+    if (n <= 0) {
+        return fail("server closed the connection unexpectedly", Step::lost);
+    }
+    switch (answer) {
+    case 'S': stream_ = std::make_unique<TlsStream>(with_, fd_); return shake_hands();
+    case 'N':
+        return with_.mode() == SslMode::prefer ? Step::plain
+                                               : fail("server does not support SSL, but SSL was required");
+    default: return fail("received invalid response to SSL negotiation");
+    }
+}
+
+TlsOpening::Step TlsOpening::shake_hands() {
+    switch (stream_->shake_hands()) {
+    case TlsStream::Progress::wants_to_read: return Step::wants_to_read;
+    case TlsStream::Progress::wants_to_write: return Step::wants_to_write;
+    case TlsStream::Progress::done: return Step::encrypted;
+    case TlsStream::Progress::failed: break;
+    }
+    const std::string &why = stream_->problem();
+    return why.empty() ? fail("server closed the connection during the SSL handshake", Step::lost)
+                       : fail("SSL error: " + why);
+}
+
+namespace {
+
+// OpenSSL 3.5.7. Older versions could send wrong data after a partial write (see OpenSSL's change log).
+constexpr unsigned long kOpenSslNeeded = 0x30500070;
+
+constexpr size_t kMostParts = 64; // maximum number of parts in one record
+
+// RFC 8446, B.1 to B.3
+constexpr uint8_t kAlert = 21;
+constexpr uint8_t kHandshake = 22;
+constexpr uint8_t kData = 23;
+constexpr uint8_t kWarning = 1;
+constexpr uint8_t kCloseNotify = 0;
+constexpr uint8_t kUserCanceled = 90;
+constexpr uint8_t kKeyUpdate = 24;
+
+// Buffer for the control message that carries a record's type.
+union RecordType {
+    cmsghdr header;
+    char bytes[CMSG_SPACE(sizeof(uint8_t))];
+};
+
+} // namespace
+
+TlsRecord judge_record(uint8_t type, std::string_view content) {
+    if (type == kData) {
+        return TlsRecord::nothing; // an empty data record
+    }
+    if (type != kAlert || content.size() != 2) {
+        return TlsRecord::refused;
+    }
+    const auto level = static_cast<uint8_t>(content[0]);
+    const auto what = static_cast<uint8_t>(content[1]);
+    if (what == kCloseNotify) {
+        return TlsRecord::end;
+    }
+    return level == kWarning || what == kUserCanceled ? TlsRecord::nothing : TlsRecord::refused;
+}
+
+std::string describe_refused(uint8_t type, uint8_t said) {
+    if (type == kAlert) {
+        return std::string("TLS alert ") + SSL_alert_desc_string_long(said);
+    }
+    if (type == kData) {
+        return "could not decrypt a TLS record";
+    }
+    return type == kHandshake && said == kKeyUpdate
+               ? "a TLS key update requires ssl_ktls = off"
+               : "a TLS record of type " + std::to_string(type) + " requires ssl_ktls = off";
+}
+
+ssize_t KernelTls::read(std::span<char> room) {
+    iovec part{room.data(), room.size()};
+    RecordType type;
+    msghdr message{};
+    message.msg_iov = &part;
+    message.msg_iovlen = 1;
+    message.msg_control = &type;
+    message.msg_controllen = sizeof type;
+    const ssize_t n = recvmsg(fd_, &message, 0);
+    if (n < 0) {
+        record_ = errno == EBADMSG ? kData : 0;
+        return n;
+    }
+    const cmsghdr *said = CMSG_FIRSTHDR(&message);
+    if (said == nullptr || said->cmsg_level != SOL_TLS || said->cmsg_type != TLS_GET_RECORD_TYPE) {
+        return n; // end of file without close_notify
+    }
+    const uint8_t record = *CMSG_DATA(said);
+    if (record == kData && n > 0) {
+        return n;
+    }
+    const std::string_view content(room.data(), static_cast<size_t>(n));
+    switch (judge_record(record, content)) {
+    case TlsRecord::end: return 0;
+    case TlsRecord::nothing: errno = EAGAIN; return -1;
+    case TlsRecord::refused: break;
+    }
+    record_ = record;
+    said_ = content.empty() ? uint8_t{0} : static_cast<uint8_t>(record == kAlert ? content.back() : content.front());
+    errno = EPROTO;
+    return -1;
+}
+
+// The kernel ends a record with each call, so this function sends at most kTlsRecordBytes at a time.
+ssize_t KernelTls::write(std::span<const iovec> parts) {
+    iovec record[kMostParts];
+    size_t count = 0;
+    for (size_t room = kTlsRecordBytes; room > 0 && count < std::min(parts.size(), kMostParts); count++) {
+        record[count] = {parts[count].iov_base, std::min(parts[count].iov_len, room)};
+        room -= record[count].iov_len;
+    }
+    msghdr message{};
+    message.msg_iov = record;
+    message.msg_iovlen = count;
+    return sendmsg(fd_, &message, MSG_NOSIGNAL);
+}
+
+std::string KernelTls::problem() const { return record_ == 0 ? std::string() : describe_refused(record_, said_); }
+
+// The kernel reports bytes as sent once it has encrypted them. Bytes that did not fit into the socket buffer are lost
+// if the socket is closed or shut down. A writable socket has no such bytes.
+bool KernelTls::has_left() const {
+    pollfd state{.fd = fd_, .events = POLLOUT, .revents = 0};
+    return poll(&state, 1, 0) != 0;
+}
+
+void KernelTls::say_goodbye() {
+    char alert[] = {kWarning, kCloseNotify};
+    iovec part{alert, sizeof alert};
+    RecordType type{};
+    msghdr message{};
+    message.msg_iov = &part;
+    message.msg_iovlen = 1;
+    message.msg_control = &type;
+    message.msg_controllen = sizeof type;
+    type.header.cmsg_level = SOL_TLS;
+    type.header.cmsg_type = TLS_SET_RECORD_TYPE;
+    type.header.cmsg_len = CMSG_LEN(sizeof kAlert);
+    *CMSG_DATA(&type.header) = kAlert;
+    (void)sendmsg(fd_, &message, MSG_NOSIGNAL);
+}
+
+std::string KernelTls::description() const { return std::string(terms_.view()) + ", ktls"; }
+
+std::string missing_for_kernel_tls(unsigned long openssl, int refusal) {
+    if (openssl < kOpenSslNeeded) {
+        return std::string("OpenSSL 3.5.7 or later is required, but pgbalancer uses ") +
+               OpenSSL_version(OPENSSL_VERSION_STRING);
+    }
+    if (refusal == ENOENT) {
+        return "the kernel module tls is not loaded; run \"modprobe tls\" and add the line \"tls\" to "
+               "/etc/modules-load.d/tls.conf";
+    }
+    return refusal == ENOTCONN ? std::string() : std::string("could not enable kernel TLS: ") + strerror(refusal);
+}
+
+std::string kernel_tls_obstacle(const Config &config) {
+    if (!config.ssl_ktls || config.ssl == ClientEncryption::off) {
+        return {};
+    }
+    const UniqueFd probe(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+    const int refusal = setsockopt(probe.get(), SOL_TCP, TCP_ULP, "tls", sizeof "tls") == 0 ? 0 : errno;
+    const std::string missing = missing_for_kernel_tls(OpenSSL_version_num(), refusal);
+    return missing.empty() ? missing
+                           : "ssl_ktls: client connections are encrypted by OpenSSL, not by the kernel: " + missing;
 }
 
 } // namespace pgbalancer

@@ -1,16 +1,58 @@
-// tls_stream.h: TLS on one socket, by OpenSSL.
+// tls_stream.h: an OpenSSL BIO that exchanges TLS records through memory, so that the worker can batch the socket I/O.
 //
-// The event loop does not see bytes that OpenSSL has read ahead, so callers must check has_unread(). A TlsStream cannot
-// move to another process, but the kernel may take over after the handshake.
+// Records that OpenSSL writes by itself, for example to refuse a renegotiation, are kept here. Records must stay in
+// order, and only the endpoint knows what is queued before them. The endpoint normally fetches them after a read. At
+// the latest, they are sent with the next record or when the connection closes.
 #pragma once
 
-#include "child/protocol/encrypted_stream.h"
-#include "child/protocol/tls_records.h"
+#include "child/protocol/endpoint.h"
+#include "child/protocol/tls_context.h"
 
 #include <cstdint>
 #include <memory>
 #include <span>
 #include <string>
+#include <string_view>
+#include <utility>
+
+using BIO = struct bio_st;
+
+namespace pgbalancer {
+
+class TlsRecords {
+  public:
+    explicit TlsRecords(int fd) : fd_(fd) {}
+    TlsRecords(const TlsRecords &) = delete;
+    TlsRecords &operator=(const TlsRecords &) = delete;
+
+    // Returns a BIO for the SSL object to own, or null if out of memory. This object must outlive the BIO.
+    BIO *make_bio();
+
+    // Gives OpenSSL received bytes to read instead of the socket. With a null span, OpenSSL reads the socket again.
+    void offer(std::span<const char> arrived) { arrived_ = arrived; }
+    bool has_arrived() const { return !arrived_.empty(); }
+    // Makes OpenSSL append its records to `out`, until this function is called with null.
+    void write_to(std::string *out);
+    std::string take_rest() { return std::exchange(rest_, {}); }
+    // Sends the kept records directly to the socket. Called when the connection closes.
+    void send_rest();
+
+  private:
+    struct Callbacks;
+    int fd_;
+    bool ended_ = false;
+    std::span<const char> arrived_;
+    std::string *out_ = nullptr;
+    std::string rest_;
+};
+
+} // namespace pgbalancer
+
+// PART
+// TLS on one socket, by OpenSSL.
+//
+// The event loop does not see bytes that OpenSSL has read ahead, so callers must check has_unread(). A TlsStream cannot
+// move to another process, but the kernel may take over after the handshake.
 
 struct ssl_st;
 
@@ -69,5 +111,81 @@ class TlsStream final : public EncryptedStream {
     std::unique_ptr<ssl_st, Free> ssl_;
     std::string problem_;
 };
+
+// PART
+// negotiates TLS on a new server connection: the SSLRequest, the server's answer and the handshake
+// (manual: Message Flow, SSL Session Encryption).
+//
+// Call go_on() whenever the socket is ready. It never blocks and has no timeout. The connector must outlive the object.
+
+class TlsOpening {
+  public:
+    // `fd` must be connected, and nothing may have been sent on it yet.
+    TlsOpening(const TlsConnector &with, int fd) : with_(with), fd_(fd) {}
+
+    enum class Step : uint8_t {
+        wants_to_read,
+        wants_to_write,
+        encrypted, // the handshake is complete; call take()
+        plain,     // the server does not support TLS, and sslmode allows that
+        lost,      // the connection broke; see problem()
+        failed,    // the negotiation failed; see problem()
+    };
+    Step go_on();
+    std::unique_ptr<TlsStream> take() { return std::move(stream_); }
+    const std::string &problem() const { return problem_; }
+
+  private:
+    Step ask();
+    Step read_answer();
+    Step shake_hands();
+    Step fail(std::string why, Step how = Step::failed);
+
+    const TlsConnector &with_;
+    int fd_;
+    bool asked_ = false;
+    std::unique_ptr<TlsStream> stream_;
+    std::string problem_;
+};
+
+// PART
+// TLS on one socket, done by the kernel after the handshake (Linux documentation: Kernel TLS).
+//
+// OpenSSL has given the keys to the socket and has been freed (TlsStream::give_to_kernel()). The worker then sends and
+// receives plain bytes. So the client costs little more than one without TLS, and its socket can move to another
+// process. Control records arrive with their type, but cannot be answered: a client that updates its keys is
+// disconnected.
+
+class KernelTls final : public EncryptedStream {
+  public:
+    KernelTls(int fd, const EncryptionTerms &terms) : fd_(fd), terms_(terms) {}
+
+    ssize_t read(std::span<char> room) override;
+    ssize_t write(std::span<const iovec> parts) override;
+    std::string problem() const override;
+    bool has_left() const override;
+    void say_goodbye() override;
+    std::string description() const override;
+    const EncryptionTerms *terms() const override { return &terms_; }
+
+  private:
+    int fd_;
+    uint8_t record_ = 0; // type of the record that ended the connection, or 0
+    uint8_t said_ = 0;   // that record's alert code or first byte
+    EncryptionTerms terms_;
+};
+
+// How to treat a record that carries no data (RFC 8446, 5.1 and 6).
+enum class TlsRecord : uint8_t {
+    nothing, // ignore the record
+    end,     // the peer has sent close_notify
+    refused, // close the connection; describe_refused() says why
+};
+TlsRecord judge_record(uint8_t type, std::string_view content);
+std::string describe_refused(uint8_t type, uint8_t first);
+
+// Returns a message that says why kernel TLS is unavailable, or an empty string if it is available. `openssl` is
+// OpenSSL_version_num(). `refusal` is the errno from enabling kernel TLS on an unconnected socket.
+std::string missing_for_kernel_tls(unsigned long openssl, int refusal);
 
 } // namespace pgbalancer

@@ -2,9 +2,14 @@
 // exists. Reads pool_passwd, pool_hba_file, the certificate and its key from disk, as a worker does.
 #pragma once
 
+#include "common/auth_address.h"
+#include "common/auth_crypto.h"
+#include "common/auth_secret.h"
+#include "common/result.h"
 #include "config/config.h"
 
 #include <string>
+#include <string_view>
 #include <vector>
 
 namespace pgbalancer {
@@ -19,5 +24,47 @@ CredentialProblems check_credentials(const Config &config);
 
 // Whether a pool_hba rule has an external service check the password (method ldap or pam).
 bool has_rules_for_others(const Config &config);
+
+// PART
+// whether the kernel can encrypt client connections (ssl_ktls). Used at startup and by `check`.
+
+// Returns why kernel TLS cannot be used, or "" if it can, or if the configuration does not ask for it.
+std::string kernel_tls_obstacle(const Config &config);
+
+// PART
+// which line of pool_hba would match a hypothetical client. For `pgbalancer hba-test`; reads the files
+// as a worker does.
+
+struct ImaginedClient {
+    std::string user;
+    std::string database;
+    PeerAddress address;
+    bool tls = false;
+    bool replication = false; // a physical replication connection
+};
+
+struct HbaVerdict {
+    std::string place;  // "file:line" of the matching line; empty if no line matches
+    std::string text;   // the line as it is written in the file
+    std::string method; // the line's authentication method
+    bool refused = true;
+};
+
+// Finds the line that matches the client. Blocks on the disk and, if a line needs them, on DNS and on a server query
+// for role members. An error has one line for each problem.
+Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &client);
+
+// PART
+// makes a pool_passwd line from a password, and puts it into the text of that file. Pure, except for
+// the random salt. A key derivation takes a millisecond.
+
+enum class PasswordNotation : uint8_t { scram_sha_256, md5, plain };
+
+// Encodes a password. As with ALTER ROLE … PASSWORD, a hash is kept as it is, unless the notation is `plain`.
+Result<Secret> make_secret(PasswordNotation notation, std::string_view user, std::string_view password);
+
+// Returns the file's `text` with the user's line added or replaced; all other lines stay the same, byte for byte. Fails
+// if the file cannot hold the user's name, has two lines for that user, or is in pgbouncer's userlist.txt format.
+Result<SecretText> with_password_entry(std::string_view text, std::string_view user, const Secret &secret);
 
 } // namespace pgbalancer

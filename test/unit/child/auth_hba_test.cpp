@@ -1,6 +1,6 @@
 // pool_hba: PostgreSQL's notation, its errors, and which rule a client meets.
-#include "child/login/auth_hba.h"
-#include "child/login/auth_hba_lexer.h"
+#include "child/login/hba.h"
+#include "child/login/hba_file.h"
 
 #include <cstdio>
 #include <cstdlib>

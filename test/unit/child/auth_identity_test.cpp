@@ -1,6 +1,6 @@
 // Whom pool_ident's maps, a certificate and the operating system let in; and PostgreSQL's regular expressions.
-#include "child/login/auth_identity.h"
-#include "child/login/auth_pattern.h"
+#include "child/login/hba.h"
+#include "child/login/hba_names.h"
 
 #include <pwd.h>
 #include <sys/socket.h>

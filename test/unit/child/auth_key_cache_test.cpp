@@ -1,6 +1,5 @@
 // Keys are derived once, found again, forgotten in order, and never believed without proof.
-#include "child/login/auth_key_cache.h"
-#include "child/login/auth_passwd.h"
+#include "child/login/passwords.h"
 
 #include "unit/test.h"
 

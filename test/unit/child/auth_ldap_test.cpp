@@ -1,6 +1,6 @@
 // Rules of method ldap: what is made of them, shown of them, and handed on.
-#include "authenticator/ldap_login.h"
-#include "child/login/auth_hba_ldap.h"
+#include "authenticator/password_check.h"
+#include "child/login/hba_parser.cpp"
 
 #include <string>
 #include <utility>

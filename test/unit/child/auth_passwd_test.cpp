@@ -1,5 +1,5 @@
 // pool_passwd: entries, every error at once, the file itself.
-#include "child/login/auth_passwd.h"
+#include "child/login/passwords.h"
 
 #include "unit/test.h"
 

@@ -1,6 +1,5 @@
 // Clear-text and md5 logins: packets, right and wrong answers for every kind of entry.
-#include "child/login/auth_md5.h"
-#include "child/login/auth_password.h"
+#include "child/login/passwords.h"
 
 #include "unit/test.h"
 

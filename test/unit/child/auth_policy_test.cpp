@@ -1,5 +1,5 @@
 // Who is asked for what: every method with every kind of entry, towards clients and towards servers.
-#include "child/login/auth_policy.h"
+#include "child/login/passwords.h"
 
 #include "unit/test.h"
 

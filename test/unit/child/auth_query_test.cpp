@@ -1,7 +1,5 @@
 // Passwords that servers are asked for: whom to ask and for how long, what an answer means, how long it counts.
-#include "child/login/auth_query_answer.h"
-#include "child/login/fetched_secrets.h"
-#include "child/login/lookup_policy.h"
+#include "child/login/password_lookup.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // What pool_hba and pool_ident include: which lines come from where, and what is wrong with them.
-#include "child/login/auth_records.h"
+#include "child/login/hba_file.h"
 
 #include <algorithm>
 #include <map>

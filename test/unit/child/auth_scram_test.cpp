@@ -1,5 +1,5 @@
 // SCRAM-SHA-256: each side against RFC 5802's formulas, both against each other, and against everything malformed.
-#include "child/login/auth_scram.h"
+#include "child/login/scram.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // The look-ahead over a batch sees whole messages, in order, and nothing that has not come yet.
-#include "child/protocol/batch_reader.h"
+#include "child/protocol/pipeline.h"
 
 #include <memory>
 #include <string>

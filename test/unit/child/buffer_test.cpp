@@ -1,5 +1,5 @@
 // Buffer: a queue of bytes in one piece, without memory when it is empty.
-#include "child/protocol/buffer.h"
+#include "child/protocol/endpoint.h"
 
 #include <string>
 

@@ -1,5 +1,5 @@
 // Who is at the door: counted over all workers and by address, and how late failures are told.
-#include "child/login/door.h"
+#include "child/login/login.h"
 
 #include <memory>
 #include <string>

@@ -1,5 +1,5 @@
 // ExpectationQueue: a queue that also takes at the front and gives up from the middle, however it has wrapped around.
-#include "child/protocol/expectation.h"
+#include "child/protocol/pipeline.h"
 
 #include <deque>
 

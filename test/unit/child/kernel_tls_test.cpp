@@ -1,5 +1,5 @@
 // KernelTls: what is missing for it, and what follows from records that are no data.
-#include "child/protocol/kernel_tls.h"
+#include "child/protocol/tls_stream.h"
 
 #include "common/unique_fd.h"
 

@@ -1,5 +1,5 @@
 // Tickets: what is written is read, whatever else is refused with its cause, and how far they ask a standby to be.
-#include "child/protocol/log_ticket.h"
+#include "child/protocol/pooler_settings.h"
 
 #include <string>
 #include <utility>

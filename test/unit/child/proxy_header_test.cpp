@@ -1,6 +1,6 @@
 // What proxies say of their clients: as HAProxy, nginx and the load balancers of clouds write it, cut anywhere, and
 // wrong in every way.
-#include "child/protocol/proxy_header.h"
+#include "child/protocol/proxy_protocol.h"
 
 #include <string>
 #include <utility>

@@ -1,6 +1,6 @@
 // TlsRecords: an encrypted endpoint whose records are sent and received with others' loses, doubles and reorders
 // nothing.
-#include "child/protocol/tls_connector.h"
+#include "child/protocol/tls_context.h"
 #include "child/protocol/tls_stream.h"
 #include "support/own_certificate.h"
 #include "unit/child/endpoint_peer.h"

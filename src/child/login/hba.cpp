@@ -1,0 +1,289 @@
+#include "child/login/hba.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdio>
+#include <cstring>
+#include <filesystem>
+#include <ifaddrs.h>
+#include <memory>
+#include <pwd.h>
+#include <strings.h>
+#include <sys/socket.h>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+namespace {
+
+Result<std::vector<AddressRange>> local_interfaces() {
+    ifaddrs *list = nullptr;
+    if (getifaddrs(&list) != 0) {
+        return Error{std::string("could not list the network interfaces: ") + strerror(errno)};
+    }
+    std::vector<AddressRange> out;
+    for (const ifaddrs *i = list; i != nullptr; i = i->ifa_next) {
+        const auto base = PeerAddress::from_sockaddr(i->ifa_addr, sizeof(sockaddr_storage));
+        const auto mask = PeerAddress::from_sockaddr(i->ifa_netmask, sizeof(sockaddr_storage));
+        if (base && mask && base->family == mask->family && !base->is_local_socket()) {
+            out.push_back({*base, *mask});
+        }
+    }
+    freeifaddrs(list);
+    return out;
+}
+
+bool connection_matches(HbaRule::Connection connection, const HbaRequest &request) {
+    if (connection == HbaRule::Connection::local || request.address.is_local_socket()) {
+        return connection == HbaRule::Connection::local && request.address.is_local_socket();
+    }
+    switch (connection) {
+    case HbaRule::Connection::hostssl: return request.tls;
+    case HbaRule::Connection::hostnossl: return !request.tls;
+    case HbaRule::Connection::hostgssenc: return false; // pgbalancer never accepts GSSAPI encryption
+    default: return true;
+    }
+}
+
+// Returns yes if any name matches. Otherwise returns what must be looked up to decide, or no.
+template <class Match> HbaMatch first_match(const std::vector<AuthName> &names, Match match) {
+    HbaMatch best = HbaMatch::no;
+    for (const AuthName &name : names) {
+        const HbaMatch one = match(name);
+        if (one == HbaMatch::yes) {
+            return one;
+        }
+        best = one == HbaMatch::no ? best : one;
+    }
+    return best;
+}
+
+HbaMatch match_host(const std::string &wanted, const std::string *name) {
+    if (name == nullptr) {
+        return HbaMatch::needs_host_name;
+    }
+    const bool is_end = wanted.starts_with('.') && name->size() >= wanted.size();
+    const char *compared = name->c_str() + (is_end ? name->size() - wanted.size() : 0);
+    return !name->empty() && strcasecmp(compared, wanted.c_str()) == 0 ? HbaMatch::yes : HbaMatch::no;
+}
+
+std::optional<IdentMaps> load_maps(const Config &config, FileProblems &problems) {
+    AuthFilesOnDisk files;
+    const bool is_default = config.pool_ident_file.empty();
+    const std::string path =
+        is_default ? (std::filesystem::path(config.pool_hba_file).parent_path() / "pool_ident.conf").string()
+                   : config.pool_ident_file;
+    const AuthFiles::Text file = files.read(path);
+    if (file.missing && is_default) {
+        problems.warnings.push_back(path + ": " + file.error + "; rules with map= reject every client");
+        return IdentMaps();
+    }
+    const size_t errors = problems.errors.size();
+    if (!file.error.empty()) {
+        problems.errors.push_back(path + ": " + file.error);
+    }
+    IdentMaps maps = IdentMaps::parse(read_auth_records(file.text, path, files), problems);
+    return problems.errors.size() == errors ? std::optional(std::move(maps)) : std::nullopt;
+}
+
+} // namespace
+
+HbaMatch HbaRule::match(const HbaRequest &request) const {
+    if (!connection_matches(connection, request) ||
+        (peers == Peers::ranges &&
+         std::ranges::none_of(ranges, [&](const auto &range) { return range.contains(request.address); }))) {
+        return HbaMatch::no;
+    }
+    const HbaMatch database = first_match(databases, [&](const AuthName &name) {
+        return match_database(name, request.database, request.user, request.replication, request.members);
+    });
+    const HbaMatch user =
+        first_match(users, [&](const AuthName &name) { return match_role(name, request.user, request.members); });
+    if (database == HbaMatch::no || user == HbaMatch::no) {
+        return HbaMatch::no;
+    }
+    const HbaMatch from_there = peers == Peers::host ? match_host(host, request.host_name) : HbaMatch::yes;
+    return from_there != HbaMatch::yes ? from_there : database != HbaMatch::yes ? database : user;
+}
+
+std::optional<HbaRules> HbaRules::load(const Config &config, FileProblems &problems) {
+    const size_t errors = problems.errors.size();
+    HbaRules rules;
+    rules.reload(config, problems);
+    return problems.errors.size() == errors ? std::optional(std::move(rules)) : std::nullopt;
+}
+
+void HbaRules::reload(const Config &config, FileProblems &problems) {
+    if (auto loaded = load_rules(config, problems)) {
+        rules_ = std::move(loaded->rules_);
+    }
+    if (auto maps = names_map() ? load_maps(config, problems) : IdentMaps()) {
+        maps_ = std::move(*maps);
+    }
+}
+
+std::optional<HbaRules> HbaRules::load_rules(const Config &config, FileProblems &problems) {
+    const std::string &path = config.pool_hba_file;
+    unsigned mode = 0;
+    const auto text = read_auth_file(path, mode, problems);
+    if (!text) {
+        return std::nullopt;
+    }
+    const auto interfaces = local_interfaces();
+    if (!interfaces) {
+        problems.errors.push_back(path + ": " + interfaces.error().message);
+        return std::nullopt;
+    }
+    AuthFilesOnDisk files;
+    auto rules = parse(text->view(), path, files, *interfaces, problems);
+    if (rules && config.ssl == ClientEncryption::off) {
+        for (const HbaRule &rule : rules->rules_) {
+            if (rule.connection == HbaRule::Connection::hostssl) {
+                problems.warnings.push_back(rule.place() + ": this hostssl rule cannot match because ssl is off");
+            }
+        }
+    }
+    if (rules && config.ssl != ClientEncryption::off && config.ssl_ca_cert.empty()) {
+        for (const HbaRule &rule : rules->rules_) {
+            if (rule.method == HbaMethod::cert || rule.client_cert != HbaRule::ClientCert::off) {
+                problems.warnings.push_back(
+                    rule.place() +
+                    ": this rule rejects every client; set ssl_ca_cert so that client certificates can be verified");
+            }
+        }
+    }
+    return rules;
+}
+
+std::optional<HbaRules> HbaRules::parse(std::string_view text, const std::string &name, AuthFiles &files,
+                                        const std::vector<AddressRange> &interfaces, FileProblems &problems) {
+    HbaRules out;
+    const size_t errors = problems.errors.size();
+    for (const AuthRecord &record : read_auth_records(text, name, files)) {
+        check_encoding(record, problems);
+        if (auto rule = parse_hba_rule(record, interfaces)) {
+            out.rules_.push_back(std::move(*rule));
+        } else {
+            problems.errors.push_back(record.place() + ": " + rule.error().message);
+        }
+    }
+    if (problems.errors.size() == errors && out.rules_.empty()) {
+        problems.errors.push_back(name + ": contains no entries");
+    }
+    return problems.errors.size() == errors ? std::optional(std::move(out)) : std::nullopt;
+}
+
+bool HbaRules::names_map() const {
+    return std::ranges::any_of(rules_, [](const HbaRule &rule) { return !rule.map.empty(); });
+}
+
+bool HbaRules::asks_others() const {
+    return std::ranges::any_of(rules_, [](const HbaRule &rule) { return rule.external != nullptr; });
+}
+
+HbaDecision HbaRules::decide(const HbaRequest &request) const {
+    for (const HbaRule &rule : rules_) {
+        if (const HbaMatch match = rule.match(request); match != HbaMatch::no) {
+            return {.rule = &rule, .match = match};
+        }
+    }
+    return {};
+}
+
+AuthError hba_refusal(const HbaRequest &request, const HbaRule *rule) {
+    const bool physical = request.replication == Replication::physical;
+    std::string message = rule != nullptr ? physical ? "pool_hba.conf rejects replication connection for host \""
+                                                     : "pool_hba.conf rejects connection for host \""
+                          : physical      ? "no pool_hba.conf entry for replication connection from host \""
+                                          : "no pool_hba.conf entry for host \"";
+    message += request.address.text() + "\", user \"" + std::string(request.user) + "\", ";
+    if (!physical) {
+        message += "database \"" + std::string(request.database) + "\", ";
+    }
+    message += request.tls ? "SSL encryption" : "no encryption";
+    return {.sqlstate = "28000",
+            .message = std::move(message),
+            .detail = {},
+            .log_detail = rule != nullptr ? rule->place() : std::string()};
+}
+
+namespace {
+
+IdentityCheck not_by(const char *kind, std::string_view user, std::string log_detail) {
+    return {.match = HbaMatch::no,
+            .refusal = {.sqlstate = "28000",
+                        .message = std::string(kind) + " authentication failed for user \"" + std::string(user) + "\"",
+                        .detail = {},
+                        .log_detail = std::move(log_detail)}};
+}
+
+// Checks that `name` maps to the requested user. `what` says where the name comes from, for the log.
+IdentityCheck check_name(const char *kind, std::string_view what, std::string_view name, const HbaRule &rule,
+                         const HbaRequest &request, const IdentMaps &maps) {
+    const HbaMatch match = maps.allow(rule.map, name, request.user, request.members);
+    if (match != HbaMatch::no) {
+        return {.match = match};
+    }
+    return not_by(kind, request.user,
+                  std::string(what) + " is \"" + std::string(name) + "\", " +
+                      (rule.map.empty() ? "which differs from the user name"
+                                        : "which map \"" + rule.map + "\" does not map to this user"));
+}
+
+struct CloseFile {
+    void operator()(FILE *file) const { fclose(file); }
+};
+
+} // namespace
+
+IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, const IdentMaps &maps) {
+    if (rule.client_cert == HbaRule::ClientCert::off) {
+        return {};
+    }
+    if (!request.client_cert_verified) {
+        return {.match = HbaMatch::no,
+                .refusal = {.sqlstate = "28000",
+                            .message = "connection requires a valid client certificate",
+                            .detail = {},
+                            .log_detail = rule.place()}};
+    }
+    if (rule.client_cert == HbaRule::ClientCert::verify_ca) {
+        return {};
+    }
+    const std::string_view name = rule.client_name_is_dn ? request.client_cert_dn : request.client_cert_cn;
+    return name.empty()
+               ? not_by("certificate", request.user, "client certificate contains no user name")
+               : check_name("certificate", rule.client_name_is_dn ? "the certificate's DN" : "the certificate's CN",
+                            name, rule, request, maps);
+}
+
+IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const Result<std::string> &account,
+                         const IdentMaps &maps) {
+    return account ? check_name("Peer", "the operating system user", *account, rule, request, maps)
+                   : not_by("Peer", request.user, account.error().message);
+}
+
+Result<std::string> account_of_peer(int socket) {
+    const auto failure = [](std::string why) { return Error{std::move(why)}; };
+    ucred peer{};
+    socklen_t size = sizeof peer;
+    if (getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) != 0 || size != sizeof peer) {
+        return failure(std::string("could not get peer credentials: ") + strerror(errno));
+    }
+    const std::unique_ptr<FILE, CloseFile> accounts(fopen("/etc/passwd", "re"));
+    if (accounts == nullptr) {
+        return failure(std::string("/etc/passwd: ") + strerror(errno));
+    }
+    std::vector<char> room(64 * 1024);
+    passwd entry{};
+    passwd *found = nullptr;
+    while (fgetpwent_r(accounts.get(), &entry, room.data(), room.size(), &found) == 0) {
+        if (entry.pw_uid == peer.uid) {
+            return std::string(entry.pw_name);
+        }
+    }
+    return failure("/etc/passwd has no user with ID " + std::to_string(peer.uid));
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,147 @@
+// hba.h: the rules of pool_hba, which say which clients may connect from where, and how they authenticate.
+//
+// The format is that of pg_hba.conf in PostgreSQL 13 to 18 (manual, "The pg_hba.conf File"). An unsupported method is
+// an error with file and line, because silently skipping its rule could let a later rule admit the client.
+//
+// auth_hba_lexer.h splits the text into tokens, and auth_records.h reads the included files. auth_hba_parser.h turns
+// each line into a rule, using auth_hba_options.h for the method's options. auth_names.h and auth_ident.h match names.
+//
+// A reload replaces the rules, or keeps the old rules if there are errors. Runs in the worker. load() blocks on the
+// disk and reads the addresses of the network interfaces; decide() does neither.
+#pragma once
+
+#include "authenticator/password_check.h"
+#include "child/login/hba_file.h"
+#include "child/login/hba_names.h"
+#include "child/login/passwords.h"
+#include "common/auth_address.h"
+#include "common/result.h"
+#include "config/config.h"
+
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+struct HbaRequest {
+    PeerAddress address;
+    std::string_view database;
+    std::string_view user;
+    Replication replication = Replication::none;
+    bool tls = false;
+    // True if a trusted authority signed the client's certificate. The next two fields name the certificate's subject.
+    bool client_cert_verified = false;
+    std::string_view client_cert_cn = {}; // common name
+    std::string_view client_cert_dn = {}; // distinguished name, in RFC 2253 format
+    // These two are looked up only if a rule needs them, and are null until then.
+    const std::string *host_name = nullptr; // host name of `address` (common/host_names.h); empty if it has none
+    const RoleMembers *members = nullptr;
+};
+
+enum class HbaMethod : uint8_t { reject, trust, password, md5, scram_sha_256, peer, cert, ldap, pam };
+std::string_view to_string(HbaMethod method); // returns the method's name as written in a rule
+
+struct HbaRule {
+    enum class Connection : uint8_t { local, host, hostssl, hostnossl, hostgssenc, hostnogssenc };
+    enum class Peers : uint8_t { all, ranges, host }; // `ranges` holds what samehost and samenet meant at load time
+    enum class ClientCert : uint8_t { off, verify_ca, verify_full };
+
+    Connection connection = Connection::local;
+    std::vector<AuthName> databases = {};
+    std::vector<AuthName> users = {};
+    Peers peers = Peers::all;
+    std::vector<AddressRange> ranges = {};
+    std::string host = {}; // a host name, or a suffix of host names if it begins with a dot
+    HbaMethod method = HbaMethod::reject;
+    ClientCert client_cert = ClientCert::off;
+    bool client_name_is_dn = false; // compare the certificate's DN instead of its common name
+    std::string map = {};           // name of a map in pool_ident; empty if the rule has none
+    // Options of the methods ldap and pam. Shared with the logins in progress, because those can outlive a reload.
+    std::shared_ptr<const ExternalRule> external = {};
+    std::string file = {};
+    int line = 0;
+    std::string text = {}; // the rule as written, with secrets masked
+
+    HbaMatch match(const HbaRequest &request) const;
+    std::string place() const { return file + ":" + std::to_string(line); }
+};
+
+struct HbaDecision {
+    const HbaRule *rule = nullptr; // null if no rule matches, so the client is refused
+    HbaMatch match = HbaMatch::no; // a needs_* value means that the caller must look that up and ask again
+};
+
+class HbaRules {
+  public:
+    // Creates an empty rule set, which refuses every client.
+    HbaRules() = default;
+
+    // Loads pool_hba and its included files, and pool_ident if a rule has map=. Returns nullopt on any error.
+    static std::optional<HbaRules> load(const Config &config, FileProblems &problems);
+    // Reads the same files again. An error in the rules keeps the former rules, and an error in pool_ident keeps the
+    // former maps. The file without errors still takes effect.
+    void reload(const Config &config, FileProblems &problems);
+    // `name` is the path shown in messages, and included files are relative to it. `interfaces` holds this host's
+    // addresses with their masks, for samehost and samenet.
+    static std::optional<HbaRules> parse(std::string_view text, const std::string &name, AuthFiles &files,
+                                         const std::vector<AddressRange> &interfaces, FileProblems &problems);
+
+    // Returns the first rule that matches, or that needs more information before it can be matched.
+    HbaDecision decide(const HbaRequest &request) const;
+    size_t size() const { return rules_.size(); }
+    // True if a rule uses an external password check (ldap or pam).
+    bool asks_others() const;
+    const IdentMaps &maps() const { return maps_; }
+
+  private:
+    static std::optional<HbaRules> load_rules(const Config &config, FileProblems &problems);
+    bool names_map() const;
+
+    std::vector<HbaRule> rules_;
+    IdentMaps maps_;
+};
+
+// Returns error 28000, worded as in PostgreSQL. `rule` is the matching reject rule, or null if no rule matched.
+AuthError hba_refusal(const HbaRequest &request, const HbaRule *rule);
+
+// PART
+// parses the method of a pool_hba rule and the options that follow it. Pure; any process.
+
+// Stores the method and its options in `rule`, whose connection type must be set. `options` are the fields after the
+// method. Returns an empty string, or the first error as PostgreSQL words it. For a method that only PostgreSQL
+// supports, the error says what to use instead.
+std::string set_hba_method(const std::string &method, std::span<const HbaField> options, HbaRule &rule);
+
+// PART
+// turns the fields of one pool_hba line into a rule. Pure; any process.
+
+// `interfaces` holds this host's addresses with their masks, for samehost and samenet. On failure, the error describes
+// the leftmost problem in the line.
+Result<HbaRule> parse_hba_rule(const AuthRecord &record, const std::vector<AddressRange> &interfaces);
+
+// PART
+// the methods peer and cert, where the operating system or a certificate identifies the client. Runs
+// in the worker.
+
+struct IdentityCheck {
+    HbaMatch match = HbaMatch::yes;
+    AuthError refusal = {}; // the error for the client if `match` is no
+};
+
+// Checks that the client's certificate, or the lack of one, satisfies `rule`. With method cert or with
+// clientcert=verify-full, the certificate must name the user, directly or through the rule's map. Pure.
+IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, const IdentMaps &maps);
+
+// Checks whether the operating system user `account` may log in under a rule with method peer. Pure.
+IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const Result<std::string> &account,
+                         const IdentMaps &maps);
+
+// Returns the operating system user of the process that connected to this Unix-domain socket. Only /etc/passwd is read,
+// because a network directory (LDAP, SSSD) could block all sessions of this worker.
+Result<std::string> account_of_peer(int socket);
+
+} // namespace pgbalancer

@@ -1,0 +1,123 @@
+#include "child/login/password_lookup.h"
+
+#include "pgclient/server_error.h"
+
+#include <algorithm>
+#include <tuple>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+std::string key_of_user(std::string_view database, std::string_view user) {
+    std::string key(database);
+    key += '\0';
+    key += user;
+    return key;
+}
+
+} // namespace
+
+const FetchedSecrets::Entry *FetchedSecrets::find_entry(std::string_view database, std::string_view user) const {
+    const auto found = entries_.find(key_of_user(database, user));
+    return found == entries_.end() ? nullptr : &found->second;
+}
+
+FetchedSecrets::Entry &FetchedSecrets::entry(std::string_view database, std::string_view user) {
+    const auto place = entries_.try_emplace(key_of_user(database, user));
+    Entry &entry = place.first->second;
+    if (place.second && ++strangers_ > kStrangers) {
+        std::erase_if(entries_, [&entry](const auto &known) { return !known.second.last && &known.second != &entry; });
+        strangers_ = 1;
+    }
+    return entry;
+}
+
+const FetchedSecret *FetchedSecrets::under_storm(std::string_view database, std::string_view user,
+                                                 int64_t now_ms) const {
+    const Entry *known = find_entry(database, user);
+    const bool storm =
+        known != nullptr && known->paid_until_ms - now_ms >= kBurst && now_ms - known->answered_ms < kBurst;
+    return storm ? &known->answer : nullptr;
+}
+
+const FetchedSecret &FetchedSecrets::take(std::string_view database, std::string_view user, const FetchedSecret &answer,
+                                          int64_t now_ms) {
+    Entry &known = entry(database, user);
+    known.answer = answer;
+    known.answered_ms = now_ms;
+    known.paid_until_ms = std::max(known.paid_until_ms, now_ms) + kPace;
+    if (answer.secret) {
+        known.last = answer.secret;
+        last_was_md5_ = std::holds_alternative<Md5Secret>(*answer.secret);
+    }
+    known.answer.hashes_are_md5 = last_was_md5_;
+    return known.answer;
+}
+
+const Secret *FetchedSecrets::find(std::string_view database, std::string_view user) const {
+    const Entry *known = find_entry(database, user);
+    return known != nullptr && known->last ? &*known->last : nullptr;
+}
+
+void FetchedSecrets::learn(std::string_view database, std::string_view user, Secret secret) {
+    entry(database, user).last = std::move(secret);
+}
+
+void FetchedSecrets::forget(std::string_view database, std::string_view user) {
+    entries_.erase(key_of_user(database, user));
+}
+
+void FetchedSecrets::ask_again() {
+    for (auto &[name, known] : entries_) {
+        known.paid_until_ms = 0;
+    }
+}
+
+FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user) {
+    const auto nobody = [](std::string why) { return FetchedSecret{.secret = {}, .why_not = std::move(why)}; };
+    if (PQresultStatus(&answer) != PGRES_TUPLES_OK) {
+        const std::string said = tidy_message(PQresultErrorMessage(&answer));
+        return nobody("auth_query failed: " + (said.empty() ? "the statement is not a query that returns rows" : said));
+    }
+    const int columns = PQnfields(&answer);
+    if (columns != 2 && columns != 3) {
+        return nobody("auth_query must return two or three columns, not " + std::to_string(columns));
+    }
+    if (PQntuples(&answer) == 0 || (PQntuples(&answer) == 1 && PQgetisnull(&answer, 0, 0) != 0)) {
+        return nobody("auth_query returned no row for the user");
+    }
+    if (PQntuples(&answer) > 1 || user != PQgetvalue(&answer, 0, 0)) {
+        return nobody("auth_query returned a row for a different user, or more than one row");
+    }
+    if (PQgetisnull(&answer, 0, 1) != 0) {
+        return nobody("auth_query returned no password: the user has none, or the password has expired");
+    }
+    Result<Secret> secret = parse_secret(PQgetvalue(&answer, 0, 1));
+    if (!secret) {
+        return nobody("auth_query returned an unusable password: " + secret.error().message);
+    }
+    const std::string_view may_log_in = columns == 3 ? PQgetvalue(&answer, 0, 2) : "t";
+    return {.secret = std::move(*secret), .why_not = {}, .may_log_in = may_log_in == "t"};
+}
+
+int choose_lookup_node(std::span<const LookupNode> nodes) {
+    const auto rank = [](const LookupNode &node) { return std::tuple(node.tried, node.doubtful, !node.primary); };
+    const auto best = std::ranges::min_element(nodes, {}, rank);
+    return best == nodes.end() || best->tried ? -1 : best->index;
+}
+
+bool may_pass(std::string_view sqlstate) {
+    return sqlstate.empty() || sqlstate.starts_with("08") || sqlstate.starts_with("53") ||
+           sqlstate.starts_with("57P") || sqlstate == "40001";
+}
+
+int64_t lookup_patience_ms(const Config &config, bool any_node) {
+    constexpr int64_t kMost = 60'000;
+    const auto limit = [](std::chrono::milliseconds time) { return time.count() == 0 ? kMost : time.count(); };
+    return std::min(limit(any_node ? config.connect_timeout : config.failover_hold_timeout),
+                    limit(config.authentication_timeout) * 9 / 10);
+}
+
+} // namespace pgbalancer

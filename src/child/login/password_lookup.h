@@ -1,0 +1,99 @@
+// password_lookup.h: caches the results of auth_query, for bursts of client logins and for pgbalancer's own logins to
+// servers.
+//
+// One per worker. A login normally gets a result that is newer than the login, so a password change applies at once. In
+// a burst ("storm"), a user's logins share ten queries a second. A password is kept for the worker's lifetime, because
+// open sessions need it for new server connections. No I/O, no clock; times are in milliseconds.
+#pragma once
+
+#include "common/auth_secret.h"
+#include "config/config.h"
+#include "pgclient/libpq_handles.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+
+namespace pgbalancer {
+
+struct FetchedSecret {
+    std::optional<Secret> secret; // if unset, the login is refused
+    std::string why_not;          // for the log: why there is no secret
+    bool may_log_in = true;       // if false, the client is refused after it has proved its password
+    bool no_server = false;       // no server was available for the query
+    bool hashes_are_md5 = false;  // the last hash fetched was md5, so an unknown user is asked for md5 too
+};
+
+class FetchedSecrets {
+  public:
+    // Returns the last result if another query for this user would exceed the rate limit, or null if the caller should
+    // query. The result is valid until the next take(). `database` is empty if all databases share the passwords.
+    const FetchedSecret *under_storm(std::string_view database, std::string_view user, int64_t now_ms) const;
+    const FetchedSecret &take(std::string_view database, std::string_view user, const FetchedSecret &answer,
+                              int64_t now_ms);
+
+    // Returns the user's last known password or null, even if the role has changed since. The server checks it anyway.
+    const Secret *find(std::string_view database, std::string_view user) const;
+    // Stores a password that was learned in another way, for example from another worker.
+    void learn(std::string_view database, std::string_view user, Secret secret);
+    void forget(std::string_view database, std::string_view user);
+
+    // Resets the rate limits, so that the next logins query again. Called when the query may have changed.
+    void ask_again();
+    void clear() { entries_.clear(); }
+    size_t size() const { return entries_.size(); }
+
+  private:
+    static constexpr int64_t kPace = 100;       // milliseconds between two queries for one user
+    static constexpr int64_t kBurst = 1000;     // queries may run this many milliseconds ahead of that pace
+    static constexpr size_t kStrangers = 10000; // limit on unknown user names, which clients can invent at will
+
+    struct Entry {
+        FetchedSecret answer;
+        std::optional<Secret> last;
+        int64_t answered_ms = 0;
+        int64_t paid_until_ms = 0;
+    };
+    Entry &entry(std::string_view database, std::string_view user);
+    const Entry *find_entry(std::string_view database, std::string_view user) const;
+
+    std::unordered_map<std::string, Entry> entries_; // keyed by database, zero byte, user
+    size_t strangers_ = 0;                           // upper bound on the number of entries without a password
+    bool last_was_md5_ = false;
+};
+
+// PART
+// converts a server's result of auth_query into a FetchedSecret.
+
+// Expects at most one row: the user name, the password as in pg_authid or null, and optionally whether the user may log
+// in. Any other result yields no secret, so the login is refused.
+FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user);
+
+// PART
+// chooses the server for auth_query, and decides what to do when that server does not answer. Pure.
+
+// A node that accepts connections.
+struct LookupNode {
+    int index = 0;
+    bool primary = false;
+    bool tried = false;    // the current query has already failed on this node
+    bool doubtful = false; // the node has recently failed to answer, or refuses logins
+};
+
+// Returns a node's index, or -1 if all were tried. Prefers the primary, which sees changes first, unless it is
+// doubtful.
+int choose_lookup_node(std::span<const LookupNode> nodes);
+
+// True if the failure may be temporary, which includes having no answer (an empty SQLSTATE). Other failures are errors
+// in the configuration.
+bool may_pass(std::string_view sqlstate);
+
+// Returns how long a login waits for auth_query; `any_node` says that some server accepts connections. The time is
+// shorter than authentication_timeout, so that the client is told the reason.
+int64_t lookup_patience_ms(const Config &config, bool any_node);
+
+} // namespace pgbalancer

@@ -1,0 +1,120 @@
+// tls_context.h: the TLS configuration for client connections: certificate, key and handshake options.
+//
+// Immutable. A reload creates a new acceptor, while open connections share and keep the old one. Loading reads files.
+#pragma once
+
+#include "common/result.h"
+#include "common/tls_credentials.h"
+#include "config/config.h"
+#include "pgclient/server_tls.h"
+
+#include <cstdint>
+#include <memory>
+#include <openssl/x509.h>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+class TlsAcceptor;
+using TlsAcceptorRef = std::shared_ptr<const TlsAcceptor>;
+
+class TlsAcceptor {
+  public:
+    // Returns null if ssl is off. `warnings` receives problems that are likely to lock clients out or slow them down.
+    static Result<TlsAcceptorRef> load(const Config &config, std::vector<std::string> &warnings);
+    // Builds a new acceptor. A file or value that cannot be used is reported in `errors` and keeps its value from
+    // `former`, which may be null. An expired certificate does not replace a valid one. Returns null if ssl is off or
+    // there is no certificate at all.
+    static TlsAcceptorRef reload(const Config &config, const TlsAcceptorRef &former, std::vector<std::string> &warnings,
+                                 std::vector<std::string> &errors);
+
+    SSL_CTX *context() const { return context_.get(); }
+    // The certificate's hash for SCRAM-SHA-256-PLUS (RFC 5929, tls-server-end-point). Empty if no hash is defined for
+    // the certificate's signature algorithm.
+    const std::string &end_point() const { return end_point_; }
+    // The certificate's validity period, in seconds since the Unix epoch.
+    int64_t begins_s() const { return begins_s_; }
+    int64_t expires_s() const { return expires_s_; }
+
+  private:
+    TlsAcceptor() = default;
+    void set_options(const Config &config);
+    void set_algorithms(const Config &config, const TlsAcceptor &former, std::vector<std::string> &errors);
+    void set_dh_parameters(const std::string &path, const TlsAcceptor &former, std::vector<std::string> &errors);
+    void set_client_certificates(bool required);
+    void judge_certificate(const std::string &path, std::vector<std::string> &warnings);
+
+    TlsContext context_;
+    // The values in force. The next reload falls back to them if its own are invalid.
+    std::string ciphers_;
+    std::string tls13_ciphers_;
+    std::string groups_;
+    CHandle<EVP_PKEY, EVP_PKEY_free> dh_parameters_;
+
+    std::string end_point_;
+    int64_t begins_s_ = 0;
+    int64_t expires_s_ = 0;
+};
+
+// PART
+// does a server's certificate name the host that was connected to? For sslmode verify-full.
+//
+// The rules are libpq's (PostgreSQL manual, "Client Verification of Server Certificates"). Health checks connect by
+// libpq and sessions do not; with other rules a server could be up while no session can use it. Pure.
+
+// `host` is a host name or an IP address.
+bool certificate_names_host(const X509 &certificate, const std::string &host);
+
+// PART
+// the TLS configuration for connections to one server: trusted authorities and client certificate.
+//
+// A reload creates a new connector, while open connections share and keep the old one. Only the flag that
+// note_encrypted() sets ever changes. load() reads files.
+
+class TlsConnector;
+using TlsConnectorRef = std::shared_ptr<const TlsConnector>;
+
+class TlsConnector {
+  public:
+    // With sslmode verify-full, the server's certificate must name `host`.
+    static Result<TlsConnectorRef> load(const ServerTls &how, const std::string &host);
+    // Builds a new connector. A file that cannot be used is reported in `errors` and keeps its contents from `former`,
+    // which may be null.
+    static TlsConnectorRef reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
+                                  std::vector<std::string> &errors);
+
+    SslMode mode() const { return how_.mode; }
+    SSL_CTX *context() const { return context_.get(); }
+    const std::string &host() const { return host_; }
+
+    // True for sslmode allow and prefer, where a refused login is retried with the opposite encryption.
+    bool has_choice() const { return how_.mode == SslMode::allow || how_.mode == SslMode::prefer; }
+    bool begins_encrypted() const { return how_.mode > SslMode::allow || (how_.mode == SslMode::allow && insists_); }
+    // Records a successful encrypted login. With sslmode allow, later connections then start with TLS.
+    void note_encrypted() const { insists_ = true; }
+
+  private:
+    TlsConnector(const ServerTls &how, const std::string &host) : how_(how), host_(host) {}
+
+    ServerTls how_;
+    std::string host_;
+    TlsContext context_;
+    mutable bool insists_ = false;
+};
+
+// The connectors of all nodes, by node index.
+class TlsConnectors {
+  public:
+    // Loads all connectors and returns the errors. A file that cannot be used keeps its previous contents.
+    std::vector<std::string> load(const Config &config);
+    // Returns null if the node has no connector, because its configured TLS files cannot be used.
+    TlsConnectorRef to(int node) const {
+        return static_cast<size_t>(node) < connectors_.size() ? connectors_[static_cast<size_t>(node)] : nullptr;
+    }
+
+  private:
+    std::vector<TlsConnectorRef> connectors_;
+};
+
+} // namespace pgbalancer

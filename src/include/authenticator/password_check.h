@@ -1,0 +1,97 @@
+// password_check.h: a request to check a password with LDAP or PAM (a "question"), and its answer.
+//
+// A question contains its whole authentication rule, so that a reload cannot change the rule during the check. The
+// client's worker sends it as one packet to the process that does the check (main/authenticator.h). Plain values,
+// usable in any process. Secrets are wiped from memory.
+#pragma once
+
+#include "common/auth_crypto.h"
+#include "common/result.h"
+
+#include <chrono>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <variant>
+#include <vector>
+
+namespace pgbalancer {
+
+// The options of method ldap: PostgreSQL manual, "LDAP Authentication".
+struct LdapRule {
+    std::string scheme = {};  // ldap or ldaps; empty: ldap
+    std::string servers = {}; // separated by spaces; if empty, the DNS SRV records of base_dn's domain are used
+    int port = 0;             // 0 = the scheme's default port
+    bool starts_tls = false;
+    bool searches = false; // true: search below base_dn for the user's entry; false: bind as prefix + user + suffix
+    std::string prefix = {};
+    std::string suffix = {};
+    std::string base_dn = {};
+    int scope = 0; // LDAP_SCOPE_...
+    std::string bind_dn = {};
+    SecretText bind_password = {};
+    std::string attribute = {}; // the attribute that holds the user's name; empty = uid
+    std::string filter = {};    // search filter with $username, used instead of `attribute`
+};
+
+// The options of method pam: PostgreSQL manual, "PAM Authentication".
+struct PamRule {
+    std::string service = {};
+    bool uses_host_name = false; // PAM_RHOST gets the client's host name instead of its address
+};
+
+using ExternalRule = std::variant<LdapRule, PamRule>;
+
+struct LoginQuestion {
+    ExternalRule rule;
+    std::string client = {}; // the client's address; empty for a local client
+    std::string user = {};
+    SecretText password = {};
+    std::chrono::milliseconds patience{0}; // how long the worker waits for the answer
+    bool checks_spelling = false;          // also check the spelling of `user`; see judge_spelling()
+};
+
+struct LoginAnswer {
+    bool right = false;
+    std::string why_not = {}; // reason for a refusal, for the log; may quote a server's message
+};
+
+// Decides the login of a user whose password is correct. A directory accepts `Anna` and ` anna` for `anna`, but rules
+// and limits compare names exactly, so only one spelling may log in. `user` must equal one of `spellings`, the
+// account's stored names. If none of them matches even ignoring case, `user` must be lower-case ASCII without spaces.
+LoginAnswer judge_spelling(const std::string &user, const std::vector<std::string> &spellings);
+
+SecretText write_question(const LoginQuestion &question);
+std::optional<LoginQuestion> read_question(std::string_view packet);
+
+std::string write_answer(const LoginAnswer &answer);
+LoginAnswer read_answer(std::string_view packet);
+
+// PART
+// the main function of a short-lived process that checks one password (see login_question.h).
+
+// Reads a LoginQuestion from the socket (SOCK_SEQPACKET), asks LDAP or PAM, and sends the answer back. Returns the
+// process's exit code. The call blocks; SIGALRM ends the process shortly after the question's `patience` has passed.
+int answer_login(int socket);
+
+// PART
+// checks a user's password against LDAP servers, like PostgreSQL's authentication method ldap.
+//
+// The check blocks until a server answers, for up to the question's `patience`. The settings of ldap.conf(5) and its
+// environment variables apply: certificates, referrals, timeouts.
+
+// Copies the parts of an RFC 4516 URL into `rule`. Error messages match PostgreSQL's. Does not block.
+Status read_ldap_url(const std::string &url, LdapRule &rule);
+// Returns LDAP_SCOPE_SUBTREE, the search scope that applies unless a URL sets another.
+int whole_subtree();
+
+LoginAnswer ask_ldap(const LdapRule &rule, const LoginQuestion &question);
+
+// PART
+// checks a user's password with a PAM service, like PostgreSQL's authentication method pam.
+//
+// The check blocks for as long as a PAM module takes. Any state that the modules create stays in the process.
+
+LoginAnswer ask_pam(const PamRule &rule, const LoginQuestion &question);
+
+} // namespace pgbalancer
