@@ -306,7 +306,7 @@ class WorkerHarness {
         }
         for (int slot = 0; slot < worker_.pools().slot_count(); slot++) {
             if (const ServerConnection *server = worker_.pools().at(slot)) {
-                require(server->lessee() == nullptr, "no server connection belongs to a session");
+                require(server->session() == nullptr, "no server connection belongs to a session");
                 require(server->state() != ServerConnection::State::idle || server->quiet(),
                         "idle servers owe nothing");
             }

@@ -2,8 +2,8 @@
 
 #include "child/base/worker_state.h"
 #include "child/pool/slot_policy.h"
-#include "child/pool/waiter.h"
 #include "child/protocol/wire.h"
+#include "child/session/serving_worker.h"
 #include "child/state/setting_names.h"
 #include "common/log.h"
 
@@ -23,7 +23,7 @@ void erase_one(std::vector<ServerConnection *> &from, ServerConnection *server) 
 } // namespace
 
 Pool::Pool(std::string database, std::string user, Database &known, int nodes)
-    : Account(std::move(database), std::move(user), known), lanes_(static_cast<size_t>(nodes) + 1) {
+    : database_(std::move(database)), user_(std::move(user)), known_(known), lanes_(static_cast<size_t>(nodes) + 1) {
     for (int node = 0; node < nodes; node++) {
         lane(node).node = node;
     }
@@ -38,10 +38,54 @@ bool Pool::unused() const {
            });
 }
 
-Pools::Pools(Worker &worker, int slots, int bell)
-    : Lender(worker, bell), slots_(static_cast<size_t>(slots)), departures_(*this, slots) {}
+ParameterSetRef Pool::told_for(const ParameterSetRef &startup) const {
+    for (const Told &known : told_) {
+        if (known.startup == startup) {
+            return known.told;
+        }
+    }
+    return {};
+}
+
+void Pool::remember_told(const ParameterSetRef &startup, const ParameterSetRef &told) {
+    for (Told &known : told_) {
+        if (known.startup == startup) {
+            known.told = told;
+            return;
+        }
+    }
+    if (told_.size() == kMaxTold) {
+        told_.erase(told_.begin());
+    }
+    told_.push_back({startup, told});
+}
+
+void Pool::forget_told_with(std::string_view startup_setting) {
+    std::erase_if(told_, [&](const Told &known) { return known.startup->find(startup_setting) != nullptr; });
+}
+
+void Pool::take_default_isolation(const ServerConnection &from, std::string_view value) {
+    if (asked_ == &from) {
+        asked_ = nullptr;
+        default_isolation_ = isolation_named(value);
+    }
+}
+
+void Pool::note_defaults_changed(int64_t when_us) { defaults_us_ = std::max(defaults_us_, when_us); }
+
+void Pool::forget_defaults() {
+    told_.clear();
+    default_isolation_ = TransactionIsolation::unspecified;
+    asked_ = nullptr;
+}
+
+Pools::Pools(ServingWorker &worker, int slots, int bell)
+    : worker_(worker), resolver_(worker.loop()), cancels_(worker), survival_(worker), unannounced_(*this, bell),
+      slots_(static_cast<size_t>(slots)), departures_(*this, slots) {}
 
 Pools::~Pools() { close_all(); }
+
+Session *Pools::session_at(uint32_t index) const { return static_cast<ServingWorker &>(worker_).session(index); }
 
 Pool &Pools::find_or_make(const std::string &database, const std::string &user) {
     const auto key = std::make_pair(database, user);
@@ -58,7 +102,7 @@ Pool &Pools::find_or_make(const std::string &database, const std::string &user) 
     return *pools_.emplace(key, std::move(pool)).first->second;
 }
 
-ServerConnection *Pools::lease(Waiter &waiter, int node) {
+ServerConnection *Pools::lease(Session &waiter, int node) {
     Lane &lane = waiter.pool()->lane(node);
     lane.pool->known().used = true;
     bool saving = false;
@@ -77,7 +121,7 @@ ServerConnection *Pools::lease(Waiter &waiter, int node) {
     }
     // Sort by the start of the wait, so that a session that has waited in another lane keeps its place.
     lane.waiters.insert(
-        std::ranges::upper_bound(lane.waiters, waiter.waiting_since_ms(), {}, &Waiter::waiting_since_ms), &waiter);
+        std::ranges::upper_bound(lane.waiters, waiter.waiting_since_ms(), {}, &Session::waiting_since_ms), &waiter);
     waiting_++;
     if (away_since_ms(node) != 0) {
         newcomers_.push_back(&waiter);
@@ -90,12 +134,12 @@ ServerConnection *Pools::lease(Waiter &waiter, int node) {
     return nullptr;
 }
 
-void Pools::withdraw(Waiter &waiter) {
+void Pools::withdraw(Session &waiter) {
     if (waiter.pool() == nullptr) {
         return;
     }
     for (const auto &server : slots_) {
-        if (server != nullptr && server->lessee() == &waiter && server->state() < ServerConnection::State::idle) {
+        if (server != nullptr && server->session() == &waiter && server->state() < ServerConnection::State::idle) {
             lane_of(*server).opening--; // a replication connection that was being opened for this session alone
             server->close_unopened();
             return;
@@ -196,7 +240,7 @@ void Pools::give_to(ServerConnection &server, Lane &lane) {
         open_for(lane);
         return;
     }
-    Waiter *waiter = lane.waiters[chosen];
+    Session *waiter = lane.waiters[chosen];
     if (save_numbers(server, waiter)) {
         return; // give_back() is called again when the sequence values are saved
     }
@@ -280,7 +324,7 @@ void Pools::on_closed(ServerConnection &server) {
     }
     Lane &lane = lane_of(server);
     erase_one(lane.idle, &server);
-    server.account().forget(server);
+    server.pool().forget(server);
     end_inspection(server);
     const auto slot = static_cast<size_t>(server.slot());
     if (slots_[slot].get() == &server) {
@@ -289,11 +333,11 @@ void Pools::on_closed(ServerConnection &server) {
         lane.open--;
         count();
     }
-    if (Waiter *owner = server.drawn_here().any() ? owner_of(server) : nullptr) {
-        owner->lose_numbers();
+    if (Session *owner = server.drawn_here().any() ? owner_of(server) : nullptr) {
+        owner->sequences.on_lost(*owner);
     }
-    if (Waiter *owner = server.numbers_ahead() != nullptr ? owner_of(*server.numbers_ahead()) : nullptr) {
-        owner->lose_numbers();
+    if (Session *owner = server.numbers_ahead() != nullptr ? owner_of(*server.numbers_ahead()) : nullptr) {
+        owner->sequences.on_lost(*owner);
     }
 }
 
@@ -334,7 +378,7 @@ void Pools::tick(int64_t now_ms) {
             continue;
         }
         const auto state = server->state();
-        server->publish_lessee();
+        server->publish_session();
         if (state == ServerConnection::State::idle && life > 0 && now_ms - server->idle_since_ms() >= life &&
             !server->cancel_in_flight() && !worker_.topology()[server->node()].refuses_logins) {
             retire(*server);
@@ -390,7 +434,7 @@ void Pools::count_waiting() {
 
 // Publishes when the longest current wait began. Between ticks, that wait may already have ended.
 void Pools::find_longest_wait() {
-    const Waiter *first = nullptr;
+    const Session *first = nullptr;
     for_each_lane([&first](const Lane &lane) {
         if (!lane.waiters.empty() &&
             (first == nullptr || lane.waiters.front()->waiting_since_ms() < first->waiting_since_ms())) {
@@ -407,8 +451,8 @@ void Pools::fail_late_waiters(Lane &lane, int64_t now_ms) {
     if (lane.failing_since_ms == 0 || lane.open != lane.opening || limit <= 0 || away_since_ms(lane.node) != 0) {
         return;
     }
-    std::vector<Waiter *> late;
-    for (Waiter *waiter : lane.waiters) {
+    std::vector<Session *> late;
+    for (Session *waiter : lane.waiters) {
         if (now_ms - std::max(waiter->waiting_since_ms(), lane.failing_since_ms) >= limit) {
             late.push_back(waiter);
         }
@@ -416,7 +460,7 @@ void Pools::fail_late_waiters(Lane &lane, int64_t now_ms) {
     const ClientError error{"08001", "could not open a server connection within connect_timeout",
                             "The last attempt failed: " + lane.last_error + ".",
                             "Check the nodes with \"pgbalancer ctl nodes\", and see the server's log."};
-    for (Waiter *waiter : late) {
+    for (Session *waiter : late) {
         waiter->give_up_waiting(error);
     }
 }

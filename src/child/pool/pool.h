@@ -11,11 +11,13 @@
 
 #include "child/pool/login_check.h"
 #include "child/pool/slot_policy.h"
-#include "child/pool/waiter.h"
-#include "child/server/account.h"
+#include "child/server/cancel.h"
 #include "child/server/departures.h"
-#include "child/server/lender.h"
+#include "child/server/resolver.h"
 #include "child/server/server_connection.h"
+#include "child/server/survival.h"
+#include "child/server/unannounced.h"
+#include "child/state/database.h"
 #include "child/state/parameter_set.h"
 #include "child/state/write_right_policy.h"
 #include "common/event_loop.h"
@@ -32,6 +34,8 @@
 
 namespace pgbalancer {
 
+class ServingWorker;
+class Session;
 class Worker;
 
 // The delay before the next attempt after a connection to the primary could not be opened, or was lost. For a standby,
@@ -48,7 +52,7 @@ struct Lane {
     Pool *pool = nullptr;
     int node = -1;                        // index in the node table; -1 stands for the primary until one is known
     std::vector<ServerConnection *> idle; // most recently used last
-    std::deque<Waiter *> waiters;
+    std::deque<Session *> waiters;
     int open = 0; // number of connections, including those being opened
     int opening = 0;
     int inspecting = 0;           // connections that are free again soon; see pool_inspection.cpp
@@ -63,9 +67,51 @@ struct Lane {
     bool served() const { return static_cast<size_t>(opening) + static_cast<size_t>(inspecting) >= waiters.size(); }
 };
 
-class Pool final : public Account {
+// The connections of one database and user on all nodes, and what their sessions share.
+class Pool {
   public:
     Pool(std::string database, std::string user, Database &known, int nodes);
+    Pool(const Pool &) = delete;
+    Pool &operator=(const Pool &) = delete;
+
+    const std::string &database() const { return database_; }
+    const std::string &user() const { return user_; }
+    Database &known() { return known_; }
+    const Database &known() const { return known_; }
+
+    // Returns the parameters that a server reported to a session with these startup settings, or null if unknown.
+    ParameterSetRef told_for(const ParameterSetRef &startup) const;
+    void remember_told(const ParameterSetRef &startup, const ParameterSetRef &told);
+    void forget_told_with(std::string_view startup_setting);
+
+    // True while all connections are interchangeable: none has custom settings, sequence values, a temporary schema or
+    // startup settings, and no session needs a connection with startup settings.
+    bool plain() const { return plain_; }
+    void not_plain() { plain_ = false; }
+
+    // The default_transaction_isolation that the pool's sessions start with, as read from the primary. The value is
+    // `unspecified` until the primary has answered.
+    TransactionIsolation default_isolation() const { return default_isolation_; }
+    bool wants_default_isolation() const {
+        return default_isolation_ == TransactionIsolation::unspecified && asked_ == nullptr;
+    }
+    void ask_default_isolation(const ServerConnection &of) { asked_ = &of; }
+    void take_default_isolation(const ServerConnection &from, std::string_view value);
+
+    // Monotonic time of the last change to the defaults of this role or database, or 0 if no change is known. A new
+    // connection to a standby gets the new defaults only after the standby has replayed that change.
+    int64_t defaults_us() const { return defaults_us_; }
+    void note_defaults_changed(int64_t when_us);
+    // Drops the cached defaults, because the servers now give other values to new sessions.
+    void forget_defaults();
+    void forget(const ServerConnection &closed) { asked_ = asked_ == &closed ? nullptr : asked_; }
+
+    // Names of the settings that a probe reads (ProbeResult::watched). The list depends on the role's privileges.
+    std::string &watched_settings() { return watched_settings_; }
+
+    // True if a server has ended one of the pool's connections because of idle_session_timeout.
+    bool has_idle_timeout() const { return has_idle_timeout_; }
+    void note_idle_timeout() { has_idle_timeout_ = true; }
 
     // Count the pool's sessions. The pool is kept as long as it has one.
     void session_added() { sessions_++; }
@@ -83,28 +129,56 @@ class Pool final : public Account {
     Lane &lane(int node) { return node < 0 ? lanes_.back() : lanes_[static_cast<size_t>(node)]; }
     bool unused() const;
 
+    struct Told {
+        ParameterSetRef startup;
+        ParameterSetRef told;
+    };
+    static constexpr size_t kMaxTold = 64;
+
+    std::string database_;
+    std::string user_;
+    Database &known_;
+    std::vector<Told> told_;
+    std::string watched_settings_;
+    TransactionIsolation default_isolation_ = TransactionIsolation::unspecified;
+    const ServerConnection *asked_ = nullptr; // the connection that is reading the default isolation level
+    int64_t defaults_us_ = 0;
+    bool plain_ = true;
+    bool has_idle_timeout_ = false;
     std::vector<Lane> lanes_; // by node, and one more for node -1
     int sessions_ = 0;
     size_t secret_digest_ = 0;
     Restores restores_numbers_ = Restores::unknown;
 };
 
-class Pools final : public Lender {
+class Pools {
   public:
     // `bell`: see unannounced.h.
-    Pools(Worker &worker, int slots, int bell);
+    Pools(ServingWorker &worker, int slots, int bell);
+    Pools(const Pools &) = delete;
+    Pools &operator=(const Pools &) = delete;
     ~Pools();
+
+    // -- The services that the connections share.
+    Worker &worker() { return worker_; }
+    Resolver &resolver() { return resolver_; }
+    CancelCourier &cancels() { return cancels_; }
+    SurvivalCheck &survival() { return survival_; }
+    Unannounced &unannounced() { return unannounced_; }
+
+    // The primary, or the last known primary. Connections to that node stay in use until a new primary is known.
+    int primary() const { return primary_; }
 
     Pool &find_or_make(const std::string &database, const std::string &user);
     bool has_pool_of(const std::string &user) const;
 
     // Returns a connection to `node` (-1 if no primary is known yet), or queues the session and returns null. The
     // session then gets on_lease(), on_lease_failed(), or look_again() if nodes change or a standby is unreachable.
-    ServerConnection *lease(Waiter &waiter, int node);
+    ServerConnection *lease(Session &waiter, int node);
     // Starts opening a replication connection for this session, which is told the outcome later. Returns null if no
     // slot is free and no idle connection can be closed, or if no primary is known.
-    ServerConnection *open_replication(Waiter &waiter, std::string startup_packet);
-    void withdraw(Waiter &waiter);
+    ServerConnection *open_replication(Session &waiter, std::string startup_packet);
+    void withdraw(Session &waiter);
 
     // -- Whether the servers still accept the logins of a pool (pool_login_checks.cpp).
     enum class Entry : uint8_t {
@@ -114,19 +188,20 @@ class Pools final : public Lender {
         refused,  // see refusal_of()
     };
     // Decides on a client whose login began at waiting_since_ms(). `leases` means that it needs a connection anyway.
-    Entry admit(Waiter &waiter, bool leases);
+    Entry admit(Session &waiter, bool leases);
     const std::string &refusal_of(Pool &pool) const; // body of the primary's ErrorResponse
     // Starts the standbys' due login checks. Called after admission, and when a session comes from another worker.
     // Reads avoid a standby that has no recent result until its check ends.
     void check_standbys(Pool &pool);
-    void on_login_rights(ServerConnection &server, bool may_log_in) override;
+    // Receives the answer to a Purpose::rights query: whether the pool's role may still log in.
+    void on_login_rights(ServerConnection &server, bool may_log_in);
 
     // -- Sequences (pool_sequences.cpp).
     // Marks the session's sequence values as no longer needed on all server connections except `own`.
-    void disown(const Waiter &waiter, const ServerConnection *own = nullptr);
-    void ask_for_numbers(ServerConnection &server, const Waiter &owner, std::string sources);
-    bool fetch_numbers(const Waiter &waiter);
-    void restore_numbers(ServerConnection &server, const Waiter &owner, Asked asked);
+    void disown(const Session &waiter, const ServerConnection *own = nullptr);
+    void ask_for_numbers(ServerConnection &server, const Session &owner, std::string sources);
+    bool fetch_numbers(const Session &waiter);
+    void restore_numbers(ServerConnection &server, const Session &owner, Asked asked);
 
     // Whether connecting to the node has just failed and no connection is idle, or check_standbys() bars reads there.
     bool out_of_reach(Pool &pool, int node) const;
@@ -166,18 +241,26 @@ class Pools final : public Lender {
     // Ends the lease of a connection that its session no longer needs, and returns the connection to the pool.
     void take_back(ServerConnection &server);
 
-    // -- From server connections (lender.h).
-    void on_opened(ServerConnection &server) override;
-    void on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable) override;
-    void give_back(ServerConnection &server) override;
-    void on_closed(ServerConnection &server) override;
-    void depart(ServerConnection &server, UniqueFd fd, bool finishes) override;
-    void on_departed(int slot) override;
-    void doubt() override;
-    bool on_numbers(ServerConnection &server, const std::string *numbers) override;
-    void on_numbers_lost() override { saving_--; }
-    void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) override;
-    void on_inspected(ServerConnection &server, const Error *error) override;
+    // -- Calls from server connections.
+    void on_opened(ServerConnection &server);
+    // `report_body` is an ErrorResponse body. `unreachable` means that the server was not reached; a retry may succeed.
+    void on_open_failed(ServerConnection &server, std::string_view report_body, bool unreachable);
+    // Called when the connection becomes idle, or when the last cancel request for an idle connection has ended.
+    void give_back(ServerConnection &server);
+    void on_closed(ServerConnection &server);
+    // Called before on_closed() if the server is still busy. Its work is cancelled unless `finishes` is set.
+    void depart(ServerConnection &server, UniqueFd fd, bool finishes);
+    void on_departed(int slot);
+    // Called when a connection to the primary was lost while in use. The others may be broken without showing it yet,
+    // so none is lent again. New connections are opened after a delay, when the server's state is clearer.
+    void doubt();
+    // Receives the sequence values read from the connection before they are discarded, or the result of restoring such
+    // values. `numbers` is null if the query failed. Returns false if another query for the values was sent.
+    bool on_numbers(ServerConnection &server, const std::string *numbers);
+    void on_numbers_lost() { saving_--; }
+    void on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered);
+    // Called when a Purpose::inspection query has ended. `error` is null if the query succeeded.
+    void on_inspected(ServerConnection &server, const Error *error);
 
     // Takes the answer to the function check that was sent on this connection (pool_inspection.cpp).
     void take_function_answer(ServerConnection &server, FunctionAnswer answer);
@@ -215,19 +298,16 @@ class Pools final : public Lender {
     // Opens one connection to the primary for sessions that may arrive, unless the pool already has one.
     void open_ahead(const std::string &database, const std::string &user);
     size_t waiting() const { return waiting_; }
-    ServerConnection *at(int slot) override { return slots_[static_cast<size_t>(slot)].get(); }
+    ServerConnection *at(int slot) { return slots_[static_cast<size_t>(slot)].get(); } // null if the slot is empty
     int slot_count() const { return static_cast<int>(slots_.size()); }
 
   private:
-    static Lane &lane_of(const ServerConnection &server) {
-        return static_cast<Pool &>(server.account()).lane(server.node());
-    }
-    // Returns the session that has leased the connection, or null if there is none.
-    static Waiter *waiter_of(const ServerConnection &server) { return static_cast<Waiter *>(server.lessee()); }
+    static Lane &lane_of(const ServerConnection &server) { return server.pool().lane(server.node()); }
+    Session *session_at(uint32_t index) const; // null if the session no longer exists
     void open_for(Lane &lane);
     bool open_one(Lane &lane);
     ServerConnection &open_slot(Lane &lane);
-    const Waiter *first_unserved(const Lane &lane) const;
+    const Session *first_unserved(const Lane &lane) const;
     template <class MayGo> ServerConnection *oldest_idle(MayGo may_go) const;
     ServerConnection *idle_elsewhere(const Lane &needy) const;
     void close_unsuitable(const Lane &lane);
@@ -272,7 +352,7 @@ class Pools final : public Lender {
     void admit_newcomers();
     void count_held();
     void end_hopeless_reads();
-    void send_elsewhere(std::vector<Waiter *> &waiters);
+    void send_elsewhere(std::vector<Session *> &waiters);
     void fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth);
     void fail_late_waiters(Lane &lane, int64_t now_ms);
     void give_to(ServerConnection &server, Lane &lane);
@@ -286,10 +366,10 @@ class Pools final : public Lender {
     void end_inspection(ServerConnection &server);
     void inspect_idle(int64_t now_ms);
     void renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change);
-    size_t choose_idle(const Lane &lane, const Waiter &waiter) const;
+    size_t choose_idle(const Lane &lane, const Session &waiter) const;
     size_t choose_waiter(const Lane &lane, const ServerConnection &server) const;
-    bool awaits_own(const Lane &lane, const Waiter &waiter) const { return saving_ > 0 && own_is_busy(lane, waiter); }
-    bool own_is_busy(const Lane &lane, const Waiter &waiter) const;
+    bool awaits_own(const Lane &lane, const Session &waiter) const { return saving_ > 0 && own_is_busy(lane, waiter); }
+    bool own_is_busy(const Lane &lane, const Session &waiter) const;
     bool could_open(const Lane &lane) const;
     template <class Visit> void for_each_lane(Visit visit) {
         for (const auto &[key, pool] : pools_) {
@@ -300,7 +380,7 @@ class Pools final : public Lender {
     }
     // Empties the queues of the lanes for which `concerned` is true. Their sessions choose a node again.
     template <class Concerned> void send_waiters_of(Concerned concerned) {
-        std::vector<Waiter *> waiters;
+        std::vector<Session *> waiters;
         for_each_lane([&](Lane &lane) {
             if (concerned(lane)) {
                 waiters.insert(waiters.end(), lane.waiters.begin(), lane.waiters.end());
@@ -315,20 +395,26 @@ class Pools final : public Lender {
     void find_longest_wait();
     void count_waiting();
     void part_from_sequences(const Lane &needy);
-    Waiter *owner_of(const ServerConnection &server) const;
-    Waiter *owner_of(const NumbersAhead &question) const;
-    bool ask_ahead_of(const Waiter &next, ServerConnection &server, const Waiter &owner);
-    bool save_numbers(ServerConnection &server, const Waiter *next) {
+    Session *owner_of(const ServerConnection &server) const;
+    Session *owner_of(const NumbersAhead &question) const;
+    bool ask_ahead_of(const Session &next, ServerConnection &server, const Session &owner);
+    bool save_numbers(ServerConnection &server, const Session *next) {
         return server.drawn_here().any() && ask_owner_for_numbers(server, next);
     }
     void on_restored(ServerConnection &server, const NumbersAsked &asked, const std::string *text);
-    bool ask_owner_for_numbers(ServerConnection &server, const Waiter *next);
+    bool ask_owner_for_numbers(ServerConnection &server, const Session *next);
     void retire(ServerConnection &idle);
     bool is_retiring() const;
     int free_slot() const;
 
     enum class Bar : uint8_t { nowhere, primary, everywhere };
 
+    Worker &worker_;
+    int primary_ = -1;
+    Resolver resolver_;
+    CancelCourier cancels_;
+    SurvivalCheck survival_;
+    Unannounced unannounced_;
     std::vector<std::unique_ptr<ServerConnection>> slots_;
     std::vector<std::unique_ptr<ServerConnection>> graveyard_;
     Departures departures_;
@@ -347,11 +433,11 @@ class Pools final : public Lender {
     std::vector<int64_t> silent_since_ms_; // by node index: when the node was marked as silent
     int64_t away_since_ms_ = 0;            // since when the primary is missing or barred; 0 if it is available
     int64_t back_since_ms_ = 0;
-    int64_t slow_login_ms_ = 0;       // when a node was last reported for a slow login
-    int64_t refused_ms_ = 0;          // when the primary last refused a connection temporarily; 0 if never
-    int64_t configured_ms_ = 0;       // when a server last reloaded its configuration; 0 if no reload is known
-    bool any_unwanted_ = false;       // some connection may be ServerConnection::unwanted()
-    std::vector<Waiter *> newcomers_; // sessions that began to wait for an unavailable node in this turn
+    int64_t slow_login_ms_ = 0;        // when a node was last reported for a slow login
+    int64_t refused_ms_ = 0;           // when the primary last refused a connection temporarily; 0 if never
+    int64_t configured_ms_ = 0;        // when a server last reloaded its configuration; 0 if no reload is known
+    bool any_unwanted_ = false;        // some connection may be ServerConnection::unwanted()
+    std::vector<Session *> newcomers_; // sessions that began to wait for an unavailable node in this turn
     TimerEvent doubt_;
 
     std::vector<Lane *> checking_;                         // the lanes whose login check is in progress

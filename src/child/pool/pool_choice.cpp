@@ -2,8 +2,8 @@
 // currval() and lastval() are per connection, so a session that used a sequence should get the same connection again.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
-#include "child/pool/waiter.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 
 #include <algorithm>
 
@@ -19,12 +19,12 @@ constexpr int64_t kFailureLastsMs = 1000;
 } // namespace
 
 // Whether the session should wait for the connection with its sequence values, which is finishing an internal query.
-bool Pools::own_is_busy(const Lane &lane, const Waiter &waiter) const {
-    return waiter.owns_sequences() &&
-           (waiter.asks_numbers() || worker_.now_ms() - waiter.waiting_since_ms() < kOwnAwaitedMs) &&
+bool Pools::own_is_busy(const Lane &lane, const Session &waiter) const {
+    return waiter.sequences.any_on_servers() &&
+           (waiter.sequences.will_be_read(waiter) || worker_.now_ms() - waiter.waiting_since_ms() < kOwnAwaitedMs) &&
            std::ranges::any_of(slots_, [&](const auto &server) {
                return server != nullptr && server->has_numbers_of(waiter) && &lane_of(*server) == &lane &&
-                      server->state() == ServerConnection::State::internal && server->lessee() == nullptr;
+                      server->state() == ServerConnection::State::internal && server->session() == nullptr;
            });
 }
 
@@ -36,9 +36,9 @@ bool Pools::could_open(const Lane &lane) const {
 // Returns the index of the idle connection for this session, or idle.size() if there is none. Prefers a connection with
 // the session's settings, then the most recently used one, whose caches are warmest. But a session that used a sequence
 // returns to the connection with its values, and other sessions avoid that connection while they have another choice.
-size_t Pools::choose_idle(const Lane &lane, const Waiter &waiter) const {
+size_t Pools::choose_idle(const Lane &lane, const Session &waiter) const {
     const auto &idle = lane.idle;
-    const auto has_settings = [&](size_t i) { return idle[i]->settings() == waiter.settings(); };
+    const auto has_settings = [&](size_t i) { return idle[i]->settings() == waiter.settings.now(); };
     if (lane.pool->plain()) {
         size_t end = idle.size();
         while (end > 0 && !has_settings(end - 1)) {
@@ -63,7 +63,7 @@ size_t Pools::choose_idle(const Lane &lane, const Waiter &waiter) const {
         if (best == idle.size() || (has_settings(i) && !has_settings(best))) {
             best = i;
         }
-        if (free == i && has_settings(i) && !waiter.owns_sequences()) {
+        if (free == i && has_settings(i) && !waiter.sequences.any_on_servers()) {
             break;
         }
     }
@@ -82,12 +82,12 @@ size_t Pools::choose_idle(const Lane &lane, const Waiter &waiter) const {
 size_t Pools::choose_waiter(const Lane &lane, const ServerConnection &server) const {
     const auto &waiters = lane.waiters;
     if (server.drawn_here().owner() != 0 && could_open(lane)) {
-        const auto owner = std::ranges::find(waiters, server.drawn_here().owner(), &Waiter::identity);
+        const auto owner = std::ranges::find(waiters, server.drawn_here().owner(), &Session::identity);
         if (owner != waiters.end() && server.fits(**owner)) {
             return static_cast<size_t>(owner - waiters.begin());
         }
     }
-    const Waiter *unserved = first_unserved(lane);
+    const Session *unserved = first_unserved(lane);
     for (size_t i = 0; i < waiters.size(); i++) {
         if (server.fits(*waiters[i]) && !awaits_own(lane, *waiters[i])) {
             return i;
@@ -102,7 +102,7 @@ size_t Pools::choose_waiter(const Lane &lane, const ServerConnection &server) co
 // Offers the idle connections to the waiters again. A connection that was reserved or did not fit may be usable by now.
 void Pools::serve_from_idle(Lane &lane) {
     for (size_t i = 0; i < lane.waiters.size() && !lane.idle.empty() && !bars(lane.node);) {
-        Waiter *waiter = lane.waiters[i];
+        Session *waiter = lane.waiters[i];
         const size_t chosen = choose_idle(lane, *waiter);
         if (chosen >= lane.idle.size()) {
             i++;

@@ -18,18 +18,18 @@ constexpr int64_t kBudgetRetryMs = 100;
 
 // Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
 bool Pools::ask_for_defaults(ServerConnection &server) {
-    if (!server.account().wants_default_isolation() || !may_ask(server.node()) ||
+    if (!server.pool().wants_default_isolation() || !may_ask(server.node()) ||
         server.settings()->find("default_transaction_isolation") != nullptr) {
         return false;
     }
-    server.account().ask_default_isolation(server);
+    server.pool().ask_default_isolation(server);
     server.send_internal_query("SHOW default_transaction_isolation", Purpose::defaults);
     worker_.to_servers().flush();
     return true;
 }
 
 void Pools::use_idle_for_facts(ServerConnection &server) {
-    Database &known = server.account().known();
+    Database &known = server.pool().known();
     if (!known.facts.loaded() && inspect_after_ddl(server)) {
         return;
     }

@@ -7,7 +7,7 @@
 // connections and over new ones, which are opened a few at a time.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
-#include "child/pool/waiter.h"
+#include "child/session/session.h"
 
 #include <algorithm>
 #include <utility>
@@ -140,7 +140,7 @@ void Pools::send_waiters_away() {
 // Resumes the sessions whose node is no longer held, in queue order.
 void Pools::release() {
     std::vector<ServerConnection *> free;
-    std::vector<Waiter *> kept; // sessions that have a server connection and may be waiting for the hold to end
+    std::vector<Session *> kept; // sessions that have a server connection and may be waiting for the hold to end
     for_each_lane([&](Lane &lane) {
         if (!bars(lane.node) && !lane.waiters.empty()) {
             free.insert(free.end(), lane.idle.begin(), lane.idle.end());
@@ -148,12 +148,12 @@ void Pools::release() {
         }
     });
     for (const auto &server : slots_) {
-        if (server != nullptr && server->lessee() != nullptr && !bars(server->node())) {
-            kept.push_back(waiter_of(*server));
+        if (server != nullptr && server->session() != nullptr && !bars(server->node())) {
+            kept.push_back(server->session());
         }
     }
-    for (Waiter *waiter : kept) {
-        waiter->on_released();
+    for (Session *waiter : kept) {
+        waiter->resume(Wait::hold);
     }
     for (ServerConnection *server : free) {
         give_back(*server);
@@ -195,7 +195,7 @@ void Pools::admit_newcomers() {
     const Config &config = worker_.config();
     SharedState &shared = worker_.shared();
     while (!newcomers_.empty()) { // a refused session may begin to wait again with its next statement
-        for (Waiter *waiter : std::exchange(newcomers_, {})) {
+        for (Session *waiter : std::exchange(newcomers_, {})) {
             if (!waiter->waiting() || away_since_ms_ == 0) {
                 continue;
             }
@@ -203,7 +203,7 @@ void Pools::admit_newcomers() {
                 waiter->give_up_waiting(why_away());
                 continue;
             }
-            bump(worker_.counters().held_bytes, waiter->buffered_bytes());
+            bump(worker_.counters().held_bytes, waiter->buffer.size());
             uint64_t clients = 0;
             uint64_t bytes = 0;
             for (int i = 0; i < shared.worker_count(); i++) {
@@ -214,7 +214,7 @@ void Pools::admit_newcomers() {
                               clients > static_cast<uint64_t>(config.failover_hold_max_clients);
             const bool much = config.failover_hold_max_size > 0 && bytes > config.failover_hold_max_size;
             if (many || much) {
-                drop(worker_.counters().held_bytes, waiter->buffered_bytes());
+                drop(worker_.counters().held_bytes, waiter->buffer.size());
                 waiter->give_up_waiting(
                     why_away(many ? "Too many clients are already waiting (failover_hold_max_clients)."
                                   : "The waiting clients have sent too much data (failover_hold_max_size)."));
@@ -228,8 +228,8 @@ void Pools::count_held() {
     uint64_t bytes = 0;
     if (away_since_ms_ != 0) {
         for_each_lane([&](const Lane &lane) {
-            for (const Waiter *waiter : lane.waiters) {
-                bytes += away_since_ms(lane.node) != 0 ? waiter->buffered_bytes() : 0;
+            for (const Session *waiter : lane.waiters) {
+                bytes += away_since_ms(lane.node) != 0 ? waiter->buffer.size() : 0;
             }
         });
     }

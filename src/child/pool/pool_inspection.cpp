@@ -19,14 +19,14 @@ constexpr int64_t kCheckLateMs = 1000;
 
 // Returns the key under which workers share this result of a function check; see FunctionChecksShm.
 uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
-    return SharedState::name_key(server.account().database() + '\0' + std::to_string(server.node()) + ' ' + digest);
+    return SharedState::name_key(server.pool().database() + '\0' + std::to_string(server.node()) + ' ' + digest);
 }
 
 } // namespace
 
 // Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
 bool Pools::inspect(ServerConnection &server) {
-    Database &known = server.account().known();
+    Database &known = server.pool().known();
     Inspection &inspection = server.inspection();
     if (inspection.discard_due) {
         if (!save_numbers(server, nullptr)) { // otherwise inspect() runs again after the values are saved
@@ -65,7 +65,7 @@ bool Pools::inspect_after_ddl(ServerConnection &server) {
     if (server.node() != primary_ || inspection.just_checked) {
         return false;
     }
-    Database &known = server.account().known();
+    Database &known = server.pool().known();
     const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
     inspection.question = known.functions.question_after_ddl(primary_, worker_.now_ms(), generation);
     if (inspection.question) {
@@ -111,19 +111,19 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
                           found.functions.digest == inspection.question.known_digest;
     if (error != nullptr) {
         log_at(LogLevel::warning, "node {}, database {}: could not check {}: {}", server.node_number(),
-               server.account().database(),
+               server.pool().database(),
                inspection.question ? "whether functions have changed" : "the state of a new server connection",
                error->message);
     }
     if (!inspection.question) {
         inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
-                                      server.account().known().functions.details().login_trigger_keeps_state;
+                                      server.pool().known().functions.details().login_trigger_keeps_state;
         if (!found.settings.empty()) {
             inspection.replace_ms = server.opened_ms() + kLoginSettingsHoldMs;
         }
         server.established().note_login_settings(std::move(found.settings));
     } else if (error != nullptr) {
-        server.account().known().functions.take_failure(server.node(), inspection.question);
+        server.pool().known().functions.take_failure(server.node(), inspection.question);
     } else {
         take_function_answer(server, std::move(found.functions));
     }
@@ -139,7 +139,7 @@ void Pools::on_inspected(ServerConnection &server, const Error *error) {
 }
 
 void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer) {
-    Database &known = server.account().known();
+    Database &known = server.pool().known();
     const bool primary = server.node() == primary_;
     const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
     worker_.shared().function_checks().note(finding_of(server, answer.digest), server.inspection().question.sent_ms);
@@ -164,7 +164,7 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
     if (known.too_many_settings && !had_too_many) {
         log_at(LogLevel::warning,
                "database {}: functions set more than {} custom settings; sessions that call a function are pinned",
-               server.account().database(), known.custom_settings.size());
+               server.pool().database(), known.custom_settings.size());
     }
 }
 
@@ -172,11 +172,11 @@ void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer
 // connection gets DISCARD ALL before its next lease, and is closed once a login check succeeds. It is not closed
 // sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
 void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
-    const Database &known = checked.account().known();
+    const Database &known = checked.pool().known();
     log_at(LogLevel::debug, "node {}, database {}: functions have changed; renewing server connections",
-           checked.node_number(), checked.account().database());
+           checked.node_number(), checked.pool().database());
     for (const auto &server : slots_) {
-        if (server == nullptr || &server->account().known() != &known || server->node() != checked.node() ||
+        if (server == nullptr || &server->pool().known() != &known || server->node() != checked.node() ||
             server->state() < ServerConnection::State::idle) {
             continue;
         }

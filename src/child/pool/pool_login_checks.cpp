@@ -4,9 +4,9 @@
 // that reads run elsewhere. Connections to the primary are never closed here: open sessions continue, as in PostgreSQL.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
-#include "child/pool/waiter.h"
 #include "child/protocol/wire.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 
 #include <algorithm>
 #include <chrono>
@@ -36,7 +36,7 @@ constexpr const char *kMayLogIn =
 
 // -- New clients.
 
-Pools::Entry Pools::admit(Waiter &waiter, bool leases) {
+Pools::Entry Pools::admit(Session &waiter, bool leases) {
     const Entry entry = decide_entry(*waiter.pool(), waiter.waiting_since_ms(), leases);
     if (entry == Entry::waits) {
         unchecked_.emplace_back(waiter.index(), waiter.identity());
@@ -116,7 +116,7 @@ bool Pools::has_recent_result(Lane &lane, int64_t came_ms) {
 
 void Pools::wake_unchecked() {
     for (const auto &[index, identity] : std::exchange(unchecked_, {})) {
-        Waiter *waiter = Waiter::at(worker_, index);
+        Session *waiter = session_at(index);
         if (waiter != nullptr && waiter->identity() == identity) {
             waiter->look_again();
         }

@@ -1,8 +1,8 @@
 // pool_nodes.cpp: what Pools does when nodes are added, are lost or change their role.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
-#include "child/pool/waiter.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 
 #include <algorithm>
 #include <chrono>
@@ -129,10 +129,10 @@ bool Pools::out_of_reach(Pool &pool, int node) const {
 }
 
 // Makes these sessions choose a node again, longest wait first. The caller has removed them from their queues.
-void Pools::send_elsewhere(std::vector<Waiter *> &waiters) {
-    std::ranges::stable_sort(waiters, {}, &Waiter::waiting_since_ms);
+void Pools::send_elsewhere(std::vector<Session *> &waiters) {
+    std::ranges::stable_sort(waiters, {}, &Session::waiting_since_ms);
     count();
-    for (Waiter *waiter : waiters) {
+    for (Session *waiter : waiters) {
         waiter->look_again();
     }
     worker_.to_servers().flush();

@@ -2,8 +2,8 @@
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
 #include "child/pool/slot_policy.h"
-#include "child/pool/waiter.h"
 #include "child/protocol/wire.h"
+#include "child/session/session.h"
 #include "common/log.h"
 
 #include <algorithm>
@@ -36,7 +36,7 @@ void Pools::open_for(Lane &lane) {
 }
 
 // Returns the first waiter for which no connection is being opened, or null if there is none.
-const Waiter *Pools::first_unserved(const Lane &lane) const {
+const Session *Pools::first_unserved(const Lane &lane) const {
     if (lane.pool->plain()) {
         return lane.served() ? nullptr : lane.waiters[static_cast<size_t>(lane.opening)];
     }
@@ -46,9 +46,10 @@ const Waiter *Pools::first_unserved(const Lane &lane) const {
             opening.push_back(server.get());
         }
     }
-    for (const Waiter *waiter : lane.waiters) {
-        const auto for_him = std::ranges::find_if(
-            opening, [waiter](const auto *server) { return server->born_with() == waiter->needed_birth(); });
+    for (const Session *waiter : lane.waiters) {
+        const auto for_him = std::ranges::find_if(opening, [waiter](const auto *server) {
+            return server->born_with() == required_startup_settings(*waiter);
+        });
         if (for_him != opening.end()) {
             opening.erase(for_him);
         } else if (!awaits_own(lane, *waiter)) {
@@ -64,7 +65,7 @@ bool Pools::open_one(Lane &lane) {
         !worker_.shared().read_node(lane.node, snapshot)) {
         return false;
     }
-    const Waiter *waiter = first_unserved(lane);
+    const Session *waiter = first_unserved(lane);
     if (waiter == nullptr || (free_slot() < 0 && !make_room(lane, false))) {
         return false;
     }
@@ -73,7 +74,7 @@ bool Pools::open_one(Lane &lane) {
         server.set_unwanted();
         any_unwanted_ = true;
     }
-    server.open(snapshot, waiter->needed_birth());
+    server.open(snapshot, required_startup_settings(*waiter));
     return true;
 }
 
@@ -107,7 +108,7 @@ bool Pools::has_pool_of(const std::string &user) const {
 
 bool Pools::is_refused() const { return refused_ms_ != 0 && worker_.now_ms() - refused_ms_ < kRefusedMs; }
 
-ServerConnection *Pools::open_replication(Waiter &waiter, std::string startup_packet) {
+ServerConnection *Pools::open_replication(Session &waiter, std::string startup_packet) {
     NodeSnapshot snapshot;
     if (primary_ < 0 || !worker_.shared().read_node(primary_, snapshot)) {
         return nullptr;
@@ -153,7 +154,7 @@ void Pools::want_room(Lane &lane, const ServerReport &said) const {
 void Pools::close_unsuitable(const Lane &lane) {
     ServerConnection *oldest = oldest_idle([&lane](const ServerConnection &server) {
         return &lane_of(server) == &lane &&
-               std::ranges::none_of(lane.waiters, [&server](const Waiter *waiter) { return server.fits(*waiter); });
+               std::ranges::none_of(lane.waiters, [&server](const Session *waiter) { return server.fits(*waiter); });
     });
     if (oldest != nullptr) {
         oldest->close();
@@ -222,7 +223,7 @@ void Pools::on_opened(ServerConnection &server) {
     lane.failing_since_ms = 0;
     bump(worker_.counters().openings);
     bump(worker_.shared().node_counters(worker_.index(), server.node()).openings);
-    if (Waiter *waiter = waiter_of(server)) { // a replication connection, opened for this session
+    if (Session *waiter = server.session()) { // a replication connection, opened for this session
         waiter->on_lease(server);
         return;
     }
@@ -240,7 +241,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     }
     const std::string report(report_body);
     const ServerReport said = read_report(report);
-    Waiter *own = waiter_of(server);
+    Session *own = server.session();
     const ParameterSetRef birth = server.born_with();
     lane.opening--;
     server.close_unopened();
@@ -272,7 +273,7 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
     }
     if (lane.node != primary_) { // the waiters are reads, which the primary can run as well
         lane.retry_ms = worker_.now_ms() + kRetryStandbyMs;
-        std::vector<Waiter *> waiters(lane.waiters.begin(), lane.waiters.end());
+        std::vector<Session *> waiters(lane.waiters.begin(), lane.waiters.end());
         waiting_ -= waiters.size();
         lane.waiters.clear();
         send_elsewhere(waiters);
@@ -292,9 +293,9 @@ void Pools::on_open_failed(ServerConnection &server, std::string_view report_bod
 // Sends the error to the waiters that need a connection opened with the startup settings `birth`.
 void Pools::fail_waiters(Lane &lane, std::string_view report_body, const ParameterSetRef &birth) {
     // Collect the waiters first, so that sessions which queue during the callbacks do not get the error.
-    std::vector<Waiter *> told;
-    std::erase_if(lane.waiters, [&](Waiter *waiter) {
-        if (!(waiter->needed_birth() == birth)) {
+    std::vector<Session *> told;
+    std::erase_if(lane.waiters, [&](Session *waiter) {
+        if (!(required_startup_settings(*waiter) == birth)) {
             return false;
         }
         told.push_back(waiter);
@@ -302,7 +303,7 @@ void Pools::fail_waiters(Lane &lane, std::string_view report_body, const Paramet
     });
     waiting_ -= told.size();
     count();
-    for (Waiter *waiter : told) {
+    for (Session *waiter : told) {
         waiter->on_lease_failed(report_body);
     }
 }

@@ -3,8 +3,8 @@
 // is disconnected: a session that needs a connection gets a new one.
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
-#include "child/pool/waiter.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 
 #include <algorithm>
 
@@ -35,8 +35,8 @@ void Pools::make_room_at_server(uint64_t whose) {
     for (const auto &server : slots_) {
         if (server != nullptr && server->state() == ServerConnection::State::idle && !server->cancel_in_flight() &&
             worker_.now_ms() - server->idle_since_ms() >= kSpareMs &&
-            (whose == SharedState::name_key(server->account().database()) ||
-             whose == SharedState::name_key(server->account().user()))) {
+            (whose == SharedState::name_key(server->pool().database()) ||
+             whose == SharedState::name_key(server->pool().user()))) {
             retire(*server);
         }
     }
@@ -50,10 +50,10 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
         }
         const bool role = renewal.why == Renewal::role;
         const bool defaults = role || renewal.why == Renewal::defaults;
-        const auto is_named = [&renewal](const Account &account) {
+        const auto is_named = [&renewal](const Pool &pool) {
             return renewal.whose == SharedState::kEverybody ||
-                   renewal.whose == SharedState::name_key(account.database()) ||
-                   renewal.whose == SharedState::name_key(account.user());
+                   renewal.whose == SharedState::name_key(pool.database()) ||
+                   renewal.whose == SharedState::name_key(pool.user());
         };
         for (const auto &[key, pool] : pools_) {
             if ((defaults && is_named(*pool)) || renewal.why == Renewal::configuration) {
@@ -82,9 +82,9 @@ void Pools::renew(const std::vector<SharedState::Renewed> &wanted) {
             const bool concerned =
                 renewal.why == Renewal::node
                     ? renewal.whose == SharedState::kEverybody || renewal.whose == SharedState::node_key(server->node())
-                    : is_named(server->account()) ||
+                    : is_named(server->pool()) ||
                           (role && (server->settings()->find("role") != nullptr ||
-                                    (server->lessee() != nullptr && server->lessee()->pins() != kNotPinned)));
+                                    (server->session() != nullptr && server->session()->pins() != kNotPinned)));
             if (concerned) {
                 expire(*server);
             }

@@ -3,8 +3,8 @@
 // values, and the session that owns them keeps them (session_sequences.cpp).
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
-#include "child/pool/waiter.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 #include "child/state/restored_numbers.h"
 #include "child/state/saved_numbers.h"
 #include "common/log.h"
@@ -24,32 +24,32 @@ std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::v
 } // namespace
 
 // Returns the session that owns the sequence values on this connection, or null if no session can ask for them.
-Waiter *Pools::owner_of(const ServerConnection &server) const {
-    Waiter *owner = Waiter::at(worker_, server.drawn_here().owner_index());
+Session *Pools::owner_of(const ServerConnection &server) const {
+    Session *owner = session_at(server.drawn_here().owner_index());
     return owner != nullptr && server.has_numbers_of(*owner) ? owner : nullptr;
 }
 
 // Saves the sequence values before `next` (may be null) gets the connection. Returns true if it is busy with that now.
-bool Pools::ask_owner_for_numbers(ServerConnection &server, const Waiter *next) {
-    Waiter *owner = owner_of(server);
-    if (owner == nullptr || owner == next || !owner->needs_numbers() ||
+bool Pools::ask_owner_for_numbers(ServerConnection &server, const Session *next) {
+    Session *owner = owner_of(server);
+    if (owner == nullptr || owner == next || !owner->sequences.need_saving(*owner) ||
         (next != nullptr && ask_ahead_of(*next, server, *owner))) {
         return false;
     }
-    ask_for_numbers(server, *owner, owner->drawn()->from);
+    ask_for_numbers(server, *owner, owner->sequences.values()->from);
     return true;
 }
 
 // Sends the query for the values in front of the next session's statement (sent_ahead.h). It cannot be repeated then,
 // so this is only for one sequence: an error loses no other value. Not used if `next` asks for values itself.
-bool Pools::ask_ahead_of(const Waiter &next, ServerConnection &server, const Waiter &owner) {
-    const DrawnNumbers &drawn = *owner.drawn();
-    const auto *known = drawn.hidden ? nullptr : server.account().known().sequence_sources.find(drawn.from);
-    if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 || next.asks_numbers() ||
-        next.blocked() ||
+bool Pools::ask_ahead_of(const Session &next, ServerConnection &server, const Session &owner) {
+    const DrawnNumbers &drawn = *owner.sequences.values();
+    const auto *known = drawn.hidden ? nullptr : server.pool().known().sequence_sources.find(drawn.from);
+    if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 ||
+        next.sequences.will_be_read(next) || next.blocked() ||
         !server.ask_numbers_ahead(
             sure_statements(worker_, known->sequences),
-            {.owner = owner.sequence_user(), .sources = drawn.from, .sequences = known->sequences})) {
+            {.owner = owner.sequences.user(owner), .sources = drawn.from, .sequences = known->sequences})) {
         return false;
     }
     server.drawn_here().forget();
@@ -57,32 +57,32 @@ bool Pools::ask_ahead_of(const Waiter &next, ServerConnection &server, const Wai
 }
 
 // Returns the session whose values were requested, or null if it has ended or has discarded its values.
-Waiter *Pools::owner_of(const NumbersAhead &question) const {
-    Waiter *owner = Waiter::at(worker_, question.owner.index);
+Session *Pools::owner_of(const NumbersAhead &question) const {
+    Session *owner = session_at(question.owner.index);
     const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
-                      owner->sequence_user().draws == question.owner.draws;
-    return same && owner->needs_numbers() ? owner : nullptr;
+                      owner->sequences.user(*owner).draws == question.owner.draws;
+    return same && owner->sequences.need_saving(*owner) ? owner : nullptr;
 }
 
 void Pools::on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) {
     const auto saved = answered.failed ? std::nullopt : read_sure_numbers(answered.answer, answered.sequences);
     if (!saved) {
-        server.account().known().sequence_sources.doubt(answered.sources);
+        server.pool().known().sequence_sources.doubt(answered.sources);
     }
     if (!saved && !answered.nothing_drawn) {
         server.drawn_here().disown(); // DISCARD SEQUENCES was skipped
     }
-    Waiter *owner = owner_of(answered);
+    Session *owner = owner_of(answered);
     if (owner != nullptr && (saved || answered.nothing_drawn)) {
-        owner->take_numbers(saved ? saved->drawn : SequenceNumbers());
+        owner->sequences.on_saved(*owner, saved ? saved->drawn : SequenceNumbers());
     } else if (owner != nullptr) {
-        owner->lose_numbers();
+        owner->sequences.on_lost(*owner);
     }
 }
 
-void Pools::ask_for_numbers(ServerConnection &server, const Waiter &owner, std::string sources) {
-    const auto *known = server.account().known().sequence_sources.find(sources);
-    const bool hidden = owner.drawn()->hidden || sources.empty();
+void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std::string sources) {
+    const auto *known = server.pool().known().sequence_sources.find(sources);
+    const bool hidden = owner.sequences.values()->hidden || sources.empty();
     const bool search = !hidden && (known == nullptr || known->missing);
     NumbersAsked asked{.sources = std::move(sources), .sequences = {}, .searched = search, .sure = false};
     std::string question;
@@ -106,22 +106,23 @@ void Pools::ask_for_numbers(ServerConnection &server, const Waiter &owner, std::
 }
 
 // Restores the session's saved sequence values on its leased server connection, which has none.
-void Pools::restore_numbers(ServerConnection &server, const Waiter &owner, Asked asked) {
+void Pools::restore_numbers(ServerConnection &server, const Session &owner, Asked asked) {
     const bool in_transaction = server.transaction_status() != 'I';
     saving_++;
     server.drawn_here().note_asked({.sources = {}, .sequences = {}, .partly = in_transaction, .restored = asked});
-    server.send_internal_query(restore_numbers_query(owner.drawn()->told, asked, in_transaction), Purpose::numbers);
+    server.send_internal_query(restore_numbers_query(owner.sequences.values()->told, asked, in_transaction),
+                               Purpose::numbers);
     worker_.to_servers().flush();
 }
 
 void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, const std::string *text) {
     const auto restored = text != nullptr ? read_restored_numbers(*text) : std::nullopt;
     DrawnHere &there = server.drawn_here();
-    if (server.lessee() == nullptr) {
+    if (server.session() == nullptr) {
         there.disown();
         return;
     }
-    const SequenceUser user = server.lessee()->sequence_user();
+    const SequenceUser user = server.session()->sequences.user(*server.session());
     if (!restored) {
         there.disown(); // some of the values may have been restored
         there.note_attempt(user);
@@ -148,18 +149,18 @@ void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, con
 }
 
 // Fetches the session's sequence values from another connection that still has them. Returns true if they are coming.
-bool Pools::fetch_numbers(const Waiter &waiter) {
+bool Pools::fetch_numbers(const Session &waiter) {
     for (const auto &server : slots_) {
         if (server != nullptr && server->numbers_ahead() != nullptr && owner_of(*server->numbers_ahead()) == &waiter) {
             worker_.to_servers().flush(); // the query may have been sent ahead of this session's own statement
             return true;
         }
-        if (server == nullptr || !server->has_numbers_of(waiter) || server->lessee() != nullptr) {
+        if (server == nullptr || !server->has_numbers_of(waiter) || server->session() != nullptr) {
             continue;
         }
         if (server->state() == ServerConnection::State::idle) {
             std::erase(lane_of(*server).idle, server.get());
-            ask_for_numbers(*server, waiter, waiter.drawn()->from);
+            ask_for_numbers(*server, waiter, waiter.sequences.values()->from);
         }
         server->inspection().numbers_wanted = server->inspection().under_way;
         return server->state() == ServerConnection::State::internal;
@@ -180,7 +181,7 @@ void Pools::retire(ServerConnection &idle) {
 // Whether a connection is about to be closed, and so will free its slot in a moment.
 bool Pools::is_retiring() const {
     return saving_ > 0 && std::ranges::any_of(slots_, [](const auto &server) {
-               return server != nullptr && server->stale() && server->lessee() == nullptr &&
+               return server != nullptr && server->stale() && server->session() == nullptr &&
                       server->state() == ServerConnection::State::internal;
            });
 }
@@ -192,12 +193,12 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
         on_restored(server, asked, text);
         return true;
     }
-    SequenceSources &sources = server.account().known().sequence_sources;
+    SequenceSources &sources = server.pool().known().sequence_sources;
     std::optional<SavedNumbers> saved;
     if (text != nullptr) {
         saved = asked.sure ? read_sure_numbers(*text, asked.sequences) : read_saved_numbers(*text);
     }
-    Waiter *owner = server.lessee() != nullptr ? waiter_of(server) : owner_of(server);
+    Session *owner = server.session() != nullptr ? server.session() : owner_of(server);
     if (!saved && asked.sure) {
         sources.doubt(asked.sources);
         if (owner != nullptr) {
@@ -220,18 +221,19 @@ bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
         server.drawn_here().disown();
     }
     if (owner != nullptr && saved) {
-        if (asked.partly && !saved->complete && owner->drawn() != nullptr && owner->drawn()->earlier) {
-            owner->forget_numbers(); // the answer is incomplete, so drop the saved values, which may be outdated
+        if (asked.partly && !saved->complete && owner->sequences.values() != nullptr &&
+            owner->sequences.values()->earlier) {
+            owner->sequences.forget(); // the answer is incomplete, so drop the saved values, which may be outdated
         }
-        owner->take_numbers(saved->drawn);
+        owner->sequences.on_saved(*owner, saved->drawn);
     } else if (owner != nullptr) {
-        owner->lose_numbers();
+        owner->sequences.on_lost(*owner);
     }
     return true;
 }
 
 // The values remain on those connections, but no session will ask for them.
-void Pools::disown(const Waiter &waiter, const ServerConnection *own) {
+void Pools::disown(const Session &waiter, const ServerConnection *own) {
     for (const auto &server : slots_) {
         if (server != nullptr && server.get() != own && server->drawn_here().owner() == waiter.identity()) {
             server->drawn_here().disown();
@@ -250,18 +252,19 @@ void Pools::part_from_sequences(const Lane &needy) {
         !needy.waiters.empty() && worker_.now_ms() - needy.waiters.front()->waiting_since_ms() >= kLongWaitMs;
     std::vector<ServerConnection *> kept;
     for (const auto &server : slots_) {
-        if (server != nullptr && server->lessee() == nullptr && server->state() == ServerConnection::State::internal) {
+        if (server != nullptr && server->session() == nullptr && server->state() == ServerConnection::State::internal) {
             return; // that connection will be free in a moment
         }
-        if (server != nullptr && server->lessee() != nullptr && waiter_of(*server)->keeps_only_sequences(urgent)) {
+        if (server != nullptr && server->session() != nullptr &&
+            server->session()->sequences.can_unpin(*server->session(), urgent)) {
             kept.push_back(server.get());
         }
     }
-    std::ranges::sort(kept, {}, [](const auto *server) { return waiter_of(*server)->activity_ms(); });
+    std::ranges::sort(kept, {}, [](const auto *server) { return server->session()->activity_ms(); });
     const auto opening = std::min(static_cast<size_t>(needy.opening), needy.waiters.size());
     kept.resize(std::min(kept.size(), needy.waiters.size() - opening));
     for (ServerConnection *server : kept) {
-        waiter_of(*server)->part_from_sequences();
+        server->session()->sequences.unpin(*server->session());
     }
 }
 

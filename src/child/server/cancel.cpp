@@ -1,8 +1,8 @@
 #include "child/server/cancel.h"
 
 #include "child/base/worker_state.h"
+#include "child/pool/pool.h"
 #include "child/protocol/wire.h"
-#include "child/server/lender.h"
 #include "child/server/server_connection.h"
 #include "common/log.h"
 

@@ -1,7 +1,7 @@
 #include "child/server/departures.h"
 
 #include "child/base/worker_state.h"
-#include "child/server/lender.h"
+#include "child/pool/pool.h"
 #include "common/log.h"
 
 #include <cerrno>
@@ -33,19 +33,19 @@ void Departures::add(int slot, const Process &process, UniqueFd fd) {
         cancel(*place);
     }
     shutdown(place->fd.get(), SHUT_WR);
-    place->io.arm<&Departure::on_io>(lender_.worker().loop(), place->fd.get(), EV_READ, place.get());
+    place->io.arm<&Departure::on_io>(pools_.worker().loop(), place->fd.get(), EV_READ, place.get());
 }
 
 void Departures::cancel(Departure &departure) {
-    departure.cancelled_ms = lender_.worker().now_ms();
+    departure.cancelled_ms = pools_.worker().now_ms();
     const Process &process = departure.process;
-    const TlsConnectors &connectors = lender_.worker().connectors();
-    lender_.cancels().send(departure.fd.get(), process.pid, process.secret,
-                           process.encrypted ? connectors.to(process.node) : nullptr);
+    const TlsConnectors &connectors = pools_.worker().connectors();
+    pools_.cancels().send(departure.fd.get(), process.pid, process.secret,
+                          process.encrypted ? connectors.to(process.node) : nullptr);
 }
 
 void Departures::Departure::on_io(short) {
-    const ssize_t n = recv(fd.get(), all->lender_.worker().server_scratch(), Worker::kScratchBytes, 0);
+    const ssize_t n = recv(fd.get(), all->pools_.worker().server_scratch(), Worker::kScratchBytes, 0);
     if (n == 0 || (n < 0 && errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)) {
         all->finish(slot);
     }
@@ -57,7 +57,7 @@ void Departures::finish(int slot) {
     place->fd.reset();
     over_.push_back(std::move(place));
     count_--;
-    lender_.on_departed(slot);
+    pools_.on_departed(slot);
 }
 
 void Departures::forget_node(int node) {

@@ -15,11 +15,11 @@
 
 namespace pgbalancer {
 
-class Lender;
+class Pools;
 
 class Departures {
   public:
-    Departures(Lender &lender, int slots) : lender_(lender), places_(static_cast<size_t>(slots)) {}
+    Departures(Pools &pools, int slots) : pools_(pools), places_(static_cast<size_t>(slots)) {}
     Departures(const Departures &) = delete;
     Departures &operator=(const Departures &) = delete;
 
@@ -50,7 +50,7 @@ class Departures {
     void cancel(Departure &departure);
     void finish(int slot);
 
-    Lender &lender_;
+    Pools &pools_;
     std::vector<std::unique_ptr<Departure>> places_; // indexed by slot
     std::vector<std::unique_ptr<Departure>> over_;   // finished entries, kept until the next tick()
     int count_ = 0;

@@ -1,10 +1,9 @@
 #include "child/server/server_connection.h"
 
 #include "child/base/worker_state.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
+#include "child/pool/pool.h"
 #include "child/server/preparing.h"
+#include "child/session/session.h"
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/pattern.h"
@@ -23,7 +22,7 @@ namespace pgbalancer {
 
 namespace {
 
-// A connection idle for less time is assumed safe from idle_session_timeout, unless its account has hit that timeout.
+// A connection idle for less time is assumed safe from idle_session_timeout, unless its pool has hit that timeout.
 constexpr int64_t kShortIdleMs = 10;
 
 FunctionFilter name_filter(const std::vector<std::string> &expressions) {
@@ -34,11 +33,11 @@ FunctionFilter name_filter(const std::vector<std::string> &expressions) {
 
 } // namespace
 
-ServerConnection::ServerConnection(Lender &lender, Account &account, int slot, int node)
-    : OwedReplies(static_cast<size_t>(lender.worker().config().prepared_statement_cache_size)), lender_(lender),
-      worker_(lender.worker()), out_(worker_.to_servers()), account_(account), slot_(slot), node_(node),
+ServerConnection::ServerConnection(Pools &pools, Pool &pool, int slot, int node)
+    : OwedReplies(static_cast<size_t>(pools.worker().config().prepared_statement_cache_size)), pools_(pools),
+      worker_(pools.worker()), out_(worker_.to_servers()), pool_(pool), slot_(slot), node_(node),
       age_share_(static_cast<uint8_t>(worker_.dice().roll())), opened_ms_(worker_.now_ms()),
-      copies_after_ms_(account.has_idle_timeout() ? 0 : kShortIdleMs), established_(worker_.no_settings()),
+      copies_after_ms_(pool.has_idle_timeout() ? 0 : kShortIdleMs), established_(worker_.no_settings()),
       shown_(worker_, slot) {}
 
 ServerConnection::~ServerConnection() { worker_.to_servers().forget(*this); }
@@ -76,8 +75,8 @@ void ServerConnection::on_io(short what) {
         }
         if (!blocked()) {
             wait_for(EV_READ);
-            if (lessee_ != nullptr) {
-                lessee_->on_server_unblocked();
+            if (session_ != nullptr) {
+                session_->resume(Wait::server);
             }
         }
     }
@@ -120,7 +119,7 @@ void ServerConnection::on_blocked() {
 }
 
 void ServerConnection::read_some() {
-    if (lessee_ != nullptr && lessee_->blocked()) {
+    if (session_ != nullptr && session_->blocked()) {
         // The client is not reading its replies. Stop reading too, so that the kernel slows down the server.
         wait_for(blocked() ? EV_WRITE : short{0});
         return;
@@ -180,10 +179,11 @@ void ServerConnection::take_in(std::string_view fresh) {
 // Returns true if the input must be held, because it may acknowledge a write that other pgbalancers must know of first.
 // go_on() is called once they know.
 bool ServerConnection::must_wait_for_others() {
-    if (lessee_ == nullptr || !lessee_->changes_data() || !worker_.announces() || worker_.announcement().stands()) {
+    if (session_ == nullptr || !session_->this_lease.changes_data() || !worker_.announces() ||
+        worker_.announcement().stands()) {
         return false;
     }
-    lender_.unannounced().hold(*this);
+    pools_.unannounced().hold(*this);
     wait_for(blocked() ? EV_WRITE : short{0});
     return true;
 }
@@ -209,7 +209,7 @@ void ServerConnection::freeze() {
     worker_.turn_sends().take_back(*this);
     worker_.to_servers().flush(); // moves the gathered output to the pending buffer
     wait_for(0);
-    lessee_->on_server_blocked();
+    session_->pause_input(Wait::server);
 }
 
 void ServerConnection::thaw() {
@@ -221,8 +221,8 @@ void ServerConnection::thaw() {
         return;
     }
     resume_reading();
-    if (lessee_ != nullptr && !blocked()) {
-        lessee_->on_server_unblocked();
+    if (session_ != nullptr && !blocked()) {
+        session_->resume(Wait::server);
     }
     go_on();
 }
@@ -279,8 +279,8 @@ void ServerConnection::on_broken() {
         log_at(LogLevel::warning, "node {}: server connection (process {}) lost while in use", node_number(),
                server_pid_);
         worker_.report_suspect(node_);
-        if (node_ == lender_.primary()) { // reads on a lost standby are simply retried
-            lender_.doubt();
+        if (node_ == pools_.primary()) { // reads on a lost standby are simply retried
+            pools_.doubt();
         }
     }
     if (end_ == End::told) {
@@ -312,10 +312,10 @@ void ServerConnection::protocol_violation(const char *what) {
     close(why);
 }
 
-void ServerConnection::close(std::string_view why) { close_after(lessee_, why); }
+void ServerConnection::close(std::string_view why) { close_after(session_, why); }
 
 // Closes the connection. `last` is the session for which the server may still be working, or null.
-void ServerConnection::close_after(const Lessee *last, std::string_view why) {
+void ServerConnection::close_after(const Session *last, std::string_view why) {
     if (state_ == State::closed) {
         return;
     }
@@ -341,18 +341,18 @@ void ServerConnection::close_after(const Lessee *last, std::string_view why) {
     io_.disarm();
     unread_.disarm();
     if (works) {
-        lender_.depart(*this, std::move(fd_), finishes);
+        pools_.depart(*this, std::move(fd_), finishes);
     }
     tls_.reset();
     fd_.reset();
     worker_.to_servers().forget(*this);
-    lender_.cancels().forget(*this);
-    lender_.survival().forget(*this);
+    pools_.cancels().forget(*this);
+    pools_.survival().forget(*this);
     if (expected().owes(Purpose::facts)) {
-        account_.known().abandon_facts();
+        pool_.known().abandon_facts();
     }
     if (expected().owes(Purpose::numbers)) {
-        lender_.on_numbers_lost();
+        pools_.on_numbers_lost();
     }
     pending_.clear();
     in_.clear();
@@ -360,23 +360,23 @@ void ServerConnection::close_after(const Lessee *last, std::string_view why) {
     if (!works) {
         shown_.clear();
     }
-    Lessee *lessee = std::exchange(lessee_, nullptr);
-    lender_.on_closed(*this);
-    if (lessee != nullptr) {
-        lessee->on_server_closed(*this, mid_reply() ? std::string_view() : why);
+    Session *session = std::exchange(session_, nullptr);
+    pools_.on_closed(*this);
+    if (session != nullptr) {
+        session->on_server_closed(*this, mid_reply() ? std::string_view() : why);
     }
     forget_owed();
 }
 
 void ServerConnection::close_unopened() {
-    lessee_ = nullptr;
+    session_ = nullptr;
     close();
 }
 
 // -- The lease.
 
-void ServerConnection::lease_to(Lessee &lessee) {
-    lessee_ = &lessee;
+void ServerConnection::lease_to(Session &session) {
+    session_ = &session;
     unanswered_ = false;
     input_.want(worker_.turn_ms() - idle_since_ms_ >= copies_after_ms_);
     state_ = State::leased;
@@ -407,7 +407,7 @@ void ServerConnection::copy_input(std::string_view handled) {
 }
 
 void ServerConnection::end_lease() {
-    lessee_ = nullptr;
+    session_ = nullptr;
     if (guard_ != nullptr) {
         guard_->end();
     }
@@ -425,27 +425,28 @@ void ServerConnection::end_inspection() {
     publish_lease();
 }
 
-void ServerConnection::return_to_lender() {
+void ServerConnection::return_to_pool() {
     end_lease();
-    lender_.give_back(*this);
+    pools_.give_back(*this);
 }
 
 void ServerConnection::abandon() {
-    Lessee *lessee = std::exchange(lessee_, nullptr);
+    Session *session = std::exchange(session_, nullptr);
     if (state_ == State::closed) {
         return;
     }
     const bool settled = quiet() && ahead_.settings == 0 && rest_bytes_ == 0 && in_.empty() && pending_.empty();
-    if (pass_through_ || !settled || broken() || lessee == nullptr || lessee->mid_message()) {
+    if (pass_through_ || !settled || broken() || session == nullptr || session->buffer.forwards()) {
         // Work is in progress, so close the connection. The server would see the same with a directly connected client.
-        close_after(lessee, {});
+        close_after(session, {});
         return;
     }
     state_ = State::internal;
     publish_lease();
     resume_reading();
-    const bool discards = lessee->pins() != 0 || lessee->unsettled() || !(settings() == lessee->settings());
-    if (lessee->leaves_unknown_state() || (discards && established_.has_login_settings())) {
+    const bool discards =
+        session->pins() != 0 || session->this_lease.may_leave_state() || !(settings() == session->settings.now());
+    if (session->leaves_unknown_state() || (discards && established_.has_login_settings())) {
         close(); // no statement can undo the session's state
         return;
     }
@@ -456,7 +457,7 @@ void ServerConnection::abandon() {
         send_internal_query("DISCARD ALL", Purpose::discard);
     }
     if (quiet()) {
-        return_to_lender();
+        return_to_pool();
         return;
     }
     worker_.to_servers().flush();
@@ -467,7 +468,7 @@ void ServerConnection::cancel_finished() {
         return;
     }
     if (state_ == State::idle) {
-        lender_.give_back(*this);
+        pools_.give_back(*this);
         return;
     }
     if (worker_.write_lease().watched()) {
@@ -526,7 +527,7 @@ void ServerConnection::send_settings_ahead(const std::vector<std::string> &state
 void ServerConnection::begin_own_question(Purpose purpose) {
     own_answer_.begin(purpose);
     if (purpose == Purpose::facts) {
-        account_.known().facts.begin(name_filter(worker_.config().stateless_function_list));
+        pool_.known().facts.begin(name_filter(worker_.config().stateless_function_list));
     }
     if (state_ == State::idle) { // no session holds the connection, so the query is the pool's
         state_ = State::internal;
@@ -534,37 +535,38 @@ void ServerConnection::begin_own_question(Purpose purpose) {
     }
 }
 
-bool ServerConnection::fits(const Lessee &lessee) const {
-    return established_.fits({.birth = lessee.needed_birth(),
-                              .at_start = lessee.startup_settings(),
-                              .now = lessee.settings(),
-                              .no_temp_schema = established_.has_temp_schema() && lessee.searches_temp_schema()});
+bool ServerConnection::fits(const Session &session) const {
+    return established_.fits(
+        {.birth = required_startup_settings(session),
+         .at_start = session.settings.at_start(),
+         .now = session.settings.now(),
+         .no_temp_schema = established_.has_temp_schema() && session.settings.searches_temp_schema()});
 }
 
-bool ServerConnection::has_numbers_of(const Lessee &lessee) const {
-    return drawn_here_.are_last_of(lessee.sequence_user());
+bool ServerConnection::has_numbers_of(const Session &session) const {
+    return drawn_here_.are_last_of(session.sequences.user(session));
 }
 
 void ServerConnection::note_temp_schema() {
     established_.note_temp_schema();
-    account_.not_plain();
+    pool_.not_plain();
 }
 
-void ServerConnection::publish_lessee() {
-    if (lessee_ != nullptr && lessee_->logged_in() && shown_.lessee() != lessee_->identity()) {
-        publish_info(pin_reason_text(lessee_->pins()));
+void ServerConnection::publish_session() {
+    if (session_ != nullptr && session_->logged_in() && shown_.session() != session_->identity()) {
+        publish_info(pin_reason_text(session_->pins()));
     }
 }
 
 void ServerConnection::set_settings(ParameterSetRef settings) {
     if (established_.set(std::move(settings))) {
-        account_.not_plain();
+        pool_.not_plain();
     }
 }
 
 void ServerConnection::note_custom_setting(const std::string &name) {
     if (established_.note_custom(name)) {
-        account_.not_plain();
+        pool_.not_plain();
     }
 }
 

@@ -35,9 +35,9 @@
 
 namespace pgbalancer {
 
-class Account;
-class Lender;
-class Lessee;
+class Pool;
+class Pools;
+class Session;
 class Worker;
 
 // The function checks and the login probe of one connection (pool_inspection.cpp).
@@ -60,7 +60,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     // The slot of a connection that only tests whether the server accepts a login. It is never lent or listed.
     static constexpr int kNoSlot = -1;
 
-    ServerConnection(Lender &lender, Account &account, int slot, int node);
+    ServerConnection(Pools &pools, Pool &pool, int slot, int node);
     ~ServerConnection();
 
     // Both functions start to connect and log in, and report the outcome to the pool. `birth` holds the startup
@@ -68,7 +68,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void open(const NodeSnapshot &node, const ParameterSetRef &birth);
     void open_replication(const NodeSnapshot &node, std::string startup_packet);
     // Assigns a replication connection to its session before the connection is open.
-    void bind_replication(Lessee &lessee) { lessee_ = &lessee; }
+    void bind_replication(Session &session) { session_ = &session; }
     // Closes the connection without notifying a session. The pool calls it when a login has failed or is abandoned.
     void close_unopened();
     // Makes the login fail with this reason. Does nothing if the connection has already logged in.
@@ -93,13 +93,13 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const ResolvedAddress &address() const { return address_; }
 
     State state() const { return state_; }
-    Account &account() const { return account_; }
+    Pool &pool() const { return pool_; }
     int slot() const { return slot_; }
     bool is_login_check() const { return slot_ == kNoSlot; }
     int node() const { return node_; }
     // The node's number as users see it. It can differ from node(), the index, after a configuration change.
     int node_number() const;
-    Lessee *lessee() const { return lessee_; }
+    Session *session() const { return session_; }
     uint32_t server_pid() const { return server_pid_; }
     uint32_t server_secret() const { return server_secret_; }
     int64_t opened_ms() const { return opened_ms_; }
@@ -120,8 +120,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void cancel_finished();
 
     // -- The lease.
-    void lease_to(Lessee &lessee);
-    // Ends the lease and makes the connection idle. The caller must then give it back to the lender.
+    void lease_to(Session &session);
+    // Ends the lease and makes the connection idle. The caller must then give it back to the pools.
     void end_lease();
     // Makes the connection idle after an inspection, which does not count as use for connection_life_time.
     void end_inspection();
@@ -189,7 +189,7 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     const ParameterSetRef &settings() const { return established_.now(); }
     void set_settings(ParameterSetRef settings);
     const ParameterSetRef &born_with() const { return established_.born_with(); }
-    bool fits(const Lessee &lessee) const;
+    bool fits(const Session &session) const;
     void note_custom_setting(const std::string &name);
     void note_temp_schema();
     const std::string *digest() const { return established_.digest(); }
@@ -209,13 +209,13 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     ChangedTables &changed_tables() { return changed_tables_; }
     DrawnHere &drawn_here() { return drawn_here_; } // which session owns the connection's sequence values
     const DrawnHere &drawn_here() const { return drawn_here_; }
-    bool has_numbers_of(const Lessee &lessee) const;
+    bool has_numbers_of(const Session &session) const;
 
     // -- Shown to operators.
     void publish_info(std::string_view pinned_reason) { shown_.show(*this, pinned_reason); }
     void publish_lease() { shown_.show_lease(*this); }
     // Called periodically. Publishes the leasing session's details if the session has changed.
-    void publish_lessee();
+    void publish_session();
 
     // Resumes reading from the server, once the client can take bytes again.
     void resume_reading();
@@ -260,8 +260,8 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     bool must_wait_for_others();
     size_t process(std::string_view data);
     void protocol_violation(const char *what);
-    void close_after(const Lessee *last, std::string_view why);
-    void return_to_lender(); // called when pgbalancer's own queries have finished
+    void close_after(const Session *last, std::string_view why);
+    void return_to_pool(); // called when pgbalancer's own queries have finished
     void on_broken();
     bool ask_survival();
     bool left_unread() const;
@@ -334,11 +334,11 @@ class ServerConnection final : public Endpoint, public OwedReplies {
     void on_numbers(bool failed);
 
     // Owners
-    Lender &lender_;
+    Pools &pools_;
     Worker &worker_;
     Outgoing &out_; // the worker's buffer for output to servers
-    Account &account_;
-    Lessee *lessee_ = nullptr;
+    Pool &pool_;
+    Session *session_ = nullptr;
     int slot_;
 
     // The server

@@ -1,9 +1,8 @@
 // server_opening.cpp: how a ServerConnection connects and logs in, from the host name to the first ReadyForQuery.
 #include "child/base/worker_state.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
+#include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 #include "common/log.h"
 
 #include <algorithm>
@@ -47,8 +46,8 @@ void ServerConnection::begin_opening(const NodeSnapshot &node) {
 }
 
 std::unique_ptr<Opening> ServerConnection::make_opening(std::string startup_packet) const {
-    return std::make_unique<Opening>(account_.user(), worker_.secret_of(account_.database(), account_.user()),
-                                     worker_.keys(), std::move(startup_packet));
+    return std::make_unique<Opening>(pool_.user(), worker_.secret_of(pool_.database(), pool_.user()), worker_.keys(),
+                                     std::move(startup_packet));
 }
 
 // Abandons the current attempt and returns the state for repeating the login from the first packet.
@@ -71,18 +70,18 @@ std::unique_ptr<Opening> ServerConnection::make_opening_again(std::string_view r
 }
 
 void ServerConnection::begin_login() {
-    if (asks_password_command(worker_.config(), account_.user())) {
+    if (asks_password_command(worker_.config(), pool_.user())) {
         ask_for_password();
     } else {
-        lender_.resolver().resolve(node_host_, node_port_, *this, opening_->resolving);
+        pools_.resolver().resolve(node_host_, node_port_, *this, opening_->resolving);
     }
 }
 
 void ServerConnection::ask_for_password() {
-    opening_->password.ask(password_socket(worker_.config().work_dir), {.user = account_.user(),
+    opening_->password.ask(password_socket(worker_.config().work_dir), {.user = pool_.user(),
                                                                         .host = opening_->host,
                                                                         .port = node_port_,
-                                                                        .database = account_.database(),
+                                                                        .database = pool_.database(),
                                                                         .refused = opening_->issued.number});
     on_password(0);
 }
@@ -107,7 +106,7 @@ void ServerConnection::on_password(short) {
     }
     opening_->issued = std::move(**answer);
     opening_->login.use_password(opening_->issued.password);
-    lender_.resolver().resolve(node_host_, node_port_, *this, opening_->resolving);
+    pools_.resolver().resolve(node_host_, node_port_, *this, opening_->resolving);
 }
 
 // Retries a refused login with a new password from password_command, at most once. The cached one may be outdated.
@@ -127,7 +126,7 @@ void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &bir
     MessageWriter w(opening_->startup_packet);
     // Usually only the user and the database are sent. Each session applies its own settings when it gets the lease.
     w.begin_untyped().u32(3 << 16);
-    w.string("user").string(account_.user()).string("database").string(account_.database());
+    w.string("user").string(pool_.user()).string("database").string(pool_.database());
     for (const auto &entry : birth->entries()) {
         ParameterSet::Entry given = setting_in_statement(entry.value);
         if (is_startup_field(given.name)) {
@@ -138,7 +137,7 @@ void ServerConnection::open(const NodeSnapshot &node, const ParameterSetRef &bir
     if (!birth->empty()) {
         established_.be_born_with(birth);
         set_settings(birth);
-        account_.not_plain();
+        pool_.not_plain();
     }
     w.u8(0).end();
     publish_info({});
@@ -256,7 +255,7 @@ void ServerConnection::give_up_login(const char *why) {
 void ServerConnection::fail_login(const std::string &message, std::string_view sqlstate, const std::string &cause,
                                   std::string_view hint) {
     log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: {}{}{}", node_number(), node_host_, node_port_,
-           account_.database(), account_.user(), message, cause.empty() ? "" : ": ", cause);
+           pool_.database(), pool_.user(), message, cause.empty() ? "" : ": ", cause);
     std::string report;
     append_error(report, "FATAL", sqlstate, message, as_sentence(cause), hint);
     // Only a network failure makes the node suspect. A missing password is pgbalancer's own problem.
@@ -264,14 +263,14 @@ void ServerConnection::fail_login(const std::string &message, std::string_view s
     if (unreachable) {
         worker_.report_suspect(node_);
     }
-    lender_.on_open_failed(*this, std::string_view(report).substr(kHeaderBytes), unreachable);
+    pools_.on_open_failed(*this, std::string_view(report).substr(kHeaderBytes), unreachable);
 }
 
 void ServerConnection::login_refused(std::string_view report) {
     const ServerReport said = read_report(report);
     log_at(LogLevel::warning, "node {} ({}:{}), database {}, user {}: server refused the login: {}", node_number(),
-           node_host_, node_port_, account_.database(), account_.user(), said.message);
-    lender_.on_open_failed(*this, report, false);
+           node_host_, node_port_, pool_.database(), pool_.user(), said.message);
+    pools_.on_open_failed(*this, report, false);
 }
 
 size_t ServerConnection::process_login(std::string_view data) {
@@ -310,7 +309,7 @@ size_t ServerConnection::process_login(std::string_view data) {
         case LoginToServer::Outcome::failed: {
             const Error &why = opening_->login.failure();
             fail_login(
-                "could not log in to the server as user \"" + account_.user() + "\"", why.sqlstate, why.message,
+                "could not log in to the server as user \"" + pool_.user() + "\"", why.sqlstate, why.message,
                 "Check the user's password in pool_passwd, and the authentication method in the server's pg_hba.conf.");
             return pos;
         }
@@ -338,9 +337,9 @@ void ServerConnection::logged_in() {
     idle_since_ms_ = worker_.now_ms();
     publish_info(pass_through_ ? pin_reason_text(kPinnedByReplication) : std::string_view());
     publish_lease();
-    log_at(LogLevel::debug, "node {}: connected as {} to {}, server process {}", node_number(), account_.user(),
-           account_.database(), server_pid_);
-    lender_.on_opened(*this);
+    log_at(LogLevel::debug, "node {}: connected as {} to {}, server process {}", node_number(), pool_.user(),
+           pool_.database(), server_pid_);
+    pools_.on_opened(*this);
 }
 
 } // namespace pgbalancer

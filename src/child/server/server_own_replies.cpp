@@ -1,10 +1,9 @@
 // server_own_replies.cpp: how a ServerConnection handles the replies to pgbalancer's own statements, which clients
 // never see.
 #include "child/base/worker_state.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
+#include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 #include "common/log.h"
 #include "common/words.h"
 
@@ -43,18 +42,18 @@ void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
         }
     } else if (type == 'Z') {
         const std::unique_ptr<NumbersAhead> answered = std::move(ahead_.numbers);
-        lender_.on_numbers_ahead(*this, *answered);
+        pools_.on_numbers_ahead(*this, *answered);
     }
 }
 
 // Handles an error in the settings sent ahead. The server skips the session's messages and is in a failed transaction.
 void ServerConnection::on_settings_refused(const ServerReport &report, std::string_view body) {
-    if (lessee_ == nullptr || report.sqlstate == "57014") { // a cancel request must not end the session
+    if (session_ == nullptr || report.sqlstate == "57014") { // a cancel request must not end the session
         give_up();
         return;
     }
     const Error error{std::string(report.message), std::string(report.sqlstate)};
-    lessee_->on_exchange_done(Purpose::settings, &error, body);
+    on_own_query_done(*session_, Purpose::settings, &error, body);
     close();
 }
 
@@ -66,34 +65,34 @@ void ServerConnection::on_own_answer(Purpose purpose) {
     case Purpose::cleanup:
     case Purpose::discard: on_cleaned_up(failed, purpose == Purpose::discard); return;
     case Purpose::defaults:
-        account_.take_default_isolation(*this, failed ? std::string() : own_answer_.take_value());
-        return_to_lender();
+        pool_.take_default_isolation(*this, failed ? std::string() : own_answer_.take_value());
+        return_to_pool();
         return;
     case Purpose::rights: // a role that cannot read the catalog still counts as allowed to log in
-        lender_.on_login_rights(*this, own_answer_.take_value() != "f");
-        return_to_lender();
+        pools_.on_login_rights(*this, own_answer_.take_value() != "f");
+        return_to_pool();
         return;
     case Purpose::facts: on_facts(failed); return;
-    case Purpose::inspection: lender_.on_inspected(*this, failed ? &own_answer_.error() : nullptr); return;
+    case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_answer_.error() : nullptr); return;
     case Purpose::numbers: on_numbers(failed); return;
     case Purpose::ticket: {
         const std::string answer = own_answer_.take_value();
-        if (lessee_ != nullptr) {
-            lessee_->on_ticket(failed ? nullptr : &answer, own_answer_.error());
+        if (session_ != nullptr) {
+            session_->options.on_ticket(*session_, failed ? nullptr : &answer, own_answer_.error());
         }
         return;
     }
     case Purpose::check: {
         const std::string answer = own_answer_.take_value();
-        if (lessee_ != nullptr) {
-            lessee_->on_check(failed ? nullptr : &answer, own_answer_.error());
+        if (session_ != nullptr) {
+            on_privilege_check(*session_, failed ? nullptr : &answer, own_answer_.error());
         }
         return;
     }
     default: {
         const std::string report = own_answer_.take_report();
-        if (lessee_ != nullptr) {
-            lessee_->on_exchange_done(purpose, failed ? &own_answer_.error() : nullptr, report);
+        if (session_ != nullptr) {
+            on_own_query_done(*session_, purpose, failed ? &own_answer_.error() : nullptr, report);
         }
         return;
     }
@@ -115,16 +114,16 @@ void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
         forget_statements();
     }
     publish_info({});
-    return_to_lender();
+    return_to_pool();
 }
 
 void ServerConnection::on_facts(bool failed) {
-    Database &known = account_.known();
+    Database &known = pool_.known();
     if (failed) {
         known.abandon_facts();
         known.retry_ms = worker_.now_ms() + 1000;
-        log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}",
-               account_.database(), own_answer_.error().message);
+        log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", pool_.database(),
+               own_answer_.error().message);
     } else {
         const std::string before(known.facts.function_of_all());
         known.finish_facts(worker_.now_ms());
@@ -132,21 +131,21 @@ void ServerConnection::on_facts(bool failed) {
             log_at(LogLevel::warning,
                    "database {}: all statements run on the primary, because a cast or operator for builtin types calls "
                    "the volatile function {}",
-                   account_.database(), visible(now));
+                   pool_.database(), visible(now));
         }
     }
-    return_to_lender();
+    return_to_pool();
 }
 
 void ServerConnection::on_numbers(bool failed) {
     const std::string numbers = own_answer_.take_value();
-    if (!lender_.on_numbers(*this, failed ? nullptr : &numbers)) {
+    if (!pools_.on_numbers(*this, failed ? nullptr : &numbers)) {
         return;
     }
-    if (lessee_ != nullptr) {
-        lessee_->on_exchange_done(Purpose::numbers, nullptr, {});
+    if (session_ != nullptr) {
+        on_own_query_done(*session_, Purpose::numbers, nullptr, {});
     } else {
-        return_to_lender();
+        return_to_pool();
     }
 }
 

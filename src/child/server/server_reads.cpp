@@ -1,10 +1,9 @@
 // server_reads.cpp: a ServerConnection to a standby. Holds back the replies to a read while it can still be retried on
 // the primary (read_guard.h), and hides from the client that the server is a standby.
 #include "child/base/worker_state.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
+#include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 #include "common/log.h"
 
 namespace pgbalancer {
@@ -26,12 +25,12 @@ void ServerConnection::pass(char type, std::string_view message) {
         release_held();
     }
     unanswered_ = false;
-    worker_.to_clients().add(*lessee_, message);
+    worker_.to_clients().add(*session_, message);
 }
 
 void ServerConnection::release_held() {
-    if (lessee_ != nullptr && !guard_->held().empty()) {
-        worker_.to_clients().add_copy(*lessee_, guard_->held());
+    if (session_ != nullptr && !guard_->held().empty()) {
+        worker_.to_clients().add_copy(*session_, guard_->held());
     }
     guard_->let_go();
 }
@@ -56,7 +55,7 @@ bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
 // Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
 // the server connection and not the session.
 std::string_view ServerConnection::told_value(std::string_view name, std::string_view value) const {
-    return name == "in_hot_standby" && node_ != lender_.primary() ? std::string_view("off") : value;
+    return name == "in_hot_standby" && node_ != pools_.primary() ? std::string_view("off") : value;
 }
 
 } // namespace pgbalancer

@@ -1,10 +1,9 @@
 // server_replies.cpp: how a ServerConnection handles the server's replies. A message is either streamed to the client
 // unchanged, or buffered whole and parsed. Replies to pgbalancer's own messages are not forwarded.
 #include "child/base/worker_state.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
+#include "child/pool/pool.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 #include "common/log.h"
 
 #include <algorithm>
@@ -51,10 +50,10 @@ size_t ServerConnection::process(std::string_view data) {
         }
     }
     if (pass_through_ && pos < data.size()) {
-        if (lessee_ == nullptr) {
+        if (session_ == nullptr) {
             return pos;
         }
-        worker_.to_clients().add(*lessee_, data.substr(pos));
+        worker_.to_clients().add(*session_, data.substr(pos));
         worker_.to_clients().flush();
         return data.size();
     }
@@ -69,8 +68,8 @@ size_t ServerConnection::process(std::string_view data) {
         pos += taken;
     }
     worker_.to_clients().flush();
-    if (lessee_ != nullptr) {
-        lessee_->on_replies_drained();
+    if (session_ != nullptr) {
+        session_->on_replies_drained();
     }
     return pos;
 }
@@ -109,7 +108,7 @@ size_t ServerConnection::take_message(std::string_view data) {
         return header.total();
     }
     // A message that began before the lease is not forwarded, even if it ends during the lease.
-    const bool for_client = lessee_ != nullptr && !ours && !muted();
+    const bool for_client = session_ != nullptr && !ours && !muted();
     if (is_payload(header.type) && !(ours && header.type == 'D')) {
         return let_pass(header, data, for_client);
     }
@@ -137,12 +136,12 @@ size_t ServerConnection::let_pass(MessageHeader header, std::string_view data, b
         protocol_violation("data received while no request was pending");
         return 0;
     }
-    if (for_client && header.type == 'D' && header.length > lessee_->most_row_bytes()) {
+    if (for_client && header.type == 'D' && header.length > session_->options.max_row_bytes()) {
         forward_rest_ = false;
-        lessee_->end({"54000",
-                      "a row is larger than pgbalancer.max_row_size",
-                      {},
-                      "Select fewer or shorter columns, or raise pgbalancer.max_row_size."});
+        session_->end({"54000",
+                       "a row is larger than pgbalancer.max_row_size",
+                       {},
+                       "Select fewer or shorter columns, or raise pgbalancer.max_row_size."});
         return 0;
     }
     unanswered_ = unanswered_ && (!for_client || is_news(header.type));
@@ -153,30 +152,30 @@ size_t ServerConnection::let_pass(MessageHeader header, std::string_view data, b
 
 size_t ServerConnection::pass_rest(std::string_view data) {
     const size_t n = std::min<uint64_t>(rest_bytes_, data.size());
-    if (forward_rest_ && lessee_ != nullptr) {
-        worker_.to_clients().add(*lessee_, data.substr(0, n));
+    if (forward_rest_ && session_ != nullptr) {
+        worker_.to_clients().add(*session_, data.substr(0, n));
     }
     rest_bytes_ -= n;
     return n;
 }
 
 void ServerConnection::take_whole(char type, std::string_view message, bool for_client) {
-    if (on_message(type, message.substr(kHeaderBytes), for_client) && lessee_ != nullptr) {
+    if (on_message(type, message.substr(kHeaderBytes), for_client) && session_ != nullptr) {
         pass(type, message);
     }
     if (guard_ != nullptr && for_client && ends_statement(type)) {
         guard_->complete();
     }
-    if (lessee_ != nullptr && lessee_->lease_ends()) {
+    if (session_ != nullptr && session_->this_lease.ends) {
         worker_.to_clients().flush();
-        lessee_->finish_lease();
+        session_->finish_lease();
     }
 }
 
 // True for the warning that each server process sends before it exits after a crash or an immediate shutdown, but only
 // if the session survives. That warning is not forwarded, because the client's own connection stays open.
 bool ServerConnection::is_last_warning(std::string_view body) const {
-    if (lessee_ == nullptr || !lessee_->outlives_server()) {
+    if (session_ == nullptr || !session_->outlives_server()) {
         return false;
     }
     const ServerReport report = read_report(body);
@@ -194,22 +193,22 @@ bool ServerConnection::on_message(char type, std::string_view body, bool for_cli
     case '1': return accept(complete(Reply::parse, clients())) && for_client;
     case '2': return accept(complete(Reply::bind, clients())) && for_client;
     case '3': return accept(complete(Reply::close, clients())) && for_client;
-    case 'D': own_answer_.add_row(next_purpose(), body, account_.known()); return false;
+    case 'D': own_answer_.add_row(next_purpose(), body, pool_.known()); return false;
     case 't':
     case 'T':
     case 'n': return on_description(type, body) && for_client;
     case 'C':
         // The session needs the command tag only if a statement may have left state behind.
-        if (lessee_ != nullptr && lessee_->unsettled() && next_purpose() == Purpose::client) {
-            lessee_->on_command_complete(until_nul(body));
+        if (session_ != nullptr && session_->this_lease.may_leave_state() && next_purpose() == Purpose::client) {
+            session_->on_command_complete(until_nul(body));
         }
         return accept(end_statement(body)) && for_client;
     case 'I': // EmptyQueryResponse
     case 's': // PortalSuspended
         return accept(end_statement({})) && for_client;
     case 'G':
-        if (begin_copy_in() && lessee_ != nullptr) {
-            lessee_->on_copy_in();
+        if (begin_copy_in() && session_ != nullptr) {
+            session_->on_server_needs_input();
         }
         return for_client;
     case 'H':
@@ -225,15 +224,15 @@ bool ServerConnection::accept(Violation violation) {
     return violation == nullptr;
 }
 
-ClientStatements *ServerConnection::clients() const { return lessee_ != nullptr ? &lessee_->statements() : nullptr; }
+ClientStatements *ServerConnection::clients() const { return session_ != nullptr ? &session_->statements : nullptr; }
 
 bool ServerConnection::on_description(char type, std::string_view body) {
     const bool compared = next_purpose() == Purpose::compare && type != 't';
     if (!accept(describe(type, body, clients()))) {
         return false;
     }
-    if (compared && lessee_ != nullptr) {
-        lessee_->on_exchange_done(Purpose::compare, nullptr, {});
+    if (compared && session_ != nullptr) {
+        on_own_query_done(*session_, Purpose::compare, nullptr, {});
     }
     return true;
 }
@@ -248,7 +247,7 @@ bool ServerConnection::on_parameter_status(std::string_view body) {
     }
     const std::string_view told = told_value(name, value);
     established_.report(worker_.parameters().with(*reported(), name, told));
-    return lessee_ != nullptr && told == value && lessee_->on_parameter_status(name, value);
+    return session_ != nullptr && told == value && note_parameter_status(*session_, name, value);
 }
 
 // Clients recognize their own notifications by the process id that they were told at login. A session that listens also
@@ -260,14 +259,14 @@ void ServerConnection::pass_notification(std::string_view body, bool for_client)
         protocol_violation("malformed NotificationResponse");
         return;
     }
-    if (for_client || (lessee_ != nullptr && lessee_->logged_in() && !muted())) {
+    if (for_client || (session_ != nullptr && session_->logged_in() && !muted())) {
         std::string out;
         MessageWriter(out)
             .begin('A')
-            .u32(sender == server_pid_ ? lessee_->told_pid() : sender)
+            .u32(sender == server_pid_ ? session_->registration.pid() : sender)
             .bytes(fields.rest())
             .end();
-        worker_.to_clients().add_copy(*lessee_, out);
+        worker_.to_clients().add_copy(*session_, out);
     }
 }
 
@@ -281,14 +280,14 @@ bool ServerConnection::on_ready(std::string_view body) {
         return false;
     }
     count_batch();
-    if (lessee_ == nullptr) {
+    if (session_ == nullptr) {
         return false;
     }
     if (muted()) {
-        lessee_->on_read_refused();
+        on_read_refused(*session_);
         return false;
     }
-    return lessee_->on_ready(transaction_status());
+    return session_->on_ready(transaction_status());
 }
 
 // Updates the metrics when a client's batch has ended. The next batch may already have been sent.
@@ -302,8 +301,8 @@ void ServerConnection::count_batch() {
     }
     if (take_rolled_back() && !muted()) { // a read that is retried is counted on the other node
         bump(worker_.counters().rollbacks);
-        if (lessee_ != nullptr) {
-            lessee_->on_rollback();
+        if (session_ != nullptr) {
+            session_->options.on_rollback(*session_);
         }
     }
 }
@@ -337,26 +336,26 @@ bool ServerConnection::on_error(std::string_view body, bool for_client) {
 bool ServerConnection::on_last_words(const ServerReport &report, std::string_view body) {
     timed_out_ = report.sqlstate == "57P05";
     if (timed_out_) {
-        account_.note_idle_timeout();
+        pool_.note_idle_timeout();
     }
     // A terminated idle connection suggests that all sessions of the database were terminated. DROP DATABASE then does
     // not wait for idle clients.
-    if (report.sqlstate == "57P01" && lessee_ == nullptr) {
-        worker_.shared().note_termination(account_.database());
+    if (report.sqlstate == "57P01" && session_ == nullptr) {
+        worker_.shared().note_termination(pool_.database());
     }
-    if (lessee_ == nullptr) {
+    if (session_ == nullptr) {
         close(); // close now, before a session leases the connection
         return false;
     }
     // The timeout hit while the connection was idle in the pool, so neither the session nor the node is at fault.
-    if (timed_out_ && (lessee_->outlives_server() || !lessee_->logged_in())) {
+    if (timed_out_ && (session_->outlives_server() || !session_->logged_in())) {
         farewell_ = Farewell::with_its_server; // marks unanswered work as not committed
         lose();
         return false;
     }
     NodeCountersShm &counters = worker_.shared().node_counters(worker_.index(), node_);
     bump(report.severity == "PANIC" ? counters.panics : counters.fatals);
-    const bool outlived = report.goes_down() && lessee_->outlives_server();
+    const bool outlived = report.goes_down() && session_->outlives_server();
     if (outlived) {
         log_at(LogLevel::info, "node {}: server process {} is exiting: {}", node_number(), server_pid_, report.message);
     }
@@ -385,10 +384,10 @@ bool ServerConnection::on_query_failed(Purpose purpose, const ServerReport &repo
     if (refuse_read(report)) {
         return false;
     }
-    if (lessee_ == nullptr) {
+    if (session_ == nullptr) {
         return true;
     }
-    lessee_->on_error(report);
+    session_->on_error(report);
     return !tell_with_hint(report, body);
 }
 
@@ -397,14 +396,14 @@ bool ServerConnection::on_batch_failed(const ServerReport &report, std::string_v
     const bool as_it_is = tell_failure(report, body);
     // A session that waits for a comparison of result types has sent nothing after it, so that entry is the last.
     const bool comparing = expected().back().purpose == Purpose::compare;
-    if (skip_to_sync(clients()) && (lessee_ == nullptr || lessee_->may_send_sync())) {
+    if (skip_to_sync(clients()) && (session_ == nullptr || session_->may_send_sync())) {
         send_sync();
     }
-    if (skipping() && lessee_ != nullptr) {
-        lessee_->on_skipping();
+    if (skipping() && session_ != nullptr) {
+        session_->on_server_needs_input();
     }
-    if (comparing && lessee_ != nullptr) {
-        lessee_->on_exchange_done(Purpose::compare, nullptr, {});
+    if (comparing && session_ != nullptr) {
+        on_own_query_done(*session_, Purpose::compare, nullptr, {});
     }
     return as_it_is;
 }
@@ -416,27 +415,27 @@ bool ServerConnection::tell_failure(const ServerReport &report, std::string_view
     const bool refused = instead == nullptr
                              ? refuse_read(report)
                              : refuse_read(read_report(std::string_view(*instead).substr(kHeaderBytes)), true);
-    if (refused || lessee_ == nullptr) {
+    if (refused || session_ == nullptr) {
         return false;
     }
     if (instead != nullptr) {
-        worker_.to_clients().add_copy(*lessee_, *instead);
+        worker_.to_clients().add_copy(*session_, *instead);
     }
-    lessee_->on_error(report);
+    session_->on_error(report);
     return instead == nullptr && !tell_renamed(body) && !tell_with_hint(report, body);
 }
 
 // Sends the error with the session's hint added, and returns true if it did. Such hints explain errors that a direct
 // connection would not get.
 bool ServerConnection::tell_with_hint(const ServerReport &report, std::string_view body) {
-    const std::string_view hint = lessee_->hint_on(report);
+    const std::string_view hint = session_->sequences.hint_on(report);
     if (hint.empty() || !body.ends_with('\0')) {
         return false;
     }
     body.remove_suffix(1);
     std::string hinted;
     MessageWriter(hinted).begin('E').bytes(body).u8('H').string(hint).u8(0).end();
-    worker_.to_clients().add_copy(*lessee_, hinted);
+    worker_.to_clients().add_copy(*session_, hinted);
     return true;
 }
 
@@ -453,14 +452,14 @@ bool ServerConnection::tell_renamed(std::string_view body) {
     }
     std::string renamed;
     MessageWriter(renamed).begin('E').bytes(body.substr(0, at)).bytes(name).bytes(body.substr(end)).end();
-    worker_.to_clients().add_copy(*lessee_, renamed);
+    worker_.to_clients().add_copy(*session_, renamed);
     return true;
 }
 
 // -- Replies that pgbalancer gives itself.
 
 void ServerConnection::settle_local_replies() {
-    for (size_t closed = take_local(clients()); closed > 0 && lessee_ != nullptr; closed--) {
+    for (size_t closed = take_local(clients()); closed > 0 && session_ != nullptr; closed--) {
         pass('3', {kCloseComplete, sizeof kCloseComplete});
     }
 }

@@ -20,7 +20,7 @@ class ShownConnection {
     // Publishes the connection's details and its session. This is slow, so it is called rarely.
     void show(const ServerConnection &server, std::string_view pinned_reason);
     // The identity of the session that show() last published, or 0 if there was none.
-    uint64_t lessee() const { return lessee_; }
+    uint64_t session() const { return session_; }
     // Publishes the lease state. Called whenever that state changes.
     void show_lease(const ServerConnection &server);
     void clear() { slot_.clear(); }
@@ -34,7 +34,7 @@ class ShownConnection {
     std::unique_ptr<ConnectionSlotShm> unseen_; // private stand-in for a connection that has no slot
     ConnectionSlotShm &slot_;
     const int64_t created_us_;
-    uint64_t lessee_ = 0;
+    uint64_t session_ = 0;
     uint64_t leases_ = 0;
 };
 

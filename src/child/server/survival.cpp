@@ -1,11 +1,10 @@
 #include "child/server/survival.h"
 
 #include "child/base/worker_state.h"
+#include "child/pool/pool.h"
 #include "child/protocol/wire.h"
-#include "child/server/account.h"
-#include "child/server/lender.h"
-#include "child/server/lessee.h"
 #include "child/server/server_connection.h"
+#include "child/session/session.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -19,11 +18,11 @@ namespace {
 // Limit for reading an error. Only its SQLSTATE is needed, which is near the start.
 constexpr size_t kLongestAnswer = 4096;
 
-std::string startup_packet(const Account &account) {
+std::string startup_packet(const Pool &pool) {
     std::string packet;
     MessageWriter w(packet);
     w.begin_untyped().u32(3 << 16);
-    w.string("user").string(account.user()).string("database").string(account.database()).u8(0).end();
+    w.string("user").string(pool.user()).string("database").string(pool.database()).u8(0).end();
     return packet;
 }
 
@@ -64,7 +63,7 @@ void SurvivalCheck::Visit::on_io(short) {
         return;
     }
     if (!sent) {
-        const std::string packet = startup_packet(asking.empty() ? late.front()->account() : asking.front()->account());
+        const std::string packet = startup_packet(asking.empty() ? late.front()->pool() : asking.front()->pool());
         if (::send(fd.get(), packet.data(), packet.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(packet.size())) {
             check->finish(*this, false);
             return;
@@ -158,13 +157,13 @@ bool ServerConnection::left_unread() const {
 
 // Starts a survival check. Returns false if its result would make no difference to the session.
 bool ServerConnection::ask_survival() {
-    if (farewell_ == Farewell::none || lessee_ == nullptr || !expected().owes(Purpose::client) || left_unread()) {
+    if (farewell_ == Farewell::none || session_ == nullptr || !expected().owes(Purpose::client) || left_unread()) {
         return false;
     }
     end_ = End::awaited;
     wait_for(0);
-    lessee_->on_server_ending();
-    lender_.survival().ask(*this);
+    session_->pause_input(Wait::ready);
+    pools_.survival().ask(*this);
     return true;
 }
 

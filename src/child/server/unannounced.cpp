@@ -1,7 +1,7 @@
 #include "child/server/unannounced.h"
 
 #include "child/base/worker_state.h"
-#include "child/server/lender.h"
+#include "child/pool/pool.h"
 #include "child/server/server_connection.h"
 #include "common/bell.h"
 
@@ -11,7 +11,7 @@ namespace pgbalancer {
 
 void Unannounced::start() {
     if (bell_ >= 0) {
-        event_.arm<&Unannounced::on_bell>(lender_.worker().loop(), bell_, EV_READ, this);
+        event_.arm<&Unannounced::on_bell>(pools_.worker().loop(), bell_, EV_READ, this);
     }
 }
 
@@ -24,7 +24,7 @@ void Unannounced::on_bell(short) {
 
 void Unannounced::go_on() {
     for (const int slot : std::exchange(held_, {})) {
-        if (ServerConnection *server = lender_.at(slot)) {
+        if (ServerConnection *server = pools_.at(slot)) {
             server->go_on(); // harmless if another connection has taken the slot by now
         }
     }

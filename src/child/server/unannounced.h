@@ -8,13 +8,13 @@
 
 namespace pgbalancer {
 
-class Lender;
+class Pools;
 class ServerConnection;
 
 class Unannounced {
   public:
     // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
-    Unannounced(Lender &lender, int bell) : lender_(lender), bell_(bell) {}
+    Unannounced(Pools &pools, int bell) : pools_(pools), bell_(bell) {}
     void start();
 
     // Calls server.go_on() once the announcement is in force. Holding a connection twice is harmless.
@@ -24,7 +24,7 @@ class Unannounced {
   private:
     void on_bell(short what);
 
-    Lender &lender_;
+    Pools &pools_;
     const int bell_;
     IoEvent event_;
     std::vector<int> held_; // slots of server connections

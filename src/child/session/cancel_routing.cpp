@@ -101,7 +101,7 @@ bool ServingWorker::pass_cancel(CancelBody request) {
 void ServingWorker::on_cancel_message(const CancelBody &body) {
     Session *target = session(body.session);
     const uint64_t key = uint64_t{body.key_pid} << 32 | body.key_secret;
-    if (target == nullptr || key == 0 || target->registration().cancel_key() != key) {
+    if (target == nullptr || key == 0 || target->registration.cancel_key() != key) {
         cancel_again({.request = body});
     } else if (body.terminates) {
         target->terminate();

@@ -20,8 +20,9 @@ constexpr size_t kMaxLoginBytes = 66000;
 } // namespace
 
 Session::Session(ServingWorker &worker, UniqueFd fd, uint32_t index, std::unique_ptr<Login> login)
-    : Waiter(index, worker.next_session_identity(), worker.no_settings(), worker.now_ms()), worker_(worker),
-      login_(std::move(login)), registration_(worker.shared(), worker.index(), index) {
+    : settings_(worker.no_settings()), identity_(worker.next_session_identity()), index_(index),
+      activity_ms_(worker.now_ms()), worker_(worker), login_(std::move(login)),
+      registration_(worker.shared(), worker.index(), index) {
     fd_ = std::move(fd);
 }
 

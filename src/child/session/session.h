@@ -11,7 +11,6 @@
 #pragma once
 
 #include "child/login/login.h"
-#include "child/pool/waiter.h"
 #include "child/protocol/endpoint.h"
 #include "child/protocol/expectation.h"
 #include "child/protocol/pooler_settings.h"
@@ -22,6 +21,7 @@
 #include "child/protocol/wire.h"
 #include "child/routing/destination.h"
 #include "child/routing/router.h"
+#include "child/server/drawn_here.h"
 #include "child/server/preparing.h"
 #include "child/session/interception.h"
 #include "child/state/client_settings.h"
@@ -61,7 +61,9 @@ struct CancelSender;
 struct DatabaseCommand;
 struct LoneStatement;
 
-class Session final : public Waiter {
+using Wait = Intake::Wait;
+
+class Session final : public Endpoint {
   public:
     enum class Phase : uint8_t {
         proxied,        // waiting for the proxy's header with the client's address
@@ -80,8 +82,14 @@ class Session final : public Waiter {
     ServingWorker &worker() { return worker_; }
     Phase phase() const { return phase_; }
     ServerConnection *server() const { return server_; }
-    Registration &registration() { return registration_; }
-    const Registration &registration() const { return registration_; }
+    uint32_t index() const { return index_; }
+    uint64_t identity() const { return identity_; }
+    uint16_t pins() const { return pins_; }
+    Pool *pool() const { return pool_; }
+    int64_t activity_ms() const { return activity_ms_; }
+    int64_t waiting_since_ms() const { return waiting_since_ms_; }
+    bool logged_in() const { return phase_ == Phase::ready; }
+    SequenceUser sequence_user() const { return {.identity = identity_, .index = index_, .draws = draws_}; }
     // Whether the session can make no progress until the client sends more.
     bool awaits_client() const;
     // Whether the session had traffic since time `ms`, waits for a server connection, or has one.
@@ -141,7 +149,7 @@ class Session final : public Waiter {
     // Called with the result of an external password check (LDAP or PAM).
     void on_checked(const LoginAnswer &answer);
 
-    // -- Called by the pools: see waiter.h.
+    // -- Called by the pools.
     bool waiting() const { return intake_.waits_for(Wait::lease); }
     int wanted_node() const;
     size_t buffered_bytes() const { return intake_.size(); }
@@ -157,7 +165,7 @@ class Session final : public Waiter {
     bool keeps_only_sequences(bool urgent) const;
     void part_from_sequences();
 
-    // -- Called by the leased server connection: see lessee.h.
+    // -- Called by the leased server connection.
     const ParameterSetRef &needed_birth() const;
     std::string client_address() const;
     bool leaves_unknown_state() const;
@@ -186,10 +194,15 @@ class Session final : public Waiter {
     void on_server_blocked();
     void on_server_unblocked();
     void on_server_ending();
+    void resume(Wait reason);
+    void pause_input(Wait reason) {
+        intake_.await(reason);
+        update_interest();
+    }
+    void on_server_needs_input() { on_skipping(); }
     void on_server_closed(ServerConnection &server, std::string_view why);
 
   private:
-    using Wait = Intake::Wait;
     // A Query or Parse up to this size is buffered and classified. A larger one is streamed and assumed to do anything.
     static constexpr size_t kMaxUnderstoodBytes = size_t{256} * 1024;
 
@@ -222,7 +235,6 @@ class Session final : public Waiter {
     void take(std::string_view fresh);
     void process_buffered();
     size_t process(std::string_view data);
-    void resume(Wait reason);
     void go_on();
     bool must_finish_first() const;
     void gone();
@@ -602,8 +614,22 @@ class Session final : public Waiter {
     void append_loss(std::string &out, Loss loss);
     void answer_for(const ServerConnection &server, const Lease &lost, const Interrupted &was);
 
-    // ==== Data, in addition to that of Waiter and Lessee. Each member covers one subject and makes its own decisions.
+    // ==== Data. Each member covers one subject and makes its own decisions.
 
+    Lease lease_; // has its default values between leases
+    ClientSettings settings_;
+    ClientStatements statements_;
+    std::unique_ptr<const std::string> client_user_;
+    uint64_t identity_;
+    uint32_t index_;
+    uint32_t draws_ = 0;
+    uint32_t most_row_bytes_ = UINT32_MAX;
+    uint16_t pins_ = 0;
+    Pool *pool_ = nullptr;
+    std::unique_ptr<DrawnNumbers> drawn_; // null if no use of a sequence is known
+    int64_t activity_ms_;
+    int64_t waiting_since_ms_ = 0;
+    bool owns_sequences_ = false;
     ServingWorker &worker_;
     ServerConnection *server_ = nullptr;
     std::unique_ptr<Login> login_; // null once the client has logged in
@@ -621,6 +647,50 @@ class Session final : public Waiter {
     bool asks_again_ = false; // the session repeats its request for a connection, and keeps its waiting time
     bool asks_numbers_ = false;
     bool terminated_ = false; // set by terminate(): the running statement is cancelled, even a write
+
+  public:
+    // ==== The parts of a session, as server connections and pools see them.
+    struct SequencePart {
+        Session &of;
+        bool any_on_servers() const { return of.owns_sequences_; }
+        const DrawnNumbers *values() const { return of.drawn_.get(); }
+        void forget() { of.drawn_.reset(); }
+        std::string_view hint_on(const ServerReport &report) const { return of.hint_on(report); }
+        static SequenceUser user(const Session &session) { return session.sequence_user(); }
+        static bool will_be_read(const Session &session) { return session.asks_numbers(); }
+        static bool need_saving(const Session &session) { return session.needs_numbers(); }
+        static void on_saved(Session &session, SequenceNumbers numbers) { session.take_numbers(std::move(numbers)); }
+        static void on_lost(Session &session) { session.lose_numbers(); }
+        static bool can_unpin(const Session &session, bool urgent) { return session.keeps_only_sequences(urgent); }
+        static void unpin(Session &session) { session.part_from_sequences(); }
+    } sequences{*this};
+    struct OptionsPart {
+        Session &of;
+        uint32_t max_row_bytes() const { return of.most_row_bytes_; }
+        void on_ticket(Session &, const std::string *answer, const Error &error) { of.on_ticket(answer, error); }
+        void on_rollback(Session &) { of.on_rollback(); }
+    } options{*this};
+    struct LoginPart {
+        Session &of;
+        const std::string *client_user() const { return of.client_user_.get(); }
+    } login{*this};
+    ClientSettings &settings = settings_;
+    ClientStatements &statements = statements_;
+    Intake &buffer = intake_;
+    Lease &this_lease = lease_;
+    Registration &registration = registration_;
 };
+
+inline const ParameterSetRef &required_startup_settings(const Session &session) { return session.needed_birth(); }
+inline bool note_parameter_status(Session &session, std::string_view name, std::string_view value) {
+    return session.on_parameter_status(name, value);
+}
+inline void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body) {
+    session.on_exchange_done(purpose, error, report_body);
+}
+inline void on_privilege_check(Session &session, const std::string *answer, const Error &error) {
+    session.on_check(answer, error);
+}
+inline void on_read_refused(Session &session) { session.on_read_refused(); }
 
 } // namespace pgbalancer

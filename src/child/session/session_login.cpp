@@ -405,7 +405,7 @@ void Session::tell_others() {
 void Session::publish_client(int64_t active_us) {
     ClientInfo info;
     // The REST API pools its sessions. They are not counted for a database, so that they do not block DROP DATABASE.
-    const std::string *application = application_name();
+    const std::string *application = settings_.application_name();
     const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
     info.database = is_replication() || of_api ? 0 : SharedState::name_key(pool_->database());
     info.server_user.set(pool_->user());

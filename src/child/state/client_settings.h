@@ -33,6 +33,7 @@ class ClientSettings {
     // The rules for reading the client's SQL text, derived from the reported settings.
     const LexRules &lex_rules() const { return lex_rules_; }
     std::string_view client_encoding() const;
+    const std::string *application_name() const { return told_->find("application_name"); }
     bool speaks_utf8() const { return client_encoding() == "UTF8"; }
 
     // Whether the startup settings contain `name`. Case is ignored, so a name from a ParameterStatus can be used.

@@ -50,6 +50,11 @@ struct Lease {
     Footprint footprint;
     Exchange exchange;
 
+    // Whether statements of the open transaction may leave state behind.
+    bool may_leave_state() const { return footprint.effects() != 0; }
+    // Whether the lease has run a statement that is not known to be a read.
+    bool changes_data() const { return changes; }
+
     // Returns the SET or RESET in progress, or null if there is none.
     PendingSetting *setting() const { return unsettled ? unsettled->setting.get() : nullptr; }
     Unsettled &to_settle() {

@@ -32,6 +32,7 @@ class Registration {
     bool shown() const { return shown_; }
     // Returns 0 if the client has no cancel key yet.
     uint64_t cancel_key() const { return cancel_key_; }
+    uint32_t pid() const { return static_cast<uint32_t>(cancel_key_ >> 32); } // as sent in BackendKeyData
 
     // Counts the client as one of this worker's, and publishes its cancel key.
     void show();

@@ -61,7 +61,7 @@ void Handover::publish(const std::optional<ProcessorTime> &passed, uint64_t wall
     uint32_t kept = 0;
     for (int slot = 0; slot < worker_.pools().slot_count(); slot++) {
         const ServerConnection *server = worker_.pools().at(slot);
-        kept += server != nullptr && server->lessee() != nullptr && server->lessee()->pins() != kNotPinned ? 1 : 0;
+        kept += server != nullptr && server->session() != nullptr && server->session()->pins() != kNotPinned ? 1 : 0;
     }
     mine.kept.store(kept, std::memory_order_relaxed);
     const bool relieved = relieved_ms_ != 0 && worker_.now_ms() - relieved_ms_ < kRelievedMs;
@@ -180,10 +180,10 @@ bool Handover::send(Session &session) {
         return true; // the state is too large, so this session stays
     }
     // Unregister first, so that the client counts only once and its cancel key leads to only one worker.
-    session.registration().hide();
+    session.registration.hide();
     if (!outboxes_[static_cast<size_t>(plan_.to)].send(ControlType::session, std::as_bytes(std::span(state)),
                                                        session.descriptor())) {
-        session.registration().show();
+        session.registration.show();
         return false;
     }
     follow({.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief});

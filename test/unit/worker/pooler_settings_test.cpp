@@ -35,7 +35,7 @@ bool hand_over(ServingWorker &worker) {
         return false;
     }
     const std::string state = session->state_to_take(100'000);
-    session->registration().hide();
+    session->registration.hide();
     UniqueFd fd = session->leave();
     return !state.empty() && worker.take_over(std::move(fd), state);
 }
