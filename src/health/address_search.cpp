@@ -1,7 +1,7 @@
 #include "health/address_search.h"
 
 #include "common/words.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <string_view>
 #include <utility>

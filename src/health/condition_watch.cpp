@@ -3,7 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "pgclient/logins.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 namespace pgbalancer {
 

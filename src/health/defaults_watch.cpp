@@ -4,8 +4,8 @@
 #include "common/log.h"
 #include "health/defaults_policy.h"
 #include "health/position_sampler.h"
-#include "pgclient/role_members_question.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_queries.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <utility>

@@ -17,7 +17,7 @@
 #include "health/position_sampler.h"
 #include "ipc/control_channel.h"
 #include "ipc/handed_configuration.h"
-#include "pgclient/environment.h"
+#include "pgclient/connection.h"
 
 #include <algorithm>
 #include <memory>

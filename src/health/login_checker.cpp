@@ -3,7 +3,7 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/words.h"
-#include "pgclient/standing.h"
+#include "pgclient/server_queries.h"
 #include "shm/names.h"
 
 #include <algorithm>

@@ -8,7 +8,7 @@
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "pgclient/login_check.h"
+#include "pgclient/logins.h"
 #include "pgclient/node_connection.h"
 #include "shm/shared_state.h"
 

@@ -1,6 +1,6 @@
 #include "health/login_trial.h"
 
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 namespace pgbalancer {
 

@@ -1,7 +1,7 @@
 #include "health/node_probe.h"
 
 #include "common/number_text.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <string_view>
 #include <utility>

@@ -4,7 +4,7 @@
 #include "common/log.h"
 #include "health/details_question.h"
 #include "health/position_question.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <utility>
 

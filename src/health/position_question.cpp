@@ -1,8 +1,7 @@
 #include "health/position_question.h"
 
 #include "common/wal_position.h"
-#include "pgclient/lsn_text.h"
-#include "pgclient/synchronous_names.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <charconv>

@@ -1,6 +1,6 @@
 #include "health/settings_question.h"
 
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <string_view>
 

@@ -1,10 +1,19 @@
 #include "pgclient/logins.h"
 
-#include "pgclient/asked_password.h"
-#include "pgclient/environment.h"
+#include "common/clock.h"
+#include "common/number_text.h"
+#include "common/private_socket.h"
+#include "pgclient/connection.h"
+#include "pgclient/server_queries.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
+#include <array>
+#include <cerrno>
+#include <poll.h>
+#include <sys/socket.h>
 #include <utility>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -79,6 +88,250 @@ std::string missing_right(const Config &config, bool may_configure, bool may_pro
         return "the user lacks the privilege to point standbys to a new primary (ALTER SYSTEM)";
     }
     return {};
+}
+
+std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig &backend) {
+    std::vector<NeededLogin> needed;
+    for (const LoginPurpose purpose : kLoginPurposes) {
+        if (!needs_login(purpose, config, backend)) {
+            continue;
+        }
+        ServerLogin login = login_for(purpose, config, backend);
+        const auto same = std::ranges::find(needed, login, &NeededLogin::login);
+        if (same != needed.end() && purpose != LoginPurpose::passwords) { // never merged: auth_query needs its own test
+            same->purposes.push_back(purpose);
+        } else {
+            needed.push_back({.login = std::move(login), .purposes = {purpose}});
+        }
+    }
+    return needed;
+}
+
+// Errors of class 53, such as too many connections, do not show whether the login is valid.
+LoginOpinion judge_refusal(std::string_view message, bool needs_password) {
+    const std::string_view sqlstate = find_sqlstate(message);
+    const bool answers = needs_password || classify_refusal(sqlstate) == ProbeOutcome::alive;
+    return {.verdict = answers && !sqlstate.starts_with("53") ? LoginVerdict::refused : LoginVerdict::unknown,
+            .reason = tidy_message(message),
+            .is_silent = !answers};
+}
+
+LoginOpinion judge_error(const NeededLogin &asker, const PGresult &answer) {
+    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
+    const char *message = PQresultErrorField(&answer, PG_DIAG_MESSAGE_PRIMARY);
+    // The operator writes auth_query, so any class 42 error counts there. Otherwise only a missing privilege counts.
+    const std::string_view kind = asker.asks_passwords() ? "42" : "42501";
+    const bool forbidden = sqlstate != nullptr && std::string_view(sqlstate).starts_with(kind);
+    return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown,
+            .reason = tidy_message(message == nullptr ? "" : message)};
+}
+
+LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_promote) {
+    std::string missing = missing_right(config, may_configure, may_promote);
+    return {.verdict = missing.empty() ? LoginVerdict::accepted : LoginVerdict::powerless,
+            .reason = std::move(missing)};
+}
+
+namespace {
+
+LibpqAnswer ask(const LoginAttempt &attempt, const char *question, const char *value = nullptr) {
+    return LibpqAnswer(PQexecParams(attempt.connection.get(), question, value != nullptr ? 1 : 0, nullptr, &value,
+                                    nullptr, nullptr, 0));
+}
+
+bool has_rows(const LibpqAnswer &answer) { return PQresultStatus(answer.get()) == PGRES_TUPLES_OK; }
+
+LoginOpinion without_answer(const LoginAttempt &attempt, const NeededLogin &asker, const LibpqAnswer &answer) {
+    return answer != nullptr ? judge_error(asker, *answer)
+                             : LoginOpinion{.reason = tidy_message(PQerrorMessage(attempt.connection.get()))};
+}
+
+std::vector<std::string> first_row(const PGresult &answer) {
+    std::vector<std::string> row;
+    for (int column = 0; PQntuples(&answer) > 0 && column < PQnfields(&answer); column++) {
+        row.emplace_back(PQgetvalue(&answer, 0, column));
+    }
+    return row;
+}
+
+} // namespace
+
+LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
+                       std::chrono::milliseconds patience) {
+    const LoginAttempt attempt = log_in(backend, needed.login, patience);
+    if (!attempt.problem.empty()) {
+        return judge_refusal(attempt.problem, attempt.needs_password);
+    }
+    if (needed.asks_passwords()) {
+        const LibpqAnswer answer = ask(attempt, config.auth_query.c_str(), needed.login.user.c_str());
+        return has_rows(answer) ? LoginOpinion{.verdict = LoginVerdict::accepted}
+                                : without_answer(attempt, needed, answer);
+    }
+    if (!needed.operates()) {
+        return {.verdict = LoginVerdict::accepted};
+    }
+    const LibpqAnswer standing = ask(attempt, kStandingQuestion);
+    if (!has_rows(standing)) {
+        return without_answer(attempt, needed, standing);
+    }
+    const LibpqAnswer right = ask(attempt, right_to_configure_question(PQserverVersion(attempt.connection.get())));
+    if (!has_rows(right)) {
+        return without_answer(attempt, needed, right);
+    }
+    const auto read = read_standing(first_row(*standing));
+    return judge_rights(config, first_row(*right) == std::vector<std::string>{"t"}, read && read->may_promote);
+}
+
+namespace {
+
+constexpr size_t kLargestPacket = 65536;
+constexpr size_t kDigits = 20;
+// The request is sent up to this many times, because the process that runs the command may exit and be replaced.
+constexpr int kMostAttempts = 3;
+
+constexpr char kIssued = 'p';
+constexpr char kRefused = 'e';
+
+// Formats `number` as kDigits digits, with leading zeros.
+std::string fixed_digits(uint64_t number) {
+    const std::string digits = std::to_string(number);
+    return std::string(kDigits - digits.size(), '0') + digits;
+}
+
+Error problem_of(std::string_view why) {
+    return {.message = "password_command " + std::string(why), .sqlstate = "28000"};
+}
+
+} // namespace
+
+std::string PasswordQuestion::text() const {
+    std::string out = std::to_string(refused) + '\0' + std::to_string(port) + '\0';
+    for (const std::string &name : {user, host, database}) {
+        out.append(name).push_back('\0');
+    }
+    return out;
+}
+
+std::optional<PasswordQuestion> PasswordQuestion::parse(std::string_view text) {
+    std::array<std::string_view, 5> parts;
+    for (std::string_view &part : parts) {
+        const size_t end = text.find('\0');
+        if (end == std::string_view::npos) {
+            return std::nullopt;
+        }
+        part = text.substr(0, end);
+        text.remove_prefix(end + 1);
+    }
+    const auto refused = parse_number<uint64_t>(parts[0]);
+    const auto port = parse_number<uint16_t>(parts[1]);
+    if (!text.empty() || !refused || !port) {
+        return std::nullopt;
+    }
+    return PasswordQuestion{.user = std::string(parts[2]),
+                            .host = std::string(parts[3]),
+                            .port = *port,
+                            .database = std::string(parts[4]),
+                            .refused = *refused};
+}
+
+SecretText IssuedPassword::text() const {
+    SecretText out(std::string_view(&kIssued, 1));
+    out.append(fixed_digits(number));
+    out.append(password.view());
+    return out;
+}
+
+SecretText refusal_text(std::string_view why) {
+    SecretText out(std::string_view(&kRefused, 1));
+    out.append(why);
+    return out;
+}
+
+std::optional<Result<IssuedPassword>> parse_issued_password(std::string_view text) {
+    if (text.starts_with(kRefused)) {
+        return Result<IssuedPassword>(problem_of(text.substr(1)));
+    }
+    const auto number = text.size() > 1 + kDigits ? parse_number<uint64_t>(text.substr(1, kDigits)) : std::nullopt;
+    if (!text.starts_with(kIssued) || !number) {
+        return std::nullopt;
+    }
+    return Result<IssuedPassword>(IssuedPassword{.password = SecretText(text.substr(1 + kDigits)), .number = *number});
+}
+
+std::string password_socket(const std::string &work_dir) { return work_dir + "/pgbalancer.passwords"; }
+
+bool asks_password_command(const Config &config, std::string_view user, std::string_view configured) {
+    const std::vector<std::string> &users = config.password_command_users;
+    return !config.password_command.empty() && configured.empty() &&
+           (users.empty() || std::ranges::find(users, user) != users.end());
+}
+
+void AskedPassword::ask(const std::string &socket, const PasswordQuestion &question) {
+    socket_ = socket;
+    question_ = question.text();
+    attempts_ = 0;
+    problem_.clear();
+    send();
+}
+
+void AskedPassword::send() {
+    attempts_++;
+    auto connected = connect_privately(socket_);
+    if (!connected) {
+        problem_ = "could not be run: " + connected.error().message;
+        fd_.reset();
+        return;
+    }
+    fd_ = std::move(*connected);
+    if (::send(fd_.get(), question_.data(), question_.size(), MSG_NOSIGNAL | MSG_DONTWAIT) < 0) {
+        problem_ = "could not be run: the user, host or database name is too long";
+        fd_.reset();
+    }
+}
+
+std::optional<Result<IssuedPassword>> AskedPassword::read() {
+    if (fd_) {
+        std::vector<char, WipingAllocator<char>> packet(kLargestPacket);
+        ssize_t n = -1;
+        do {
+            n = recv(fd_.get(), packet.data(), packet.size(), MSG_DONTWAIT);
+        } while (n < 0 && errno == EINTR);
+        if (n < 0 && errno == EAGAIN) {
+            return std::nullopt;
+        }
+        if (n > 0) {
+            fd_.reset();
+            auto answer = parse_issued_password({packet.data(), static_cast<size_t>(n)});
+            return answer ? std::move(*answer)
+                          : Result<IssuedPassword>(
+                                problem_of("failed: the process that runs the command sent an invalid reply"));
+        }
+        if (attempts_ < kMostAttempts) {
+            send();
+            return fd_ ? std::nullopt : std::optional<Result<IssuedPassword>>(problem_of(problem_));
+        }
+        problem_ = "was interrupted";
+        fd_.reset();
+    }
+    return Result<IssuedPassword>(problem_of(problem_));
+}
+
+Result<IssuedPassword> await_password(const std::string &socket, const PasswordQuestion &question,
+                                      std::chrono::milliseconds patience) {
+    AskedPassword asked;
+    asked.ask(socket, question);
+    const auto deadline = monotonic_now() + patience;
+    for (;;) {
+        if (auto answer = asked.read()) {
+            return std::move(*answer);
+        }
+        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
+        if (left.count() <= 0) {
+            return problem_of("has not finished yet");
+        }
+        pollfd watched{.fd = asked.fd(), .events = POLLIN, .revents = 0};
+        poll(&watched, 1, static_cast<int>(left.count()));
+    }
 }
 
 } // namespace pgbalancer

@@ -1,7 +1,7 @@
 #include "pgclient/node_connection.h"
 
-#include "pgclient/environment.h"
-#include "pgclient/server_error.h"
+#include "pgclient/connection.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <cerrno>

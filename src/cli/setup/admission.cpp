@@ -1,7 +1,7 @@
 #include "cli/setup/admission.h"
 
 #include "common/own_machine.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 namespace pgbalancer {
 

@@ -3,9 +3,9 @@
 #include "cli/setup/same_server.h"
 #include "common/host_port.h"
 #include "common/words.h"
-#include "pgclient/blocking_login.h"
+#include "pgclient/connection.h"
 #include "pgclient/logins.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <unistd.h>

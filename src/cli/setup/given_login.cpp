@@ -4,7 +4,7 @@
 #include "common/number_text.h"
 #include "common/own_machine.h"
 #include "common/words.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <cstdlib>

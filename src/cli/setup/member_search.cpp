@@ -2,7 +2,7 @@
 
 #include "common/number_text.h"
 #include "common/own_machine.h"
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 #include <filesystem>

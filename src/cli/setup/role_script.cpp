@@ -1,6 +1,6 @@
 #include "cli/setup/role_script.h"
 
-#include "pgclient/sql_text.h"
+#include "pgclient/server_text.h"
 
 namespace pgbalancer {
 

@@ -2,7 +2,7 @@
 
 #include "common/clock.h"
 #include "common/scram_keys.h"
-#include "pgclient/login_check.h"
+#include "pgclient/logins.h"
 
 #include <algorithm>
 #include <thread>

@@ -1,6 +1,6 @@
 #include "cli/setup/server_link.h"
 
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 namespace pgbalancer {
 

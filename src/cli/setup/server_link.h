@@ -2,7 +2,7 @@
 #pragma once
 
 #include "common/result.h"
-#include "pgclient/blocking_login.h"
+#include "pgclient/connection.h"
 #include "pgclient/conninfo.h"
 
 #include <string>

@@ -1,10 +1,19 @@
 // logins.h: the users that pgbalancer logs in to servers as, and the privileges that the user for operations needs.
 #pragma once
 
+#include "common/auth_crypto.h"
+#include "common/result.h"
+#include "common/unique_fd.h"
 #include "config/config.h"
 #include "shm/layout.h"
 
+#include <chrono>
+#include <cstdint>
+#include <libpq-fe.h>
+#include <optional>
 #include <string>
+#include <string_view>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -31,5 +40,91 @@ const char *right_to_configure_question(int server_version);
 
 // Describes the privilege that the user for operations lacks for a failover as configured. Empty if none is missing.
 std::string missing_right(const Config &config, bool may_configure, bool may_promote);
+
+// PART
+// checks that a server accepts all logins that pgbalancer needs, with the necessary privileges. Lists
+// these logins and interprets the server's answers.
+
+// One login, with all purposes that pgbalancer uses it for.
+struct NeededLogin {
+    ServerLogin login;
+    std::vector<LoginPurpose> purposes;
+
+    bool operates() const { return purposes.back() == LoginPurpose::operations; }
+    bool asks_passwords() const { return purposes.back() == LoginPurpose::passwords; }
+};
+std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig &backend);
+
+struct LoginOpinion {
+    LoginVerdict verdict = LoginVerdict::unknown;
+    std::string reason = {};
+    bool is_silent = false; // the server accepts no logins now, so the failure is not specific to this login
+};
+// Classifies a failed login by libpq's error text.
+LoginOpinion judge_refusal(std::string_view message, bool needs_password);
+// Classifies the error of a test query that ran after a successful login.
+LoginOpinion judge_error(const NeededLogin &asker, const PGresult &answer);
+// Decides whether the login for operations has the privileges that a failover needs.
+LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_promote);
+
+// Tries the login and runs the test queries for its purposes. Blocks, so it is only for command-line tools.
+LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
+                       std::chrono::milliseconds patience);
+
+// PART
+// requests a password that password_command prints, for a login to a server.
+//
+// One process runs the command and caches its output (main/process/password_desk.h). Any other process asks it through
+// a socket in work_dir. AskedPassword does not block: its caller waits until fd() is readable.
+
+// The login for which password_command is asked to print a password.
+struct PasswordQuestion {
+    std::string user;
+    std::string host;
+    uint16_t port = 0;
+    std::string database;
+    uint64_t refused = 0; // IssuedPassword::number of a password that the server has refused; 0 if none
+
+    // Encodes the request as a packet for the socket.
+    std::string text() const;
+    static std::optional<PasswordQuestion> parse(std::string_view text);
+};
+
+struct IssuedPassword {
+    SecretText password;
+    uint64_t number = 0; // differs for each run of password_command
+
+    SecretText text() const;
+};
+// Encodes a reply packet that says why there is no password. parse_issued_password() decodes both kinds of reply.
+SecretText refusal_text(std::string_view why);
+std::optional<Result<IssuedPassword>> parse_issued_password(std::string_view text);
+
+std::string password_socket(const std::string &work_dir);
+// Returns true if this server user's password comes from password_command. For pgbalancer's own users, `configured` is
+// the password from the configuration, which takes precedence.
+bool asks_password_command(const Config &config, std::string_view user, std::string_view configured = {});
+
+class AskedPassword {
+  public:
+    void ask(const std::string &socket, const PasswordQuestion &question);
+    // The descriptor to watch until read() returns an answer. Each call of read() may change it. -1 means: read() now.
+    int fd() const { return fd_.get(); }
+    // Returns the password or an error. Returns nullopt if the reply has not arrived yet.
+    std::optional<Result<IssuedPassword>> read();
+
+  private:
+    void send();
+
+    std::string socket_;
+    std::string question_;
+    UniqueFd fd_;
+    std::string problem_;
+    int attempts_ = 0;
+};
+
+// Requests the password and blocks for at most `patience`. Only for processes that may block.
+Result<IssuedPassword> await_password(const std::string &socket, const PasswordQuestion &question,
+                                      std::chrono::milliseconds patience);
 
 } // namespace pgbalancer

@@ -7,10 +7,8 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "pgclient/asked_password.h"
-#include "pgclient/libpq_handles.h"
-#include "pgclient/server_tls.h"
-#include "pgclient/session_options.h"
+#include "pgclient/logins.h"
+#include "pgclient/connection.h"
 
 #include <chrono>
 #include <cstdint>

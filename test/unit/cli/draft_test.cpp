@@ -2,7 +2,7 @@
 #include "cli/setup/configuration_draft.h"
 #include "cli/setup/member_search.h"
 #include "cli/setup/role_script.h"
-#include "pgclient/sql_text.h"
+#include "pgclient/server_text.h"
 
 #include "unit/test.h"
 

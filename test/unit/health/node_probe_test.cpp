@@ -2,7 +2,7 @@
 // event loop: it sends fixed bytes when something arrives.
 #include "health/node_probe.h"
 
-#include "pgclient/environment.h"
+#include "pgclient/connection.h"
 #include "unit/health/scripted_server.h"
 
 #include <cstring>

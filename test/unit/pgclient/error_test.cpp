@@ -1,5 +1,5 @@
 // What libpq's text says about a server.
-#include "pgclient/server_error.h"
+#include "pgclient/server_text.h"
 
 #include "unit/test.h"
 

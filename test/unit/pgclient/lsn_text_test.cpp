@@ -1,5 +1,5 @@
 // Positions in the write-ahead log as text and as numbers.
-#include "pgclient/lsn_text.h"
+#include "pgclient/server_text.h"
 
 #include "unit/test.h"
 

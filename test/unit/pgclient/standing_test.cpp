@@ -1,5 +1,5 @@
 // What a server says of how far it has got.
-#include "pgclient/standing.h"
+#include "pgclient/server_queries.h"
 
 #include <vector>
 

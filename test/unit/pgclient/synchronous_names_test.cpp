@@ -1,5 +1,5 @@
 // Which standbys satisfy a value of synchronous_standby_names.
-#include "pgclient/synchronous_names.h"
+#include "pgclient/server_text.h"
 
 #include "unit/test.h"
 

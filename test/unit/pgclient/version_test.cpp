@@ -1,5 +1,5 @@
 // Versions of PostgreSQL as people write them.
-#include "pgclient/server_version.h"
+#include "pgclient/server_text.h"
 
 #include "unit/test.h"
 

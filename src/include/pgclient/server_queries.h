@@ -1,0 +1,40 @@
+// server_queries.h: queries for a server's role, timeline and WAL positions, by which a failover chooses the new primary.
+#pragma once
+
+#include "common/result.h"
+#include "config/config.h"
+#include "shm/layout.h"
+#include "shm/role_members.h"
+
+#include <libpq-fe.h>
+#include <optional>
+#include <span>
+#include <string>
+
+namespace pgbalancer {
+
+// This query needs a superuser, or a user who may list the server's WAL files. It also tests the right to promote.
+extern const char *const kStandingQuestion;
+
+// Parses the single result row of kStandingQuestion. Returns nullopt if the row is malformed.
+std::optional<ServerStanding> read_standing(std::span<const std::string> row);
+
+// The query for a primary's timeline history. The user must be allowed to read the server's files.
+extern const char *const kTimelinesQuestion;
+// Parses one result row of kTimelinesQuestion, given as the text of each column.
+TimelineEnd read_timeline_end(std::span<const std::string> row);
+
+// PART
+// the query for a server's role memberships, and the parser of its result.
+
+// This query needs no privilege other than CONNECT.
+extern const char *const kRoleMembersQuestion;
+
+// Parses the result, whose status must be PGRES_TUPLES_OK. Returns nullopt if it has the wrong number of columns.
+std::optional<RoleMembers> read_role_members(const PGresult &answer);
+
+// Queries the nodes in turn, as sr_check_user (see login_for()), until one answers. Blocks up to 3 s for each login,
+// and without a limit for the query. So a process that runs an event loop must not call it.
+Result<RoleMembers> ask_role_members(const Config &config);
+
+} // namespace pgbalancer

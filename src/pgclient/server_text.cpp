@@ -1,0 +1,171 @@
+#include "pgclient/server_text.h"
+
+#include "common/number_text.h"
+#include "common/words.h"
+
+#include <algorithm>
+#include <array>
+#include <charconv>
+#include <cstdio>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr size_t kSqlstateSize = 5;
+
+bool is_sqlstate(std::string_view text) {
+    return std::ranges::all_of(text, [](char c) { return (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z'); });
+}
+
+} // namespace
+
+std::string_view find_sqlstate(std::string_view libpq_message) {
+    constexpr std::string_view kAfterSeverity = ":  ";
+    constexpr std::string_view kAfterSqlstate = ": ";
+    for (size_t at = 0; (at = libpq_message.find(kAfterSeverity, at)) != std::string_view::npos;) {
+        at += kAfterSeverity.size();
+        const std::string_view candidate = libpq_message.substr(at, kSqlstateSize);
+        if (candidate.size() == kSqlstateSize && is_sqlstate(candidate) &&
+            libpq_message.substr(at + kSqlstateSize).starts_with(kAfterSqlstate)) {
+            return candidate;
+        }
+    }
+    return {};
+}
+
+ProbeOutcome classify_refusal(std::string_view sqlstate) {
+    if (sqlstate.empty()) {
+        return ProbeOutcome::failed;
+    }
+    // 57P03 is cannot_connect_now. A session that had just logged in gets admin_shutdown or crash_shutdown instead.
+    if (sqlstate == "57P03" || sqlstate == "57P01" || sqlstate == "57P02") {
+        return ProbeOutcome::starting;
+    }
+    return ProbeOutcome::alive;
+}
+
+bool has_too_many_connections(std::string_view libpq_message) { return find_sqlstate(libpq_message) == "53300"; }
+
+std::string tidy_message(std::string_view libpq_message) {
+    std::string result;
+    while (!libpq_message.empty()) {
+        std::string_view line = take_until(libpq_message, '\n');
+        line.remove_prefix(std::min(line.find_first_not_of(" \t"), line.size()));
+        if (!line.empty() && !line.starts_with("LOCATION:  ")) {
+            result += (result.empty() ? "" : "; ") + std::string(line);
+        }
+    }
+    return visible(result);
+}
+
+std::string lsn_text(uint64_t lsn) {
+    char text[18];
+    snprintf(text, sizeof text, "%X/%X", static_cast<unsigned>(lsn >> 32), static_cast<unsigned>(lsn));
+    return text;
+}
+
+std::optional<uint64_t> parse_lsn(std::string_view text) {
+    const size_t slash = text.find('/');
+    if (slash == std::string_view::npos) {
+        return std::nullopt;
+    }
+    const auto high = parse_number<uint32_t>(text.substr(0, slash), 16);
+    const auto low = parse_number<uint32_t>(text.substr(slash + 1), 16);
+    if (!high || !low) {
+        return std::nullopt;
+    }
+    return uint64_t{*high} << 32 | *low;
+}
+
+namespace {
+
+constexpr int32_t kFirstOfTwoParts = 10; // before PostgreSQL 10, a major version had two numbers
+constexpr int32_t kMostMajor = 999;
+
+} // namespace
+
+std::optional<int32_t> version_number(std::string_view text) {
+    std::array<int32_t, 3> parts{};
+    size_t count = 0;
+    for (const char *at = text.data(), *end = at + text.size();; at++) {
+        const auto [next, error] = std::from_chars(at, end, parts[count]);
+        if (error != std::errc{} || parts[count] < 0 || parts[count] > (count == 0 ? kMostMajor : 99)) {
+            return std::nullopt;
+        }
+        count++;
+        at = next;
+        if (at == end) {
+            break;
+        }
+        if (*at != '.' || count == parts.size()) {
+            return std::nullopt;
+        }
+    }
+    const bool old = parts[0] < kFirstOfTwoParts;
+    if (parts[0] == 0 || (!old && count > 2)) {
+        return std::nullopt;
+    }
+    return parts[0] * 10000 + (old ? parts[1] * 100 + parts[2] : parts[1]);
+}
+
+std::string version_name(int32_t number) {
+    const int32_t major = number / 10000;
+    return std::to_string(major) + "." +
+           (major < kFirstOfTwoParts ? std::to_string(number / 100 % 100) + "." + std::to_string(number % 100)
+                                     : std::to_string(number % 10000));
+}
+
+std::string sql_literal(std::string_view text) {
+    std::string quoted = text.find('\\') == std::string_view::npos ? "'" : " E'";
+    for (const char c : text) {
+        quoted += c == '\'' || c == '\\' ? std::string{c, c} : std::string{c};
+    }
+    return quoted + "'";
+}
+
+std::string sql_name(std::string_view name) {
+    std::string quoted = "\"";
+    for (const char c : name) {
+        quoted += c == '"' ? std::string{c, c} : std::string{c};
+    }
+    return quoted + "\"";
+}
+
+bool SynchronousNames::lists(std::string_view application_name) const {
+    return std::ranges::any_of(
+        names, [&](const std::string &name) { return name == "*" || same_word(name, application_name); });
+}
+
+bool SynchronousNames::is_met_by(std::span<const std::string> standbys) const {
+    const auto is_listed = [this](const std::string &standby) { return lists(standby); };
+    return static_cast<uint32_t>(std::ranges::count_if(standbys, is_listed)) >= needed;
+}
+
+SynchronousNames parse_synchronous_names(std::string_view value) {
+    constexpr std::string_view kWordEnds = " \t\n\r\f\v,()\"";
+    SynchronousNames parsed;
+    uint32_t needed = 1;
+    while (!value.empty()) {
+        if (value.front() == '"') {
+            std::string &name = parsed.names.emplace_back();
+            for (bool first = true; value.starts_with('"'); first = false) { // "" inside the quotes is one quote
+                value.remove_prefix(1);
+                name += (first ? "" : "\"") + std::string(take_until(value, '"'));
+            }
+        } else if (const size_t size = std::min(value.find_first_of(kWordEnds), value.size()); size > 0) {
+            parsed.names.emplace_back(value.substr(0, size));
+            value.remove_prefix(size);
+        } else {
+            if (value.front() == '(' && !parsed.names.empty()) { // the words before "(" were FIRST or ANY and the count
+                needed = std::max(number_or_zero<uint32_t>(parsed.names.back()), 1U);
+                parsed.names.clear();
+            }
+            value.remove_prefix(1);
+        }
+    }
+    parsed.needed = parsed.names.empty() ? 0 : needed;
+    return parsed;
+}
+
+} // namespace pgbalancer
