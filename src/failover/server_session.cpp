@@ -2,8 +2,6 @@
 
 #include "common/clock.h"
 #include "common/heartbeat.h"
-#include "common/number_text.h"
-#include "pgclient/environment.h"
 
 #include <algorithm>
 #include <poll.h>
@@ -14,29 +12,16 @@ using namespace std::chrono_literals;
 
 namespace {
 
-using Answer = std::unique_ptr<PGresult, decltype([](PGresult *r) { PQclear(r); })>;
-
 // Returns only the first line of a libpq message. Further lines hold hints and the source location.
-std::string first_line(const char *message) {
-    const std::string_view text = message == nullptr ? "" : message;
-    return std::string(text.substr(0, text.find('\n')));
-}
-
-Rows rows_of(const PGresult &answer) {
-    Rows rows(static_cast<size_t>(PQntuples(&answer)));
-    for (size_t row = 0; row < rows.size(); row++) {
-        for (int column = 0; column < PQnfields(&answer); column++) {
-            rows[row].emplace_back(PQgetvalue(&answer, static_cast<int>(row), column));
-        }
-    }
-    return rows;
-}
+std::string first_line(std::string_view message) { return std::string(message.substr(0, message.find('\n'))); }
 
 } // namespace
 
-ServerSession::ServerSession(const BackendConfig &server, std::string address, ServerLogin login, int server_version)
-    : host_(server.hostname), address_(std::move(address)), port_(std::to_string(server.port)),
-      login_(std::move(login)), tls_(tls_to(server)), options_(server_version) {}
+ServerSession::ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login,
+                             int server_version)
+    : target_(node_target(server, login)), options_(server_version) {
+    target_.addresses = std::move(address);
+}
 
 Result<Rows> ServerSession::ask(const std::string &statement, std::chrono::milliseconds timeout) {
     Question question{.server = this, .statement = statement};
@@ -55,7 +40,7 @@ void ServerSession::ask_all(std::span<Question> questions, std::chrono::millisec
         for (const Question &question : questions) {
             const ServerSession &server = *question.server;
             if (server.question_ != nullptr) {
-                watched.push_back({.fd = server.awaited(), .events = server.wanted_, .revents = 0});
+                watched.push_back(server.awaited());
             }
         }
         const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
@@ -87,25 +72,29 @@ void ServerSession::ask_all(std::span<Question> questions, std::chrono::millisec
     }
 }
 
+pollfd ServerSession::awaited() const {
+    if (stage_ == Stage::awaiting_password) {
+        return {.fd = password_.fd(), .events = POLLIN, .revents = 0};
+    }
+    const short events = connection_.state() == PgConnection::State::wants_write ? POLLOUT : POLLIN;
+    return {.fd = connection_.socket(), .events = events, .revents = 0};
+}
+
 void ServerSession::begin(Question &question) {
     question.answer = Error{"no answer"};
     question_ = &question;
-    if (connection_) {
+    if (connection_.state() == PgConnection::State::open) {
         send();
         return;
     }
-    if (login_.password_socket.empty()) {
-        log_in(login_.password.c_str());
+    if (target_.password_socket.empty()) {
+        log_in(target_.password);
         return;
     }
     // PasswordQuestion::refused stays 0. If the server refused the cached password, LoginChecker has already had
     // password_command run again.
-    password_.ask(login_.password_socket, {.user = login_name(login_.user),
-                                           .host = host_,
-                                           .port = number_or_zero<uint16_t>(port_),
-                                           .database = login_.database});
+    password_.ask(target_.password_socket, target_.password_request());
     stage_ = Stage::awaiting_password;
-    wanted_ = POLLIN;
 }
 
 void ServerSession::read_password() {
@@ -118,26 +107,15 @@ void ServerSession::read_password() {
         finish();
         return;
     }
-    log_in(std::string((*answer)->password.view()).c_str());
+    log_in((*answer)->password.view());
 }
 
-void ServerSession::log_in(const char *password) {
-    const std::string user = login_name(login_.user);
-    const std::string key = tls_.key_name();
-    const std::string options = options_.text();
-    // libpq treats an empty value as not given.
-    const char *keywords[] = {"host",   "hostaddr",         "port",       "user",    "password",
-                              "dbname", "application_name", "gssencmode", "sslmode", "sslrootcert",
-                              "sslcrl", "sslcert",          "sslkey",     "options", nullptr};
-    const char *values[] = {
-        host_.c_str(),           address_.c_str(),       port_.c_str(), user.c_str(),     password,
-        login_.database.c_str(), "pgbalancer operation", "disable",     tls_.mode_name(), tls_.ca_cert.c_str(),
-        tls_.crl_file.c_str(),   tls_.cert.c_str(),      key.c_str(),   options.c_str(),  nullptr};
+void ServerSession::log_in(std::string_view password) {
     const BlockingCall lookup; // without an address, libpq looks the name up
-    connection_.reset(PQconnectStartParams(keywords, values, 0));
+    connection_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {},
+                      PQERRORS_DEFAULT);
     stage_ = Stage::connecting;
-    wanted_ = POLLOUT;
-    if (!connection_ || PQstatus(connection_.get()) == CONNECTION_BAD) {
+    if (!connection_.is_connecting()) {
         fail();
     }
 }
@@ -146,32 +124,25 @@ void ServerSession::advance() {
     if (stage_ == Stage::awaiting_password) {
         read_password();
     } else if (stage_ == Stage::connecting) {
-        poll_login();
+        continue_login();
     } else {
         read_answer();
     }
 }
 
-void ServerSession::poll_login() {
-    switch (PQconnectPoll(connection_.get())) {
-    case PGRES_POLLING_READING: wanted_ = POLLIN; break;
-    case PGRES_POLLING_WRITING: wanted_ = POLLOUT; break;
-    case PGRES_POLLING_OK:
-        if (options_.note_login(PQserverVersion(connection_.get()))) {
-            log_in_again();
-            break;
-        }
-        PQsetNoticeProcessor(
-            connection_.get(), [](void *, const char *) {}, nullptr);
+void ServerSession::continue_login() {
+    connection_.continue_login();
+    if (connection_.is_connecting()) {
+        return;
+    }
+    const bool is_open = connection_.state() == PgConnection::State::open;
+    if (is_open ? options_.note_login(PQserverVersion(connection_.get()))
+                : options_.note_refusal(connection_.error())) {
+        log_in_again();
+    } else if (is_open) {
         send();
-        break;
-    default:
-        if (options_.note_refusal(PQerrorMessage(connection_.get()))) {
-            log_in_again();
-        } else {
-            fail();
-        }
-        break;
+    } else {
+        fail();
     }
 }
 
@@ -184,7 +155,6 @@ void ServerSession::log_in_again() {
 // Sending does not block, because the statements are short enough for the socket's buffer.
 void ServerSession::send() {
     stage_ = Stage::asking;
-    wanted_ = POLLIN;
     if (PQsendQuery(connection_.get(), question_->statement.c_str()) == 0) {
         fail();
     }
@@ -199,20 +169,18 @@ void ServerSession::read_answer() {
     // The end of the response may arrive later than its result, so the result is stored until then.
     Result<Rows> &result = question_->answer;
     while (PQisBusy(connection) == 0) {
-        const Answer answer(PQgetResult(connection));
+        const LibpqAnswer answer(PQgetResult(connection));
         if (!answer) {
             finish();
             return;
         }
         switch (PQresultStatus(answer.get())) {
-        case PGRES_TUPLES_OK: result = rows_of(*answer); break;
+        case PGRES_TUPLES_OK: result = result_rows(*answer); break;
         case PGRES_COMMAND_OK: result = Rows{}; break;
-        default: {
-            const char *sqlstate = PQresultErrorField(answer.get(), PG_DIAG_SQLSTATE);
+        default:
             result = Error{.message = first_line(PQresultErrorMessage(answer.get())),
-                           .sqlstate = sqlstate == nullptr ? "" : sqlstate};
+                           .sqlstate = std::string(result_sqlstate(*answer))};
             break;
-        }
         }
         // Finish now after a FATAL: no more data follows, and libpq may already have closed the socket that is polled.
         const char *severity = PQresultErrorField(answer.get(), PG_DIAG_SEVERITY_NONLOCALIZED);
@@ -233,7 +201,7 @@ void ServerSession::finish() {
 }
 
 void ServerSession::fail() {
-    question_->answer = Error{connection_ ? first_line(PQerrorMessage(connection_.get())) : "out of memory"};
+    question_->answer = Error{first_line(connection_.error())};
     close();
     finish();
 }

@@ -2,8 +2,9 @@
 
 #include "common/clock.h"
 #include "common/private_keys.h"
-#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
 
+#include <algorithm>
 #include <cstdlib>
 #include <openssl/x509.h>
 #include <poll.h>
@@ -43,10 +44,12 @@ std::string login_name(const std::string &configured) {
     return user != nullptr ? user->pw_name : "pgbalancer";
 }
 
+// ---- Connection options ----
+
 namespace {
 
 // Returns the system's CA file. libpq accepts `system` only from version 16 on, so libpq and sessions get this path.
-std::string file_of_system_authorities() {
+std::string system_ca_file() {
     if (const char *named = getenv(X509_get_default_cert_file_env()); named != nullptr && *named != '\0') {
         return named;
     }
@@ -74,7 +77,7 @@ std::string ServerTls::key_name() const { return private_key_name(key); }
 
 ServerTls tls_to(const BackendConfig &server) {
     return {.mode = server.sslmode,
-            .ca_cert = server.ssl_ca_cert == kSystemAuthorities ? file_of_system_authorities() : server.ssl_ca_cert,
+            .ca_cert = server.ssl_ca_cert == kSystemAuthorities ? system_ca_file() : server.ssl_ca_cert,
             .crl_file = server.ssl_crl_file,
             .cert = server.ssl_cert,
             .key = server.ssl_key};
@@ -115,78 +118,165 @@ bool SessionOptions::note_refusal(std::string_view message) {
     return text() != before;
 }
 
-namespace {
-
-using namespace std::chrono_literals;
-
-// Waits until the socket is ready. Returns false if the deadline passes first.
-bool await_socket(int fd, PostgresPollingStatusType wanted, std::chrono::nanoseconds deadline) {
-    const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-    pollfd ready{
-        .fd = fd, .events = static_cast<short>(wanted == PGRES_POLLING_READING ? POLLIN : POLLOUT), .revents = 0};
-    return left > 0ms && poll(&ready, 1, static_cast<int>(left.count())) == 1;
+NodeTarget node_target(const BackendConfig &server, const ServerLogin &login) {
+    return {.host = server.hostname,
+            .port = server.port,
+            .user = login.user,
+            .password = login.password,
+            .database = login.database,
+            .tls = tls_to(server),
+            .password_socket = login.password_socket};
 }
 
-} // namespace
+PasswordQuestion NodeTarget::password_request(uint64_t refused) const {
+    return {.user = login_name(user), .host = host, .port = port, .database = database, .refused = refused};
+}
 
-LoginAttempt log_in(const std::string &conninfo, const LoginWords &words, std::chrono::milliseconds patience) {
+std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::string_view password,
+                                            const char *application_name, const std::string &settings) {
+    // libpq needs one host name for each address in hostaddr.
+    std::string hosts = target.host;
+    for (auto more = std::ranges::count(target.addresses, ','); more > 0; more--) {
+        hosts += "," + target.host;
+    }
+    return {{"host", hosts},
+            {"hostaddr", target.addresses},
+            {"port", std::to_string(target.port)},
+            {"user", login_name(target.user)},
+            {"password", std::string(password)},
+            {"dbname", target.database},
+            {"application_name", application_name},
+            {"options", settings},
+            {"gssencmode", "disable"},
+            {"sslmode", target.tls.mode_name()},
+            {"sslrootcert", target.tls.ca_cert},
+            {"sslcrl", target.tls.crl_file},
+            {"sslcert", target.tls.cert},
+            {"sslkey", target.tls.key_name()}};
+}
+
+// ---- Results ----
+
+Rows result_rows(const PGresult &result) {
+    Rows rows(static_cast<size_t>(PQntuples(&result)));
+    for (size_t row = 0; row < rows.size(); row++) {
+        for (int column = 0; column < PQnfields(&result); column++) {
+            rows[row].emplace_back(PQgetvalue(&result, static_cast<int>(row), column));
+        }
+    }
+    return rows;
+}
+
+std::vector<std::string> result_single_row(const PGresult &result) {
+    return PQntuples(&result) == 1 ? result_rows(result).front() : std::vector<std::string>();
+}
+
+std::string_view result_value(const PGresult &result, int row, int column) {
+    return {PQgetvalue(&result, row, column), static_cast<size_t>(PQgetlength(&result, row, column))};
+}
+
+std::string_view result_sqlstate(const PGresult &result) {
+    const char *sqlstate = PQresultErrorField(&result, PG_DIAG_SQLSTATE);
+    return sqlstate != nullptr ? sqlstate : "";
+}
+
+std::string result_error(const PGresult &result) {
+    const std::string message = tidy_message(PQresultErrorMessage(&result));
+    return message.empty() ? "unexpected query result" : message;
+}
+
+// ---- PgConnection ----
+
+void PgConnection::start(const std::vector<ConninfoOption> &options, const std::string &conninfo,
+                         PGVerbosity verbosity) {
     std::vector<const char *> keywords{"dbname"}; // libpq accepts a connection string in the first "dbname"
     std::vector<const char *> values{conninfo.c_str()};
-    for (const auto &[keyword, value] : words) {
+    for (const auto &[keyword, value] : options) {
         keywords.push_back(keyword.c_str());
         values.push_back(value.c_str());
     }
     keywords.push_back(nullptr);
     values.push_back(nullptr);
-    const auto deadline = monotonic_now() + patience;
-    LoginAttempt attempt{.connection = LibpqConnection(PQconnectStartParams(keywords.data(), values.data(), 1))};
-    PGconn *connection = attempt.connection.get();
-    PQsetErrorVerbosity(connection, PQERRORS_VERBOSE);
+    connection_.reset(PQconnectStartParams(keywords.data(), values.data(), conninfo.empty() ? 0 : 1));
+    // These calls accept the null pointer that libpq returns when it is out of memory.
+    PQsetErrorVerbosity(get(), verbosity);
     PQsetNoticeProcessor(
-        connection, [](void *, const char *) {}, nullptr);
-    PostgresPollingStatusType step =
-        PQstatus(connection) == CONNECTION_BAD ? PGRES_POLLING_FAILED : PGRES_POLLING_WRITING;
-    while (step == PGRES_POLLING_READING || step == PGRES_POLLING_WRITING) {
-        if (!await_socket(PQsocket(connection), step, deadline)) {
-            attempt.problem = "no answer within " + std::to_string(patience / 1s) + " s";
+        get(), [](void *, const char *) {}, nullptr);
+    state_ = PQstatus(get()) == CONNECTION_BAD ? State::failed : State::wants_write;
+}
+
+void PgConnection::continue_login() {
+    switch (PQconnectPoll(get())) {
+    case PGRES_POLLING_READING: state_ = State::wants_read; break;
+    case PGRES_POLLING_WRITING: state_ = State::wants_write; break;
+    case PGRES_POLLING_OK: state_ = State::open; break;
+    default: state_ = State::failed; break;
+    }
+}
+
+std::string_view PgConnection::parameter(const char *name) const {
+    const char *value = PQparameterStatus(get(), name);
+    return value != nullptr ? value : "";
+}
+
+// ---- Blocking use ----
+
+LoginAttempt log_in(const std::string &conninfo, const std::vector<ConninfoOption> &options,
+                    std::chrono::milliseconds timeout) {
+    const auto deadline = monotonic_now() + timeout;
+    LoginAttempt attempt;
+    PgConnection &connection = attempt.connection;
+    connection.start(options, conninfo);
+    while (connection.is_connecting()) {
+        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
+        const short events = connection.state() == PgConnection::State::wants_read ? POLLIN : POLLOUT;
+        pollfd watched{.fd = connection.socket(), .events = events, .revents = 0};
+        if (left.count() <= 0 || poll(&watched, 1, static_cast<int>(left.count())) != 1) {
+            attempt.problem = fmt::format("no answer within {} s", timeout / std::chrono::seconds(1));
             return attempt;
         }
-        step = PQconnectPoll(connection);
+        connection.continue_login();
     }
-    if (step != PGRES_POLLING_OK) {
-        attempt.problem = PQerrorMessage(connection);
-        attempt.problem += attempt.problem.empty() ? "out of memory" : "";
-        attempt.needs_password = PQconnectionNeedsPassword(connection) != 0;
+    if (connection.state() == PgConnection::State::failed) {
+        attempt.problem = connection.error().empty() ? "out of memory" : connection.error();
+        attempt.needs_password = connection.needs_password();
     }
     return attempt;
 }
 
-LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::chrono::milliseconds patience) {
-    const std::string user = login_name(login.user);
-    std::string password = login.password;
-    if (!login.password_socket.empty()) {
-        const auto issued = await_password(
-            login.password_socket,
-            {.user = user, .host = server.hostname, .port = server.port, .database = login.database}, patience);
-        if (!issued) {
-            return {.connection = nullptr, .problem = issued.error().message};
-        }
-        password = issued->password.view();
+LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::chrono::milliseconds timeout) {
+    const NodeTarget target = node_target(server, login);
+    if (target.password_socket.empty()) {
+        return log_in("", connect_options(target, target.password), timeout);
     }
-    const ServerTls tls = tls_to(server);
-    return log_in("",
-                  {{"host", server.hostname},
-                   {"port", std::to_string(server.port)},
-                   {"user", user},
-                   {"password", password},
-                   {"dbname", login.database},
-                   {"sslmode", tls.mode_name()},
-                   {"sslrootcert", tls.ca_cert},
-                   {"sslcrl", tls.crl_file},
-                   {"sslcert", tls.cert},
-                   {"sslkey", tls.key_name()},
-                   {"gssencmode", "disable"}},
-                  patience);
+    const auto issued = await_password(target.password_socket, target.password_request(), timeout);
+    if (!issued) {
+        return {.problem = issued.error().message};
+    }
+    return log_in("", connect_options(target, issued->password.view()), timeout);
+}
+
+Result<Rows> ServerLink::ask(const std::string &statement, const std::vector<std::string> &values) const {
+    std::vector<const char *> texts(values.size());
+    std::ranges::transform(values, texts.begin(), [](const std::string &value) { return value.c_str(); });
+    const LibpqAnswer result(PQexecParams(connection_.get(), statement.c_str(), static_cast<int>(texts.size()), nullptr,
+                                          texts.data(), nullptr, nullptr, 0));
+    if (PQresultStatus(result.get()) != PGRES_TUPLES_OK) {
+        return error_of(result.get());
+    }
+    return result_rows(*result);
+}
+
+Status ServerLink::run(const std::string &script) const {
+    const LibpqAnswer result(PQexec(connection_.get(), script.c_str()));
+    const ExecStatusType status = PQresultStatus(result.get());
+    return status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK ? Status(Ok{}) : error_of(result.get());
+}
+
+Error ServerLink::error_of(const PGresult *result) const {
+    const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
+    return {.message = tidy_message(message != nullptr ? message : connection_.error()),
+            .sqlstate = std::string(result != nullptr ? result_sqlstate(*result) : "")};
 }
 
 } // namespace pgbalancer

@@ -3,7 +3,6 @@
 #include "pgclient/connection.h"
 #include "pgclient/server_text.h"
 
-#include <algorithm>
 #include <cerrno>
 #include <sys/socket.h>
 
@@ -20,7 +19,7 @@ void NodeConnection::open(const NodeTarget &target) {
         return;
     }
     if (target.password_socket.empty()) {
-        log_in(target, target.password.c_str());
+        log_in(target, target.password);
         return;
     }
     asking_ = std::make_unique<Asking>();
@@ -30,11 +29,7 @@ void NodeConnection::open(const NodeTarget &target) {
 
 void NodeConnection::ask_for_password(uint64_t refused) {
     const NodeTarget &target = asking_->target;
-    asking_->answer.ask(target.password_socket, {.user = login_name(target.user),
-                                                 .host = target.host,
-                                                 .port = target.port,
-                                                 .database = target.database,
-                                                 .refused = refused});
+    asking_->answer.ask(target.password_socket, target.password_request(refused));
     patience_.arm<&NodeConnection::on_patience_over>(loop_, target.password_patience.limit, this);
     on_password(0);
 }
@@ -53,7 +48,7 @@ void NodeConnection::on_password(short) {
         log_in_without({}); // the server has already refused this password
     } else {
         asking_->number = (*answer)->number;
-        log_in(asking_->target, std::string((*answer)->password.view()).c_str());
+        log_in(asking_->target, (*answer)->password.view());
     }
 }
 
@@ -84,36 +79,15 @@ bool NodeConnection::try_another_password(const Failure &failure) {
     }
     asking_->refusal = failure;
     event_.disarm();
-    connection_.reset();
+    connection_.close();
     ask_for_password(asking_->number);
     return true;
 }
 
-void NodeConnection::log_in(const NodeTarget &target, const char *password) {
-    // libpq needs one host name for each address in hostaddr.
-    std::string hosts = target.host;
-    for (auto more = std::ranges::count(target.addresses, ','); more > 0; more--) {
-        hosts += "," + target.host;
-    }
-    const std::string port = std::to_string(target.port);
-    const std::string user = login_name(target.user);
-    // libpq treats an empty value as not given.
-    const char *keywords[] = {"host",        "hostaddr",         "port",    "user",       "password",
-                              "dbname",      "application_name", "options", "gssencmode", "sslmode",
-                              "sslrootcert", "sslcrl",           "sslcert", "sslkey",     nullptr};
-    const ServerTls &tls = target.tls;
-    const std::string key = tls.key_name();
-    const std::string options = options_ != nullptr ? options_ : usual_options_.text();
-    const char *values[] = {
-        hosts.c_str(),           target.addresses.c_str(), port.c_str(),     user.c_str(), password,
-        target.database.c_str(), application_name_,        options.c_str(),  "disable",    tls.mode_name(),
-        tls.ca_cert.c_str(),     tls.crl_file.c_str(),     tls.cert.c_str(), key.c_str(),  nullptr};
-    connection_ = begin_login(keywords, values);
-    if (PQstatus(connection_.get()) == CONNECTION_BAD) {
-        fail();
-    } else {
-        watch(EV_WRITE);
-    }
+void NodeConnection::log_in(const NodeTarget &target, std::string_view password) {
+    connection_.start(
+        connect_options(target, password, application_name_, options_ != nullptr ? options_ : usual_options_.text()));
+    follow_login();
 }
 
 // Sets answered_ if the bytes that libpq will read next come from a PostgreSQL server. libpq's errors cannot show that:
@@ -125,7 +99,7 @@ void NodeConnection::note_answer() {
         return;
     }
     unsigned char next[2] = {};
-    const ssize_t size = recv(PQsocket(connection_.get()), next, sizeof next, MSG_PEEK | MSG_DONTWAIT);
+    const ssize_t size = recv(connection_.socket(), next, sizeof next, MSG_PEEK | MSG_DONTWAIT);
     if (size < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
@@ -139,18 +113,22 @@ void NodeConnection::note_answer() {
     answered_ = about_tls || tls_record || message || rest;
 }
 
-// The socket is unregistered first, because PQconnectPoll() may close it and open another.
 void NodeConnection::poll_login() {
     event_.disarm();
     note_answer();
-    const PostgresPollingStatusType next = PQconnectPoll(connection_.get());
+    connection_.continue_login();
     // If libpq tries several addresses, accepted_ describes the last one.
     const ConnStatusType status = PQstatus(connection_.get());
     accepted_ = status == CONNECTION_BAD ? accepted_ : status != CONNECTION_STARTED && status != CONNECTION_NEEDED;
-    switch (next) {
-    case PGRES_POLLING_READING: watch(EV_READ); break;
-    case PGRES_POLLING_WRITING: watch(EV_WRITE); break;
-    case PGRES_POLLING_OK:
+    follow_login();
+}
+
+// Acts on the state that a step of the login has reached.
+void NodeConnection::follow_login() {
+    switch (connection_.state()) {
+    case PgConnection::State::wants_read: watch(EV_READ); break;
+    case PgConnection::State::wants_write: watch(EV_WRITE); break;
+    case PgConnection::State::open:
         PQsetnonblocking(connection_.get(), 1);
         server_version_ = PQserverVersion(connection_.get());
         usual_options_.note_login(server_version_); // for the next login, should a timeout end this connection
@@ -212,29 +190,26 @@ void NodeConnection::on_io(short) {
     switch (stage_) {
     case Stage::connecting: poll_login(); break;
     case Stage::asking: read_answer(); break;
-    case Stage::idle: read_unasked(); break;
+    case Stage::idle:
+        if (!connection_.read_idle_input()) {
+            fail();
+        }
+        break;
     case Stage::closed: break;
-    }
-}
-
-void NodeConnection::read_unasked() {
-    // Input on an idle connection need not be a failure: the server also sends parameter changes and notices.
-    if (PQconsumeInput(connection_.get()) == 0 || PQstatus(connection_.get()) != CONNECTION_OK) {
-        fail();
     }
 }
 
 void NodeConnection::watch(short what) {
     // Re-arm only if the events change, which is rare during an answer. Re-arming costs two system calls.
     if (event_.interest() != what) {
-        event_.arm<&NodeConnection::on_io>(loop_, PQsocket(connection_.get()), what, this);
+        event_.arm<&NodeConnection::on_io>(loop_, connection_.socket(), what, this);
     }
 }
 
 void NodeConnection::fail() {
     Failure failure{.during = stage_,
-                    .message = connection_ ? PQerrorMessage(connection_.get()) : "out of memory",
-                    .needs_password = connection_ && PQconnectionNeedsPassword(connection_.get()) != 0,
+                    .message = connection_.error(),
+                    .needs_password = connection_.needs_password(),
                     .accepted = accepted_,
                     .answered = stage_ == Stage::connecting && answered_};
     if (stage_ == Stage::connecting) {
@@ -250,15 +225,10 @@ void NodeConnection::fail() {
     owner_.on_connection_failed(failure);
 }
 
-bool NodeConnection::is_superuser() const {
-    const char *value = PQparameterStatus(connection_.get(), "is_superuser");
-    return value != nullptr && std::string_view(value) == "on";
-}
-
 void NodeConnection::close() {
     event_.disarm();
     patience_.disarm();
-    connection_.reset();
+    connection_.close();
     asking_.reset();
     stage_ = Stage::closed;
 }

@@ -113,7 +113,7 @@ Result<RoleMembers> ask_role_members(const Config &config) {
             why = tidy_message(attempt.problem);
             continue;
         }
-        const LibpqConnection &connection = attempt.connection;
+        const PgConnection &connection = attempt.connection;
         const LibpqAnswer answer(PQexec(connection.get(), kRoleMembersQuestion));
         if (answer != nullptr && PQresultStatus(answer.get()) == PGRES_TUPLES_OK) {
             if (auto members = read_role_members(*answer)) {

@@ -35,7 +35,7 @@ void look_at_passwords(GivenCluster &cluster) {
         kinds->front().front() == "t" ? ClientPasswords::from_servers_with_md5 : ClientPasswords::from_servers;
     const auto without = cluster.primary.ask("SELECT rolname FROM pg_catalog.pg_authid "
                                              "WHERE rolcanlogin AND rolpassword IS NULL ORDER BY 1 LIMIT 10");
-    for (const std::vector<std::string> &row : without ? *without : AnswerRows()) {
+    for (const std::vector<std::string> &row : without ? *without : Rows()) {
         cluster.without_password.push_back(row.front());
     }
 }

@@ -39,9 +39,8 @@ std::string value_of(const Options &options, std::string_view keyword) {
 
 // Asks libpq for the options it would use, because the environment and a service file also affect them.
 Options effective_options(const std::string &conninfo) {
-    const char *keywords[] = {"dbname", nullptr};
-    const char *values[] = {conninfo.c_str(), nullptr};
-    const LibpqConnection connection(PQconnectStartParams(keywords, values, 1));
+    PgConnection connection;
+    connection.start({}, conninfo);
     return Options(PQconninfo(connection.get()));
 }
 

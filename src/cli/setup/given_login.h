@@ -2,9 +2,9 @@
 // it from PG… variables, ~/.pgpass and a service file.
 #pragma once
 
-#include "cli/setup/server_link.h"
 #include "common/auth_crypto.h"
 #include "common/result.h"
+#include "pgclient/connection.h"
 
 #include <functional>
 #include <string>

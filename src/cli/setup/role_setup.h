@@ -3,8 +3,8 @@
 
 #include "cli/setup/pooler_draft.h"
 #include "cli/setup/role_script.h"
-#include "cli/setup/server_link.h"
 #include "config/config.h"
+#include "pgclient/connection.h"
 
 #include <string>
 #include <vector>

@@ -1,7 +1,7 @@
 // server_portrait.h: the facts that `pgbalancer init` collects about a server.
 #pragma once
 
-#include "cli/setup/server_link.h"
+#include "pgclient/connection.h"
 
 #include <cstdint>
 #include <string>

@@ -1,10 +1,17 @@
-// connection.h: owning pointers for libpq's objects, and the start of a non-blocking login.
+// connection.h: how pgbalancer connects to a server with libpq, for its own queries.
+//
+// Every such connection is a PgConnection. That class never waits: its user watches the socket. NodeConnection
+// (node_connection.h) does so in an event loop. log_in() and ServerLink block, and are for command-line tools.
+// connect_options() is the list of libpq keywords for all logins that the configuration describes.
 #pragma once
 
+#include "common/result.h"
 #include "config/config.h"
+#include "pgclient/conninfo.h"
 #include "pgclient/logins.h"
 
 #include <chrono>
+#include <cstdint>
 #include <libpq-fe.h>
 #include <memory>
 #include <string>
@@ -14,25 +21,7 @@
 
 namespace pgbalancer {
 
-struct ReleaseLibpq {
-    void operator()(PGconn *connection) const { PQfinish(connection); }
-    void operator()(PGresult *answer) const { PQclear(answer); }
-};
-using LibpqConnection = std::unique_ptr<PGconn, ReleaseLibpq>;
-using LibpqAnswer = std::unique_ptr<PGresult, ReleaseLibpq>;
-
-// Calls PQconnectStartParams(), puts SQLSTATEs into error texts (server_error.h) and discards notices. Any failure,
-// even out of memory, shows in PQstatus(). Otherwise the caller must watch the socket for EV_WRITE.
-inline LibpqConnection begin_login(const char *const *keywords, const char *const *values) {
-    LibpqConnection connection(PQconnectStartParams(keywords, values, 0));
-    PQsetErrorVerbosity(connection.get(), PQERRORS_VERBOSE);
-    PQsetNoticeProcessor(
-        connection.get(), [](void *, const char *) {}, nullptr);
-    return connection;
-}
-
-// PART
-// controls the defaults that libpq takes from the process's environment and operating system user.
+// ---- The defaults that libpq takes from the process ----
 
 using Environment = std::vector<std::pair<std::string, std::string>>;
 
@@ -45,9 +34,9 @@ Environment forget_libpq_environment();
 // has no entry in the password file, as in some containers, because libpq would then refuse to connect.
 std::string login_name(const std::string &configured);
 
-// PART
-// the TLS settings for connections to a server, in the form that libpq needs.
+// ---- Connection options ----
 
+// The TLS settings for connections to a server, in the form that libpq needs.
 struct ServerTls {
     SslMode mode = SslMode::allow;
     std::string ca_cert = {}; // path of the CA file; the configured value `system` is resolved to a path
@@ -59,15 +48,45 @@ struct ServerTls {
     const char *mode_name() const; // the mode as a value of libpq's sslmode
     std::string key_name() const;  // a file name under which libpq can read the private key
 };
-
 ServerTls tls_to(const BackendConfig &server);
 
-// PART
-// the settings with which pgbalancer's own connections to a server log in. Pure.
+// How long a login waits for its password. Always compares equal, so a new limit does not make a NodeTarget differ.
+struct PasswordTimeout {
+    std::chrono::milliseconds limit{0};
+    bool operator==(const PasswordTimeout &) const { return true; }
+};
+
+// The server to connect to and the login to use. For an empty user, see login_name().
+struct NodeTarget {
+    std::string host;
+    uint16_t port = 0;
+    std::string user;
+    std::string password;
+    std::string database;
+    ServerTls tls = {};
+    // The target's owner resolves the host name (health/address_book.h) into `addresses`: numeric, separated by commas.
+    enum class Lookup : uint8_t { not_needed, pending, done } lookup = Lookup::not_needed;
+    std::string addresses = {};
+    // If the socket is set, the password comes from password_command (logins.h). After password_patience,
+    // NodeConnection tries the login without a password, so that a faulty command does not look like a failed server.
+    std::string password_socket = {};
+    PasswordTimeout password_patience = {};
+    bool operator==(const NodeTarget &) const = default;
+
+    // Returns the request for this login's password, to be sent to password_socket.
+    PasswordQuestion password_request(uint64_t refused = 0) const;
+};
+NodeTarget node_target(const BackendConfig &server, const ServerLogin &login);
+
+// Returns libpq's keywords and values for a login. `settings` has the format of PGOPTIONS.
+std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::string_view password,
+                                            const char *application_name = "", const std::string &settings = {});
+
+// The settings with which pgbalancer's own connections log in.
 //
 // Timeouts and other defaults in a server's file, or of a role or database, are meant for applications. They must not
 // fail a health check or an operation. libpq's `options` override all of them from the first statement on.
-
+//
 // Use one object for all successive connections to one server. A server refuses a login that names a setting of a newer
 // PostgreSQL, so the options depend on the version seen at the last login.
 class SessionOptions {
@@ -89,21 +108,94 @@ class SessionOptions {
     bool refused_ = false; // a pooler in front of the server has refused the startup options
 };
 
-// PART
-// blocking logins to a server, for command-line tools. Not for processes that run an event loop.
+// ---- Results ----
 
-struct LoginAttempt {
-    LibpqConnection connection;
-    std::string problem = {}; // libpq's error text, including the SQLSTATE (server_error.h); empty on success
-    bool needs_password = false;
+struct ReleaseLibpq {
+    void operator()(PGconn *connection) const { PQfinish(connection); }
+    void operator()(PGresult *result) const { PQclear(result); }
+};
+using LibpqAnswer = std::unique_ptr<PGresult, ReleaseLibpq>;
+
+// In these functions SQL NULL becomes an empty string.
+using Rows = std::vector<std::vector<std::string>>;
+Rows result_rows(const PGresult &result);
+// Returns an empty list unless the result has exactly one row.
+std::vector<std::string> result_single_row(const PGresult &result);
+std::string_view result_value(const PGresult &result, int row, int column);
+// Returns an empty string unless the result is an error that the server has sent.
+std::string_view result_sqlstate(const PGresult &result);
+// Returns the error as one line, or "unexpected query result" if the result is not an error.
+std::string result_error(const PGresult &result);
+
+// ---- Connections ----
+
+// Owns a PGconn and performs its login step by step. Notices are discarded.
+class PgConnection {
+  public:
+    enum class State { closed, wants_read, wants_write, open, failed };
+
+    // Starts a login. `options` override `conninfo`, a connection string; an empty value counts as not given. Blocks
+    // only if libpq must resolve a host name. With PQERRORS_VERBOSE, error texts have the SQLSTATE (server_text.h).
+    void start(const std::vector<ConninfoOption> &options, const std::string &conninfo = {},
+               PGVerbosity verbosity = PQERRORS_VERBOSE);
+    // Continues the login when the socket is ready as state() demands. libpq may close the socket and open another,
+    // so an event for the socket must be unregistered before the call.
+    void continue_login();
+    void close() { *this = {}; }
+
+    // The progress of the login. A later failure of an open connection does not change it.
+    State state() const { return state_; }
+    bool is_connecting() const { return state_ == State::wants_read || state_ == State::wants_write; }
+    PGconn *get() const { return connection_.get(); } // null if closed
+    int socket() const { return PQsocket(get()); }    // -1 if there is none
+    std::string error() const { return connection_ ? PQerrorMessage(get()) : "out of memory"; }
+    // Returns true if the server has asked for a password and there was none.
+    bool needs_password() const { return PQconnectionNeedsPassword(get()) != 0; }
+    // Returns the last value that the server has reported for this parameter, or an empty string.
+    std::string_view parameter(const char *name) const;
+
+    // Reads input on an idle connection, such as a notice or a parameter change. Returns false if the connection is
+    // lost.
+    bool read_idle_input() { return PQconsumeInput(get()) != 0 && PQstatus(get()) == CONNECTION_OK; }
+
+  private:
+    std::unique_ptr<PGconn, ReleaseLibpq> connection_;
+    State state_ = State::closed;
 };
 
-// Keywords of libpq with their values.
-using LoginWords = std::vector<std::pair<std::string, std::string>>;
-// Logs in as psql does, with a connection string and libpq's environment variables. `words` override both.
-LoginAttempt log_in(const std::string &conninfo, const LoginWords &words, std::chrono::milliseconds patience);
+struct LoginAttempt {
+    PgConnection connection = {};
+    std::string problem = {}; // libpq's error text, including the SQLSTATE (server_text.h); empty on success
+    bool needs_password = false;
+};
+// Logs in as psql does, with a connection string and libpq's environment variables. `options` override both. Blocks.
+LoginAttempt log_in(const std::string &conninfo, const std::vector<ConninfoOption> &options,
+                    std::chrono::milliseconds timeout);
+// Logs in to `server` with the address, TLS settings and password that the pgbalancer service would use. Blocks.
+LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::chrono::milliseconds timeout);
 
-// Logs in to `server` with the address, TLS settings and password that the pgbalancer service would use.
-LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::chrono::milliseconds patience);
+// Runs queries over a connection from log_in(). Blocks without a time limit, so it is only for command-line tools.
+class ServerLink {
+  public:
+    ServerLink() = default;
+    ServerLink(PgConnection connection, ServerAddress address)
+        : connection_(std::move(connection)), address_(std::move(address)) {}
+
+    // Runs one statement with text values for $1, $2, …
+    Result<Rows> ask(const std::string &statement, const std::vector<std::string> &values = {}) const;
+    // Runs several statements as one transaction, unless they contain their own BEGIN and COMMIT.
+    Status run(const std::string &script) const;
+
+    explicit operator bool() const { return connection_.get() != nullptr; }
+    const ServerAddress &address() const { return address_; } // as reached from this machine
+    std::string database() const { return PQdb(connection_.get()); }
+    std::string user() const { return PQuser(connection_.get()); }
+
+  private:
+    Error error_of(const PGresult *result) const;
+
+    PgConnection connection_;
+    ServerAddress address_;
+};
 
 } // namespace pgbalancer

@@ -7,8 +7,8 @@
 #pragma once
 
 #include "common/event_loop.h"
-#include "pgclient/logins.h"
 #include "pgclient/connection.h"
+#include "pgclient/logins.h"
 
 #include <chrono>
 #include <cstdint>
@@ -17,30 +17,6 @@
 #include <string>
 
 namespace pgbalancer {
-
-// How long a login waits for its password. Always compares equal, so a new limit does not make a NodeTarget differ.
-struct PasswordPatience {
-    std::chrono::milliseconds limit{0};
-    bool operator==(const PasswordPatience &) const { return true; }
-};
-
-// The server to connect to and the login to use. For an empty user, see login_name().
-struct NodeTarget {
-    std::string host;
-    uint16_t port = 0;
-    std::string user;
-    std::string password;
-    std::string database;
-    ServerTls tls = {};
-    // The target's owner resolves the host name (address_book.h) into `addresses`: numeric, separated by commas.
-    enum class Lookup : uint8_t { not_needed, pending, done } lookup = Lookup::not_needed;
-    std::string addresses = {};
-    // If the socket is set, the password comes from password_command (asked_password.h). After password_patience, the
-    // login is tried without a password, so that a faulty command does not look like a failed server.
-    std::string password_socket = {};
-    PasswordPatience password_patience = {};
-    bool operator==(const NodeTarget &) const = default;
-};
 
 class NodeConnection {
   public:
@@ -86,7 +62,7 @@ class NodeConnection {
     Stage stage() const { return stage_; }
     int server_version() const { return server_version_; }  // PQserverVersion() of the last login
     const std::string &address() const { return address_; } // address of the last login; empty if no lookup was needed
-    bool is_superuser() const;                              // the connection must be open
+    bool is_superuser() const { return connection_.parameter("is_superuser") == "on"; }
 
   private:
     // State of a login whose password comes from password_command.
@@ -102,13 +78,13 @@ class NodeConnection {
     void on_password(short what);
     void on_patience_over();
     void log_in_without(std::string problem);
-    void log_in(const NodeTarget &target, const char *password);
+    void log_in(const NodeTarget &target, std::string_view password);
     bool try_another_password(const Failure &failure);
     void on_io(short what);
     void note_answer();
     void poll_login();
     void read_answer();
-    void read_unasked();
+    void follow_login();
     void begin_asking(bool sent);
     void watch(short what);
     void fail();
@@ -124,7 +100,7 @@ class NodeConnection {
     bool accepted_ = false;
     bool answered_ = false;
     std::string address_;
-    LibpqConnection connection_;
+    PgConnection connection_;
     std::unique_ptr<Asking> asking_; // null unless a login with password_command is in progress
     IoEvent event_; // declared after connection_ and asking_, so it is unregistered before their sockets close
     TimerEvent patience_;

@@ -1,4 +1,5 @@
-// server_queries.h: queries for a server's role, timeline and WAL positions, by which a failover chooses the new primary.
+// server_queries.h: queries for a server's role, timeline and WAL positions, by which a failover chooses the new
+// primary.
 #pragma once
 
 #include "common/result.h"

@@ -52,28 +52,6 @@ void SqlConnection::ask(const Config &config, SqlQuestion question) {
 
 void SqlConnection::log_in(const Config &config) {
     const std::string address = own_address(config);
-    const std::string port = std::to_string(config.port);
-    const std::string &user = config.rest_api_sql_user;
-    const std::string &database = config.rest_api_sql_database.empty() ? user : config.rest_api_sql_database;
-    const bool is_directory = address.starts_with('/');
-    const std::string options = options_for(config);
-    const char *keywords[] = {is_directory ? "host" : "hostaddr",
-                              "port",
-                              "user",
-                              "password",
-                              "dbname",
-                              "application_name",
-                              "client_encoding",
-                              "sslmode",
-                              "gssencmode",
-                              "options",
-                              nullptr};
-    const char *values[] = {address.c_str(),  port.c_str(),
-                            user.c_str(),     config.rest_api_sql_password.c_str(),
-                            database.c_str(), kRestApiApplicationName,
-                            "UTF8",           "disable",
-                            "disable",        options.c_str(),
-                            nullptr};
     stage_ = Stage::connecting;
     largest_row_ = 0;
     if (address.empty()) {
@@ -82,23 +60,33 @@ void SqlConnection::log_in(const Config &config) {
                                   "listen_addresses has a usable address");
         return;
     }
-    connection_ = begin_login(keywords, values);
-    if (PQstatus(connection_.get()) == CONNECTION_BAD) {
-        fail();
-    } else {
-        watch(EV_WRITE);
-    }
+    const std::string &user = config.rest_api_sql_user;
+    const bool is_directory = address.starts_with('/');
+    const NodeTarget target{.host = is_directory ? address : "",
+                            .port = config.port,
+                            .user = user,
+                            .password = config.rest_api_sql_password,
+                            .database = config.rest_api_sql_database.empty() ? user : config.rest_api_sql_database,
+                            .tls = {.mode = SslMode::disable},
+                            .addresses = is_directory ? "" : address};
+    connection_.start(connect_options(target, target.password, kRestApiApplicationName, options_for(config)),
+                      "client_encoding=UTF8");
+    follow_login();
 }
 
 void SqlConnection::on_io(short) {
     switch (stage_) {
-    case Stage::connecting: poll_login(); break;
+    case Stage::connecting:
+        event_.disarm();
+        connection_.continue_login();
+        follow_login();
+        break;
     case Stage::asking:
         event_.disarm();
         owner_.on_sql_ready(*this);
         break;
     case Stage::idle: // the peer is closing the connection, or has sent an unrequested message
-        if (PQconsumeInput(connection_.get()) == 0 || PQstatus(connection_.get()) != CONNECTION_OK) {
+        if (!connection_.read_idle_input()) {
             fail();
         }
         break;
@@ -106,13 +94,12 @@ void SqlConnection::on_io(short) {
     }
 }
 
-// PQconnectPoll may close its socket and open another, so the event is unregistered before each call.
-void SqlConnection::poll_login() {
-    event_.disarm();
-    switch (PQconnectPoll(connection_.get())) {
-    case PGRES_POLLING_READING: watch(EV_READ); break;
-    case PGRES_POLLING_WRITING: watch(EV_WRITE); break;
-    case PGRES_POLLING_OK:
+// Acts on the state that a step of the login has reached.
+void SqlConnection::follow_login() {
+    switch (connection_.state()) {
+    case PgConnection::State::wants_read: watch(EV_READ); break;
+    case PgConnection::State::wants_write: watch(EV_WRITE); break;
+    case PgConnection::State::open:
         PQsetnonblocking(connection_.get(), 1);
         send();
         break;
@@ -183,12 +170,12 @@ bool SqlConnection::read_result(size_t &room) {
 
 void SqlConnection::watch(short what) {
     if (event_.interest() != what) {
-        event_.arm<&SqlConnection::on_io>(loop_, PQsocket(connection_.get()), what, this);
+        event_.arm<&SqlConnection::on_io>(loop_, connection_.socket(), what, this);
     }
 }
 
 void SqlConnection::fail() {
-    const std::string message = connection_ ? PQerrorMessage(connection_.get()) : "out of memory";
+    const std::string message = connection_.error();
     close();
     owner_.on_sql_lost(*this, message);
 }
@@ -196,14 +183,9 @@ void SqlConnection::fail() {
 void SqlConnection::close() {
     event_.disarm();
     unfinished_.reset();
-    connection_.reset();
+    connection_.close();
     stage_ = Stage::closed;
     question_ = {};
-}
-
-std::string_view SqlConnection::reported(const char *name) const {
-    const char *value = connection_ ? PQparameterStatus(connection_.get(), name) : nullptr;
-    return value == nullptr ? std::string_view() : value;
 }
 
 bool SqlConnection::is_as_new() const {

@@ -8,7 +8,7 @@
 
 #include "common/event_loop.h"
 #include "config/config.h"
-#include "pgclient/libpq_handles.h"
+#include "pgclient/connection.h"
 
 #include <cstddef>
 #include <optional>
@@ -35,7 +35,7 @@ class SqlConnection {
         virtual bool on_sql_result(SqlConnection &connection, PGresult &result, size_t &room) = 0;
         // The whole answer has been delivered, and the connection is idle.
         virtual void on_sql_done(SqlConnection &connection) = 0;
-        // The connection has failed and is closed. `message` is libpq's, with the SQLSTATE (pgclient/server_error.h).
+        // The connection has failed and is closed. `message` is libpq's, with the SQLSTATE (pgclient/server_text.h).
         virtual void on_sql_lost(SqlConnection &connection, const std::string &message) = 0;
 
       protected:
@@ -53,7 +53,7 @@ class SqlConnection {
     bool is_open() const { return stage_ != Stage::closed; }
     bool is_logging_in() const { return stage_ == Stage::connecting; }
     // Returns the last value that the worker reported for this parameter, or an empty string.
-    std::string_view reported(const char *name) const;
+    std::string_view reported(const char *name) const { return connection_.parameter(name); }
     // Whether the connection can be reused: it is idle, has no changed session state, and holds little memory.
     bool is_as_new() const;
 
@@ -62,7 +62,7 @@ class SqlConnection {
 
     void log_in(const Config &config);
     void on_io(short what);
-    void poll_login();
+    void follow_login();
     void send();
     bool read_result(size_t &room);
     void watch(short what);
@@ -73,7 +73,7 @@ class SqlConnection {
     Stage stage_ = Stage::closed;
     SqlQuestion question_;
     size_t largest_row_ = 0; // largest row read so far; libpq never shrinks its buffer
-    LibpqConnection connection_;
+    PgConnection connection_;
     bool has_news_ = false;  // input has been read, but not parsed yet
     LibpqAnswer unfinished_; // a result that exceeded the owner's budget, to be delivered again
     IoEvent event_;          // declared after connection_, so it is unregistered before PQfinish
