@@ -22,12 +22,7 @@ Attempt<std::string> read_new_password(const std::string &user) {
                      Failure{.code = ExitCode::usage, .message = "the passwords do not match; nothing was changed"});
 }
 
-ExitCode send_user(Session &session, const std::string &path, const JsonDocument &body) {
-    if (!body.root().is_object()) {
-        return session.fail({.code = ExitCode::usage, .message = "names and passwords must be UTF-8"});
-    }
-    return session.show_outcome(session.api().change("POST", path, body.root()));
-}
+constexpr const char *kNotUtf8 = "names and passwords must be UTF-8";
 
 } // namespace
 
@@ -37,16 +32,16 @@ ExitCode log_in(Session &session, const CommandLine &line) {
     if (!password) {
         return session.fail(password.error());
     }
-    const JsonDocument body(json_pack("{s:s, s:s}", "username", user->c_str(), "password", password->c_str()));
-    if (!body.root().is_object()) {
+    if (!is_valid_utf8(*user) || !is_valid_utf8(*password)) {
         return session.fail({.code = ExitCode::usage, .message = "user and password must be UTF-8"});
     }
-    const auto answer = session.api().change("POST", "auth/login", body.root());
+    const Json body = Json::object({{"username", user->c_str()}, {"password", password->c_str()}});
+    const auto answer = session.api().change("POST", "auth/login", body);
     if (!answer) {
         return session.fail({.code = answer.error().code, .message = answer.error().message});
     }
-    const auto token = answer->root().member("token").text();
-    const auto seconds = answer->root().member("expires_in").number();
+    const auto token = answer->member("token").string();
+    const auto seconds = answer->member("expires_in").number();
     if (!token || !seconds) {
         return session.fail(
             {.code = ExitCode::not_understood, .message = "unexpected response from the REST API: no token"});
@@ -64,15 +59,15 @@ ExitCode list_keys(Session &session, const CommandLine &) {
 }
 
 ExitCode create_key(Session &session, const CommandLine &line) {
-    const JsonDocument body(json_pack("{s:s, s:s}", "name", line.arguments[0].c_str(), "role", line.role.c_str()));
-    const auto answer = session.api().change("POST", "auth/keys", body.root());
-    const auto key = answer ? answer->root().member("key").text() : std::nullopt;
+    const Json body = Json::object({{"name", line.arguments[0]}, {"role", line.role}});
+    const auto answer = session.api().change("POST", "auth/keys", body);
+    const auto key = answer ? answer->member("key").string() : std::nullopt;
     if (!answer || !key) {
         return session.fail(answer ? Failure{.code = ExitCode::not_understood,
                                              .message = "unexpected response from the REST API: no key"}
                                    : answer.error());
     }
-    return session.print((session.prints_json() ? answer->root().dump(2) : printable(*key)) + "\n");
+    return session.print((session.prints_json() ? answer->dump(JsonStyle::indented) : printable(*key)) + "\n");
 }
 
 ExitCode revoke_key(Session &session, const CommandLine &line) {
@@ -90,9 +85,11 @@ ExitCode add_user(Session &session, const CommandLine &line) {
     if (!password) {
         return session.fail(password.error());
     }
-    return send_user(session, "auth/users",
-                     JsonDocument(json_pack("{s:s, s:s, s:s}", "name", name.c_str(), "role", line.role.c_str(),
-                                            "password", password->c_str())));
+    if (!is_valid_utf8(name) || !is_valid_utf8(line.role) || !is_valid_utf8(*password)) {
+        return session.fail(usage_failure(kNotUtf8));
+    }
+    const Json body = Json::object({{"name", name}, {"role", line.role}, {"password", password->c_str()}});
+    return session.show_outcome(session.api().change("POST", "auth/users", body));
 }
 
 ExitCode change_user_password(Session &session, const CommandLine &line) {
@@ -101,8 +98,11 @@ ExitCode change_user_password(Session &session, const CommandLine &line) {
     if (!password) {
         return session.fail(password.error());
     }
-    return send_user(session, "auth/users/" + path_segment(name) + "/password",
-                     JsonDocument(json_pack("{s:s}", "password", password->c_str())));
+    if (!is_valid_utf8(*password)) {
+        return session.fail(usage_failure(kNotUtf8));
+    }
+    const Json body = Json::object({{"password", password->c_str()}});
+    return session.show_outcome(session.api().change("POST", "auth/users/" + path_segment(name) + "/password", body));
 }
 
 ExitCode remove_user(Session &session, const CommandLine &line) {

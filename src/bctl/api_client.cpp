@@ -30,12 +30,21 @@ ExitCode exit_code(long status) {
 
 } // namespace
 
-Attempt<JsonDocument> read_answer(const HttpAnswer &answer, long also_good) {
-    auto document = JsonDocument::parse(answer.body);
+Attempt<Json> parse_response(std::string_view text) {
+    const auto document = Json::parse(text, DuplicateKeys::last_wins);
+    if (!document) {
+        return Failure{.code = ExitCode::not_understood,
+                       .message = "the response is not JSON: " + document.error().message};
+    }
+    return *document;
+}
+
+Attempt<Json> read_answer(const HttpAnswer &answer, long also_good) {
+    auto document = parse_response(answer.body);
     if ((answer.status >= 200 && answer.status < 300) || answer.status == also_good) {
         return document;
     }
-    const auto text = document ? document->root().member("error").text() : std::nullopt;
+    const auto text = document ? document->member("error").string() : std::nullopt;
     if (!text) {
         return Failure{.code = ExitCode::not_understood,
                        .message = "HTTP status " + std::to_string(answer.status) +
@@ -46,9 +55,9 @@ Attempt<JsonDocument> read_answer(const HttpAnswer &answer, long also_good) {
 }
 
 std::optional<OwnersPlace> read_place(const HttpAnswer &refusal) {
-    const auto document = refusal.status == 403 ? JsonDocument::parse(refusal.body) : Attempt<JsonDocument>(Failure{});
-    const auto socket = document ? document->root().member("socket").text() : std::nullopt;
-    const std::string_view instance = document ? document->root().member("instance").text().value_or("") : "";
+    const auto document = refusal.status == 403 ? parse_response(refusal.body) : Attempt<Json>(Failure{});
+    const auto socket = document ? document->member("socket").string() : std::nullopt;
+    const std::string_view instance = document ? document->member("instance").string().value_or("") : "";
     // Accept only pgbalancer's socket names, so that a response cannot direct bctl to another program's socket.
     const bool ours = socket && socket->starts_with('/') &&
                       socket->substr(socket->rfind('/')).starts_with("/.s.PGBALANCER.") &&
@@ -58,15 +67,15 @@ std::optional<OwnersPlace> read_place(const HttpAnswer &refusal) {
     return ours && plain ? std::optional(OwnersPlace{std::string(*socket), std::string(instance)}) : std::nullopt;
 }
 
-Attempt<JsonDocument> ApiClient::get(const std::string &path, long also_good) {
+Attempt<Json> ApiClient::get(const std::string &path, long also_good) {
     const auto answer = http_.send({.path = kRoot + path});
     return answer ? read_answer(*answer, also_good) : answer.error();
 }
 
-Attempt<JsonDocument> ApiClient::change(const char *method, const std::string &path, JsonView body) {
+Attempt<Json> ApiClient::change(const char *method, const std::string &path, const Json &body) {
     HttpRequest request{.method = method,
                         .path = kRoot + path,
-                        .body = body.is_object() ? body.dump(0) : "",
+                        .body = body.is_object() ? body.dump(JsonStyle::spaced) : "",
                         .timeout = kChangeTimeout};
     const auto answer = http_.send(request);
     if (!answer) {

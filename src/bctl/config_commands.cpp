@@ -8,11 +8,11 @@ namespace pgbalancer::bctl {
 
 namespace {
 
-// Finds a parameter by name in the response to GET config. Returns an absent view if there is none.
-JsonView find_parameter(JsonView answer, const std::string &name) {
-    const JsonView parameters = answer.member("parameters");
+// Finds a parameter by name in the response to GET config. Returns null if there is none.
+Json find_parameter(const Json &answer, const std::string &name) {
+    const Json parameters = answer.member("parameters");
     for (size_t i = 0; i < parameters.size(); i++) {
-        if (parameters.element(i).member("name").text() == name) {
+        if (parameters.element(i).member("name").string() == name) {
             return parameters.element(i);
         }
     }
@@ -38,30 +38,29 @@ ExitCode get_parameter(Session &session, const CommandLine &line) {
     if (!answer) {
         return session.fail(answer.error());
     }
-    const JsonView parameter = find_parameter(answer->root(), line.arguments[0]);
-    if (parameter.is_absent()) {
+    const Json parameter = find_parameter(*answer, line.arguments[0]);
+    if (parameter.is_null()) {
         return session.fail(
             {.code = ExitCode::not_found, .message = "there is no parameter \"" + line.arguments[0] + "\""});
     }
     if (session.prints_json()) {
-        return session.print(parameter.dump(2) + "\n");
+        return session.print(parameter.dump(JsonStyle::indented) + "\n");
     }
     // Print only the value, even if it is empty, so that scripts can use it.
-    const JsonView value = parameter.member("value");
-    return session.print((value.text() ? printable(*value.text()) : value.dump(0)) + "\n");
+    const Json value = parameter.member("value");
+    return session.print((value.string() ? printable(*value.string()) : value.dump(JsonStyle::spaced)) + "\n");
 }
 
 ExitCode set_parameter(Session &session, const CommandLine &line) {
     if (line.reset == (line.arguments.size() == 2)) {
         return session.fail({.code = ExitCode::usage, .message = "config set needs either a value or --reset"});
     }
-    const JsonDocument body(line.reset ? json_pack("{s:n}", line.arguments[0].c_str())
-                                       : json_pack("{s:s}", line.arguments[0].c_str(), line.arguments[1].c_str()));
-    if (!body.root().is_object()) {
+    if (!is_valid_utf8(line.arguments[0]) || !is_valid_utf8(line.arguments.back())) {
         return session.fail({.code = ExitCode::usage, .message = "name and value must be UTF-8"});
     }
-    const auto answer = session.api().change("PATCH", "config", body.root());
-    if (answer && answer->root().member("pending_restart").size() > 0) {
+    const Json body = Json::object({{line.arguments[0].c_str(), line.reset ? Json() : Json(line.arguments[1])}});
+    const auto answer = session.api().change("PATCH", "config", body);
+    if (answer && answer->member("pending_restart").size() > 0) {
         fprintf(stderr, "bctl: %s takes effect after a restart of pgbalancer\n", printable(line.arguments[0]).c_str());
     }
     return session.show_outcome(answer);

@@ -4,7 +4,7 @@ namespace pgbalancer::bctl {
 
 namespace {
 
-ExitCode control(Session &session, const char *what, JsonView body = {}) {
+ExitCode control(Session &session, const char *what, const Json &body = {}) {
     return session.show_outcome(session.api().change("POST", std::string("control/") + what, body));
 }
 
@@ -25,16 +25,16 @@ ExitCode maintenance(Session &session, const CommandLine &line) {
         return session.fail(
             {.code = ExitCode::usage, .message = "maintenance must be on or off, not \"" + wanted + "\""});
     }
-    const JsonDocument body(json_pack("{s:b}", "enabled", wanted == "on" ? 1 : 0));
-    return control(session, "maintenance", body.root());
+    const Json body = Json::object({{"enabled", wanted == "on"}});
+    return control(session, "maintenance", body);
 }
 
 ExitCode stop(Session &session, const CommandLine &line) {
     if (line.mode != "smart" && line.mode != "fast" && line.mode != "immediate") {
         return session.fail({.code = ExitCode::usage, .message = "--mode must be smart, fast or immediate"});
     }
-    const JsonDocument body(json_pack("{s:s}", "mode", line.mode.c_str()));
-    return control(session, "stop", body.root());
+    const Json body = Json::object({{"mode", line.mode}});
+    return control(session, "stop", body);
 }
 
 } // namespace pgbalancer::bctl

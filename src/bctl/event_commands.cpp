@@ -33,12 +33,12 @@ class Printer final : public HttpClient::Reader {
 
   private:
     ExitCode print(const std::string &text) {
-        const auto event = JsonDocument::parse(text);
+        const auto event = parse_response(text);
         if (!event) {
             return session_.fail(event.error());
         }
-        return session_.prints_json() ? session_.print(event->root().dump(0) + "\n")
-                                      : session_.print(line_text(event->root(), kFields, session_.look()));
+        return session_.prints_json() ? session_.print(event->dump(JsonStyle::spaced) + "\n")
+                                      : session_.print(line_text(*event, kFields, session_.look()));
     }
 
     Session &session_;

@@ -31,7 +31,7 @@ Failure not_understood(const std::string &what) {
 
 using Cells = std::vector<std::string>;
 
-Attempt<Cells> read_cells(JsonView object, std::span<const Field> fields, Reader reader) {
+Attempt<Cells> read_cells(const Json &object, std::span<const Field> fields, Reader reader) {
     if (!object.is_object()) {
         return not_understood("an object is missing");
     }
@@ -106,7 +106,7 @@ std::string aligned(const std::vector<Cells> &rows, std::span<const Field> field
 
 } // namespace
 
-Attempt<std::string> rows_text(JsonView rows, std::span<const Field> fields, Look look) {
+Attempt<std::string> rows_text(const Json &rows, std::span<const Field> fields, Look look) {
     if (!rows.is_array()) {
         return not_understood("a list is missing");
     }
@@ -121,7 +121,7 @@ Attempt<std::string> rows_text(JsonView rows, std::span<const Field> fields, Loo
     return look.reader == Reader::program ? tabbed(table) : aligned(table, fields, look);
 }
 
-Attempt<std::string> line_text(JsonView row, std::span<const Field> fields, Look look) {
+Attempt<std::string> line_text(const Json &row, std::span<const Field> fields, Look look) {
     const auto cells = read_cells(row, fields, look.reader);
     if (!cells) {
         return cells.error();
@@ -133,7 +133,7 @@ Attempt<std::string> line_text(JsonView row, std::span<const Field> fields, Look
     return text + "\n";
 }
 
-Attempt<std::string> record_text(JsonView record, std::span<const Field> fields, Look look) {
+Attempt<std::string> record_text(const Json &record, std::span<const Field> fields, Look look) {
     const auto cells = read_cells(record, fields, look.reader);
     if (!cells) {
         return cells.error();

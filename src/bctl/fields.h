@@ -6,8 +6,8 @@
 #pragma once
 
 #include "bctl/failure.h"
-#include "bctl/json.h"
 #include "bctl/value_text.h"
+#include "common/json.h"
 
 #include <span>
 #include <string>
@@ -26,9 +26,9 @@ struct Look {
 };
 
 // `rows` must be an array of objects. Fails with not_understood if a value's type does not match its field.
-Attempt<std::string> rows_text(JsonView rows, std::span<const Field> fields, Look look);
+Attempt<std::string> rows_text(const Json &rows, std::span<const Field> fields, Look look);
 // Formats one row without a heading, for rows that arrive one at a time.
-Attempt<std::string> line_text(JsonView row, std::span<const Field> fields, Look look);
-Attempt<std::string> record_text(JsonView record, std::span<const Field> fields, Look look);
+Attempt<std::string> line_text(const Json &row, std::span<const Field> fields, Look look);
+Attempt<std::string> record_text(const Json &record, std::span<const Field> fields, Look look);
 
 } // namespace pgbalancer::bctl

@@ -12,7 +12,7 @@ std::string node_path(const CommandLine &line, const char *action = "") {
     return "nodes/" + path_segment(line.arguments[0]) + action;
 }
 
-ExitCode change(Session &session, const CommandLine &line, const char *action, JsonView body) {
+ExitCode change(Session &session, const CommandLine &line, const char *action, const Json &body) {
     return session.show_outcome(session.api().change("POST", node_path(line, action), body));
 }
 
@@ -36,7 +36,7 @@ ExitCode list_nodes(Session &session, const CommandLine &) {
     };
     const auto answer = session.api().get("nodes");
     const ExitCode shown = session.show_rows(answer, "nodes", fields);
-    const bool maintenance = shown == ExitCode::done && json_is_true(answer->root().member("maintenance").raw());
+    const bool maintenance = shown == ExitCode::done && answer->member("maintenance").boolean() == true;
     return maintenance && session.look().reader == Reader::person && !session.prints_json()
                ? session.print("\nMaintenance mode is on: automatic failover is disabled.\n")
                : shown;
@@ -81,46 +81,47 @@ ExitCode set_weight(Session &session, const CommandLine &line) {
     if (!(weight >= 0) || weight > 1e9) {
         return session.fail({.code = ExitCode::usage, .message = "invalid weight: \"" + text + "\""});
     }
-    const JsonDocument body(json_pack("{s:f}", "weight", weight));
-    return change(session, line, "/weight", body.root());
+    const Json body = Json::object({{"weight", weight}});
+    return change(session, line, "/weight", body);
 }
 
 ExitCode attach_node(Session &session, const CommandLine &line) {
-    const JsonDocument body(json_pack("{s:b}", "force", line.force ? 1 : 0));
-    return change(session, line, "/attach", body.root());
+    const Json body = Json::object({{"force", line.force}});
+    return change(session, line, "/attach", body);
 }
 
 ExitCode detach_node(Session &session, const CommandLine &line) {
-    const JsonDocument body(json_pack("{s:b}", "force", line.force ? 1 : 0));
+    Json body = Json::object({{"force", line.force}});
     if (line.seconds) {
-        json_object_set_new(const_cast<json_t *>(body.root().raw()), "drain_seconds",
-                            json_integer(line.seconds->count()));
+        body.set("drain_seconds", line.seconds->count());
     }
-    return change(session, line, "/detach", body.root());
+    return change(session, line, "/detach", body);
 }
 
 ExitCode drain_node(Session &session, const CommandLine &line) {
-    const json_int_t seconds = line.seconds.value_or(kDrainSeconds).count();
-    const JsonDocument body(json_pack("{s:I}", "drain_seconds", seconds));
-    return follow_drain(session, line, session.api().change("POST", node_path(line, "/detach"), body.root()),
+    const int64_t seconds = line.seconds.value_or(kDrainSeconds).count();
+    const Json body = Json::object({{"drain_seconds", seconds}});
+    return follow_drain(session, line, session.api().change("POST", node_path(line, "/detach"), body),
                         path_segment(line.arguments[0]));
 }
 
 ExitCode recover_node(Session &session, const CommandLine &line) {
-    const JsonDocument body(json_pack("{s:b}", "force", line.force ? 1 : 0));
-    return follow_operation(session, line, session.api().change("POST", node_path(line, "/recovery"), body.root()));
+    const Json body = Json::object({{"force", line.force}});
+    return follow_operation(session, line, session.api().change("POST", node_path(line, "/recovery"), body));
 }
 
 ExitCode restart_node(Session &session, const CommandLine &line) {
-    const auto text = [](const std::optional<std::string> &option) { return option ? option->c_str() : nullptr; };
-    const JsonDocument body(json_pack("{s:b, s:b, s:s*, s:s*, s:s*}", "force", line.force ? 1 : 0, "if_pending",
-                                      line.if_pending ? 1 : 0, "at", text(line.at), "if_role", text(line.if_role),
-                                      "if_older_than", text(line.if_older_than)));
-    if (line.seconds) {
-        json_object_set_new(const_cast<json_t *>(body.root().raw()), "timeout_seconds",
-                            json_integer(line.seconds->count()));
+    Json body = Json::object({{"force", line.force}, {"if_pending", line.if_pending}});
+    for (const auto &[name, option] : {std::pair("at", line.at), std::pair("if_role", line.if_role),
+                                       std::pair("if_older_than", line.if_older_than)}) {
+        if (option) {
+            body.set(name, *option);
+        }
     }
-    return follow_operation(session, line, session.api().change("POST", node_path(line, "/restart"), body.root()));
+    if (line.seconds) {
+        body.set("timeout_seconds", line.seconds->count());
+    }
+    return follow_operation(session, line, session.api().change("POST", node_path(line, "/restart"), body));
 }
 
 } // namespace pgbalancer::bctl

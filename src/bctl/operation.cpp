@@ -61,12 +61,12 @@ bool Patience::pause() {
     return true;
 }
 
-ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<JsonDocument> &begun) {
+ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<Json> &begun) {
     const auto wait = line.wait.value_or(kDefaultWait);
-    if (!begun || wait.count() == 0 || begun->root().member("schedule_id").integer()) {
+    if (!begun || wait.count() == 0 || begun->member("schedule_id").integer()) {
         return session.show_outcome(begun);
     }
-    const auto id = begun->root().member("operation_id").integer();
+    const auto id = begun->member("operation_id").integer();
     if (!id) {
         return session.fail(not_understood("no operation_id"));
     }
@@ -78,8 +78,8 @@ ExitCode follow_operation(Session &session, const CommandLine &line, const Attem
             progress.clear();
             return session.fail(operation.error());
         }
-        const JsonView root = operation->root();
-        const auto state = root.member("status").text();
+        const Json root = *operation;
+        const auto state = root.member("status").string();
         if (!state) {
             progress.clear();
             return session.fail(not_understood("no status"));
@@ -90,12 +90,12 @@ ExitCode follow_operation(Session &session, const CommandLine &line, const Attem
         }
         if (state != "running") {
             progress.clear();
-            const auto message = root.member("message").text();
+            const auto message = root.member("message").string();
             return session.fail(
                 {.code = ExitCode::failed, .message = printable(message.value_or("the operation failed"))});
         }
         progress.show(root.member("percent").integer().value_or(-1),
-                      printable(root.member("phase").text().value_or("")));
+                      printable(root.member("phase").string().value_or("")));
         if (!patience.pause()) {
             progress.clear();
             return session.fail(still_running("operation " + std::to_string(*id)));
@@ -103,8 +103,7 @@ ExitCode follow_operation(Session &session, const CommandLine &line, const Attem
     }
 }
 
-ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<JsonDocument> &begun,
-                      const std::string &node) {
+ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<Json> &begun, const std::string &node) {
     const auto wait = line.wait.value_or(kDefaultWait);
     if (!begun || wait.count() == 0) {
         return session.show_outcome(begun);
@@ -117,7 +116,7 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<J
             progress.clear();
             return session.fail(answer.error());
         }
-        const auto status = answer->root().member("status").text();
+        const auto status = answer->member("status").string();
         if (status != "draining") {
             progress.clear();
             const std::string now = "node " + node + " is " + printable(status.value_or("in an unknown state"));
@@ -125,7 +124,7 @@ ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<J
                        ? session.print(now + "\n")
                        : session.fail({.code = ExitCode::conflict, .message = now + ": the drain was interrupted"});
         }
-        const auto active = answer->root().at("connections.active").integer();
+        const auto active = answer->at("connections.active").integer();
         progress.show(-1, "draining" + (active ? ": " + std::to_string(*active) + " connections in use" : ""));
         if (!patience.pause()) {
             progress.clear();

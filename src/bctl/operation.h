@@ -41,10 +41,9 @@ class Patience {
 
 // Waits for the operation that `begun` started, at most for --wait, and prints its outcome. With --wait=0, or if the
 // operation was only scheduled, prints the message of `begun` at once.
-ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<JsonDocument> &begun);
+ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<Json> &begun);
 
 // Waits until `node` is no longer draining, and meanwhile shows how many of its connections are in use.
-ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<JsonDocument> &begun,
-                      const std::string &node);
+ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<Json> &begun, const std::string &node);
 
 } // namespace pgbalancer::bctl

@@ -37,9 +37,8 @@ ExitCode show_pool_stats(Session &session, const CommandLine &) {
 }
 
 ExitCode reconnect(Session &session, const CommandLine &line) {
-    const JsonDocument body(line.node ? json_pack("{s:I}", "node_id", static_cast<json_int_t>(*line.node))
-                                      : json_object());
-    return session.show_outcome(session.api().change("POST", "pool/reconnect", body.root()));
+    const Json body = line.node ? Json::object({{"node_id", *line.node}}) : Json::object();
+    return session.show_outcome(session.api().change("POST", "pool/reconnect", body));
 }
 
 } // namespace pgbalancer::bctl

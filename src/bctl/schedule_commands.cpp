@@ -4,11 +4,13 @@
 namespace pgbalancer::bctl {
 
 ExitCode switch_over(Session &session, const CommandLine &line) {
-    const JsonDocument body(
-        json_pack("{s:b, s:s*}", "force", line.force ? 1 : 0, "at", line.at ? line.at->c_str() : nullptr));
+    Json body = Json::object({{"force", line.force}});
+    if (line.at) {
+        body.set("at", *line.at);
+    }
     const std::string path =
         line.arguments.empty() ? "failover/promote" : "nodes/" + path_segment(line.arguments[0]) + "/promote";
-    return follow_operation(session, line, session.api().change("POST", path, body.root()));
+    return follow_operation(session, line, session.api().change("POST", path, body));
 }
 
 ExitCode list_schedules(Session &session, const CommandLine &) {

@@ -11,7 +11,6 @@ namespace pgbalancer::bctl {
 
 namespace {
 
-constexpr size_t kIndent = 2;
 constexpr const char *kUsualUrl = "http://127.0.0.1:8080";
 
 // https://no-color.org
@@ -48,32 +47,32 @@ Look Session::look() const {
             .colour = colour_ && format_ == Format::table};
 }
 
-ExitCode Session::show_rows(const Attempt<JsonDocument> &answer, const char *member, std::span<const Field> fields) {
+ExitCode Session::show_rows(const Attempt<Json> &answer, const char *member, std::span<const Field> fields) {
     if (!answer) {
         return fail(answer.error());
     }
     // Validate the rows even for JSON output, so that an unexpected response is never printed.
-    const auto text = rows_text(answer->root().member(member), fields, look());
-    return text && prints_json() ? print(answer->root().dump(kIndent) + "\n") : print(text);
+    const auto text = rows_text(answer->member(member), fields, look());
+    return text && prints_json() ? print(answer->dump(JsonStyle::indented) + "\n") : print(text);
 }
 
-ExitCode Session::show_record(const Attempt<JsonDocument> &answer, std::span<const Field> fields) {
+ExitCode Session::show_record(const Attempt<Json> &answer, std::span<const Field> fields) {
     if (!answer) {
         return fail(answer.error());
     }
-    const auto text = record_text(answer->root(), fields, look());
-    return text && prints_json() ? print(answer->root().dump(kIndent) + "\n") : print(text);
+    const auto text = record_text(*answer, fields, look());
+    return text && prints_json() ? print(answer->dump(JsonStyle::indented) + "\n") : print(text);
 }
 
-ExitCode Session::show_outcome(const Attempt<JsonDocument> &answer) {
+ExitCode Session::show_outcome(const Attempt<Json> &answer) {
     if (!answer) {
         return fail(answer.error());
     }
-    const auto message = answer->root().member("message").text();
+    const auto message = answer->member("message").string();
     if (!message) {
         return fail({.code = ExitCode::not_understood, .message = "unexpected response from the REST API: no message"});
     }
-    return print((prints_json() ? answer->root().dump(kIndent) : printable(*message)) + "\n");
+    return print((prints_json() ? answer->dump(JsonStyle::indented) : printable(*message)) + "\n");
 }
 
 ExitCode Session::print(const std::string &text) {

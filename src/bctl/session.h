@@ -22,10 +22,10 @@ class Session {
     Look look() const;
 
     // Prints the array `member` of a response, one line per element. With the format json, prints the whole response.
-    ExitCode show_rows(const Attempt<JsonDocument> &answer, const char *member, std::span<const Field> fields);
-    ExitCode show_record(const Attempt<JsonDocument> &answer, std::span<const Field> fields);
+    ExitCode show_rows(const Attempt<Json> &answer, const char *member, std::span<const Field> fields);
+    ExitCode show_record(const Attempt<Json> &answer, std::span<const Field> fields);
     // Prints the `message` of the response to a change.
-    ExitCode show_outcome(const Attempt<JsonDocument> &answer);
+    ExitCode show_outcome(const Attempt<Json> &answer);
 
     ExitCode print(const std::string &text);
     ExitCode print(const Attempt<std::string> &text) { return text ? print(*text) : fail(text.error()); }

@@ -10,24 +10,22 @@ namespace pgbalancer::bctl {
 namespace {
 
 // Keeps only the events about a change of the primary, a recovery, a restart or a schedule.
-Attempt<JsonDocument> operations_of(const Attempt<JsonDocument> &history) {
+Attempt<Json> operations_of(const Attempt<Json> &history) {
     constexpr std::string_view types[] = {"failover", "switchover", "recovery",
                                           "restart",  "schedule",   "primary_changed"};
-    if (!history || !history->root().member("events").is_array()) {
+    if (!history || !history->member("events").is_array()) {
         return history ? Failure{.code = ExitCode::not_understood,
                                  .message = "unexpected response from the REST API: no events"}
                        : history.error();
     }
-    JsonDocument kept(json_pack("{s:[]}", "events"));
-    json_t *list = json_object_get(kept.root().raw(), "events");
-    const JsonView events = history->root().member("events");
-    for (size_t i = 0; i < events.size(); i++) {
-        const auto type = events.element(i).member("type").text();
+    Json kept = Json::array();
+    for (const Json &event : history->member("events").elements()) {
+        const auto type = event.member("type").string();
         if (type && std::ranges::find(types, *type) != std::end(types)) {
-            json_array_append(list, const_cast<json_t *>(events.element(i).raw()));
+            kept.add(event);
         }
     }
-    return kept;
+    return Json::object({{"events", kept}});
 }
 
 } // namespace
@@ -60,7 +58,7 @@ ExitCode show_status(Session &session, const CommandLine &) {
 
 ExitCode show_version(Session &session, const CommandLine &) {
     const auto status = session.api().get("status");
-    const auto server = status ? status->root().member("server").member("version").text() : std::nullopt;
+    const auto server = status ? status->member("server").member("version").string() : std::nullopt;
     const ExitCode shown =
         session.print("bctl " PGBALANCER_VERSION "\n" + (server ? printable(*server) + "\n" : std::string()));
     return status || shown != ExitCode::done ? shown : session.fail(status.error());
@@ -83,7 +81,7 @@ ExitCode show_health(Session &session, const CommandLine &) {
     if (shown != ExitCode::done) {
         return shown;
     }
-    const auto status = answer->root().member("status").text();
+    const auto status = answer->member("status").string();
     return status == "ok" ? ExitCode::done : status == "degraded" ? ExitCode::degraded : ExitCode::down;
 }
 
@@ -115,7 +113,7 @@ ExitCode show_forecast(Session &session, const CommandLine &) {
     }
     session.print("\n");
     const ExitCode listed = session.show_rows(answer, "nodes", nodes);
-    if (listed != ExitCode::done || answer->root().member("sessions").size() == 0) {
+    if (listed != ExitCode::done || answer->member("sessions").size() == 0) {
         return listed;
     }
     session.print("\n");

@@ -17,14 +17,14 @@ std::string formatted(const char *format, int digits, double value) {
 
 // Formats an integer in full, and a real with up to 15 significant digits. Only a very large or very small real gets an
 // exponent.
-std::string number_text(JsonView value) {
+std::string number_text(const Json &value) {
     if (const auto integer = value.integer()) {
         return std::to_string(*integer);
     }
     return formatted("%.*g", 15, *value.number());
 }
 
-std::string for_person(JsonView value, Kind kind) {
+std::string for_person(const Json &value, Kind kind) {
     const double number = *value.number();
     switch (kind) {
     case Kind::bytes: return bytes_text(number);
@@ -68,16 +68,16 @@ std::string seconds_text(double seconds) {
     return text;
 }
 
-std::optional<std::string> value_text(JsonView value, Kind kind, Reader reader) {
+std::optional<std::string> value_text(const Json &value, Kind kind, Reader reader) {
     const bool has_nothing = kind == Kind::any && reader == Reader::person && value.is_array() && value.size() == 0;
-    if (value.is_absent() || value.text() == "" || has_nothing) {
+    if (value.is_null() || value.string() == "" || has_nothing) {
         return "-";
     }
     if (kind == Kind::any) {
-        return printable(value.text() ? std::string(*value.text()) : value.dump(0));
+        return printable(value.string() ? std::string(*value.string()) : value.dump(JsonStyle::spaced));
     }
     if (kind == Kind::text || kind == Kind::state) {
-        const auto text = value.text();
+        const auto text = value.string();
         return text ? std::optional(printable(*text)) : std::nullopt;
     }
     if (kind == Kind::yes_no) {

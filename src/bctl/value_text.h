@@ -1,7 +1,7 @@
 // value_text.h: formats one value of a response as text, for people or for programs. Pure.
 #pragma once
 
-#include "bctl/json.h"
+#include "common/json.h"
 
 #include <cstdint>
 #include <optional>
@@ -25,7 +25,7 @@ enum class Kind : uint8_t {
 enum class Reader : uint8_t { person, program };
 
 // Returns "-" for an absent, null or empty value, and nullopt if the value's type does not match `kind`.
-std::optional<std::string> value_text(JsonView value, Kind kind, Reader reader);
+std::optional<std::string> value_text(const Json &value, Kind kind, Reader reader);
 
 std::string bytes_text(double bytes);
 std::string seconds_text(double seconds); // uses the two largest units: "3 d 4 h"

@@ -45,8 +45,7 @@ ExitCode show_watchdog(Session &session, const CommandLine &) {
     };
     const auto answer = session.api().get("watchdog");
     const ExitCode shown = session.show_record(answer, fields);
-    if (shown != ExitCode::done || session.look().reader == Reader::program ||
-        answer->root().member("nodes").size() == 0) {
+    if (shown != ExitCode::done || session.look().reader == Reader::program || answer->member("nodes").size() == 0) {
         return shown;
     }
     session.print("\n");
@@ -58,22 +57,22 @@ ExitCode list_peers(Session &session, const CommandLine &) {
 }
 
 ExitCode transfer_lead(Session &session, const CommandLine &line) {
-    const JsonDocument body(json_object());
+    Json body = Json::object();
     if (!line.arguments.empty()) {
         const auto peer = parse_number<uint32_t>(line.arguments[0]);
         if (!peer) {
             return session.fail(
                 {.code = ExitCode::usage, .message = "invalid pgbalancer number: \"" + line.arguments[0] + "\""});
         }
-        json_object_set_new(const_cast<json_t *>(body.root().raw()), "node_id", json_integer(*peer));
+        body.set("node_id", *peer);
     }
-    return session.show_outcome(session.api().change("POST", "watchdog/transfer", body.root()));
+    return session.show_outcome(session.api().change("POST", "watchdog/transfer", body));
 }
 
 ExitCode remove_peer(Session &session, const CommandLine &line) {
-    const JsonDocument body(json_pack("{s:b}", "force", line.force ? 1 : 0));
+    const Json body = Json::object({{"force", line.force}});
     const std::string path = "watchdog/nodes/" + path_segment(line.arguments[0]) + "/remove";
-    return session.show_outcome(session.api().change("POST", path, body.root()));
+    return session.show_outcome(session.api().change("POST", path, body));
 }
 
 } // namespace pgbalancer::bctl

@@ -45,37 +45,37 @@ int number_at(const SharedState &shared, int place) {
     return place >= 0 && place < shared.node_count() && shared.read_node(place, node) ? node.id : -1;
 }
 
+void map_state(JsonFields &fields, SavedState &state) {
+    int version = kVersion;
+    fields.number("version", version);
+    map_fields(fields, state.nodes);
+    fields.number("maintenance_since_us", state.maintenance_since_us);
+    fields.list("nodes", state.nodes.nodes);
+    fields.list("operations", state.operations);
+    fields.list("events", state.events);
+    fields.list("schedules", state.schedules);
+}
+
 } // namespace
 
 std::string write_state(const SavedState &state) {
-    const Json root(json_object());
-    put(root.get(), "version", kVersion);
-    put_cluster(root.get(), state.nodes);
-    put(root.get(), "maintenance_since_us", state.maintenance_since_us);
-    json_object_set_new(root.get(), "nodes", json_of(state.nodes.nodes));
-    json_object_set_new(root.get(), "operations", json_of(state.operations));
-    json_object_set_new(root.get(), "events", json_of(state.events));
-    json_object_set_new(root.get(), "schedules", json_of(state.schedules));
-    const std::string text = text_of(root, JSON_INDENT(1));
-    return text.empty() ? text : text + "\n";
+    SavedState copy = state;
+    JsonFields fields;
+    map_state(fields, copy);
+    return fields.object().dump(JsonStyle::state_file) + "\n";
 }
 
-Result<SavedState> read_state(const std::string &text_of_file) {
-    json_error_t error;
-    const Json root(json_loadb(text_of_file.data(), text_of_file.size(), 0, &error));
-    if (!root || !json_is_object(root.get())) {
-        return Error{root ? "not a JSON object" : std::string(error.text)};
+Result<SavedState> read_state(const std::string &text) {
+    const auto root = parse_state_object(text);
+    if (!root) {
+        return root.error();
     }
-    if (number_in<int>(root.get(), "version") != kVersion) {
+    if (root->member("version").integer() != kVersion) {
         return Error{"the file was written by another version of pgbalancer"};
     }
     SavedState state;
-    read_cluster(root.get(), state.nodes);
-    state.nodes.nodes = list_in<RememberedNode>(root.get(), "nodes");
-    state.maintenance_since_us = number_in<int64_t>(root.get(), "maintenance_since_us");
-    state.operations = list_in<Operation>(root.get(), "operations");
-    state.events = list_in<Event>(root.get(), "events");
-    state.schedules = list_in<Schedule>(root.get(), "schedules");
+    JsonFields fields(*root);
+    map_state(fields, state);
     return state;
 }
 

@@ -5,73 +5,93 @@
 // last known value.
 #pragma once
 
+#include "common/json.h"
 #include "main/nodes/node_table.h"
 #include "shm/layout.h"
 
+#include <algorithm>
 #include <cstdint>
-#include <jansson.h>
-#include <memory>
+#include <optional>
 #include <string>
-#include <string_view>
+#include <type_traits>
 #include <utility>
 #include <vector>
 
 namespace pgbalancer {
 
-struct DropJson {
-    void operator()(json_t *value) const { json_decref(value); }
+// Copies the fields of a record to a JSON object, or from one. Each record has one list of fields, map_fields(), which
+// serves both directions, so that neither can miss a field. The lists are a stored format: releases exchange it.
+class JsonFields {
+  public:
+    JsonFields() : object_(Json::object()), writing_(true) {}
+    explicit JsonFields(Json object) : object_(std::move(object)), writing_(false) {} // reads `object`
+
+    bool writing() const { return writing_; }
+    const Json &object() const { return object_; }
+
+    template <WholeNumber T> void number(const char *name, T &value, std::type_identity_t<T> if_missing = 0) {
+        if (writing_) {
+            object_.set(name, value);
+        } else {
+            const auto found = object_.member(name).integer();
+            value = found && std::in_range<T>(*found) ? static_cast<T>(*found) : if_missing;
+        }
+    }
+    template <class Enum> void choice(const char *name, Enum &value, Enum last) {
+        auto code = static_cast<uint8_t>(value);
+        number(name, code);
+        value = std::min(static_cast<Enum>(code), last);
+    }
+    template <size_t N> void text(const char *name, FixedText<N> &value) {
+        std::string copy(value.view());
+        text(name, copy);
+        value.set(copy);
+    }
+    void text(const char *name, std::string &value);
+    void flag(const char *name, bool &value);
+    void weight(const char *name, std::optional<double> &value); // a negative weight is read as 0
+
+    template <class Record> void list(const char *name, std::vector<Record> &records);
+
+  private:
+    Json object_;
+    bool writing_;
 };
-using Json = std::unique_ptr<json_t, DropJson>;
 
-// ---- Writing: json_of() returns a new reference ----
+void map_fields(JsonFields &fields, RememberedNodes &cluster); // every field except the list of nodes
+void map_fields(JsonFields &fields, RememberedNode &node);
+void map_fields(JsonFields &fields, Event &event);
+void map_fields(JsonFields &fields, Operation &operation);
+void map_fields(JsonFields &fields, Schedule &schedule);
 
-void put(json_t *object, const char *name, int64_t value);
-void put_text(json_t *object, const char *name, std::string_view value);
+template <class Record> Json record_to_json(Record record) {
+    JsonFields fields;
+    map_fields(fields, record);
+    return fields.object();
+}
 
-// Writes every field of `cluster` except the list of nodes.
-void put_cluster(json_t *object, const RememberedNodes &cluster);
-json_t *json_of(const RememberedNode &node);
-json_t *json_of(const Event &event);
-json_t *json_of(const Operation &operation);
-json_t *json_of(const Schedule &schedule);
+template <class Record> Record record_from_json(const Json &object) {
+    Record record;
+    JsonFields fields(object);
+    map_fields(fields, record);
+    return record;
+}
 
-template <class T> json_t *json_of(const std::vector<T> &values) {
-    json_t *array = json_array();
-    for (const T &value : values) {
-        json_array_append_new(array, json_of(value));
+template <class Record> void JsonFields::list(const char *name, std::vector<Record> &records) {
+    if (writing_) {
+        Json array = Json::array();
+        for (const Record &record : records) {
+            array.add(record_to_json(record));
+        }
+        object_.set(name, array);
+    } else {
+        for (const Json &element : object_.member(name).elements()) {
+            records.push_back(record_from_json<Record>(element));
+        }
     }
-    return array;
 }
 
-// Serializes `value` with Jansson's `flags`, such as JSON_INDENT(1). Returns an empty string if memory runs out.
-std::string text_of(const Json &value, size_t flags);
-
-// ---- Reading ----
-
-template <class T> T number_in(const json_t *object, const char *name, T otherwise = 0) {
-    const json_t *value = json_object_get(object, name);
-    const json_int_t found = json_integer_value(value);
-    const bool fits = json_is_integer(value) && std::in_range<T>(found);
-    return fits ? static_cast<T>(found) : otherwise;
-}
-std::string text_in(const json_t *object, const char *name);
-bool flag_in(const json_t *object, const char *name);
-
-void read_cluster(const json_t *object, RememberedNodes &cluster);
-void read_json(const json_t *object, RememberedNode &node);
-void read_json(const json_t *object, Event &event);
-void read_json(const json_t *object, Operation &operation);
-void read_json(const json_t *object, Schedule &schedule);
-
-template <class T> std::vector<T> list_of(const json_t *array) {
-    std::vector<T> values;
-    for (size_t i = 0; i < json_array_size(array); i++) {
-        read_json(json_array_get(array, i), values.emplace_back());
-    }
-    return values;
-}
-template <class T> std::vector<T> list_in(const json_t *object, const char *name) {
-    return list_of<T>(json_object_get(object, name));
-}
+// Parses the state file or the agreed state, which must be a JSON object.
+Result<Json> parse_state_object(std::string_view text);
 
 } // namespace pgbalancer

@@ -1,7 +1,7 @@
 #include "restapi/access/jwt.h"
 
 #include "common/auth_crypto.h"
-#include "restapi/http/json.h"
+#include "common/json.h"
 
 #include <algorithm>
 #include <cmath>
@@ -25,42 +25,31 @@ std::optional<std::string> base64url_decode(std::string_view text) {
 }
 
 std::string_view string_member(const Json &object, const char *name) {
-    const json_t *value = json_object_get(object.raw(), name);
-    return json_is_string(value) ? std::string_view(json_string_value(value), json_string_length(value))
-                                 : std::string_view();
+    return object.member(name).string().value_or("");
 }
 
 // Reads a NumericDate (RFC 7519, section 2), which may have a fraction. The fraction is rounded up; this does not
 // change the result of a comparison with whole seconds.
 std::optional<int64_t> time_member(const Json &object, const char *name) {
     constexpr double kLatest = 1e15;
-    const json_t *value = json_object_get(object.raw(), name);
-    if (json_is_integer(value)) {
-        return json_integer_value(value);
+    const Json value = object.member(name);
+    if (value.integer() || !value.number()) {
+        return value.integer();
     }
-    return json_is_real(value)
-               ? std::optional(static_cast<int64_t>(std::clamp(std::ceil(json_real_value(value)), -kLatest, kLatest)))
-               : std::nullopt;
+    return static_cast<int64_t>(std::clamp(std::ceil(*value.number()), -kLatest, kLatest));
 }
 
 // RFC 7519, section 4.1.3: a token that has an audience claim is valid only if the claim names pgbalancer.
 bool is_for_us(const Json &payload) {
-    const json_t *audience = json_object_get(payload.raw(), "aud");
-    const auto names_us = [](const json_t *name) {
-        return json_is_string(name) &&
-               std::string_view(json_string_value(name), json_string_length(name)) == kTokenAudience;
-    };
-    bool found = audience == nullptr || names_us(audience);
-    for (size_t i = 0; !found && i < json_array_size(audience); i++) {
-        found = names_us(json_array_get(audience, i));
-    }
-    return found;
+    const Json audience = payload.member("aud");
+    const auto names_us = [](const Json &name) { return name.string() == kTokenAudience; };
+    return audience.is_missing() || names_us(audience) || std::ranges::any_of(audience.elements(), names_us);
 }
 
 std::optional<Json> decode_object(std::string_view part) {
     const auto text = base64url_decode(part);
-    auto object = text ? Json::parse(*text) : Result<Json>(Error{});
-    return object && json_is_object(object->raw()) ? std::optional(std::move(*object)) : std::nullopt;
+    auto object = text ? Json::parse(*text) : JsonError{};
+    return object && object->is_object() ? std::optional(std::move(*object)) : std::nullopt;
 }
 
 } // namespace
@@ -82,7 +71,7 @@ std::string sign_token(const TokenClaims &claims, std::string_view key) {
     if (!claims.login.empty()) {
         payload.set("login", claims.login);
     }
-    const std::string text = base64url_encode(header.text()) + "." + base64url_encode(payload.text());
+    const std::string text = base64url_encode(header.dump()) + "." + base64url_encode(payload.dump());
     return text + "." + base64url_encode(hmac_sha256(key, {text}).view());
 }
 
@@ -98,15 +87,14 @@ std::optional<TokenClaims> verify_token(std::string_view token, std::string_view
     }
     const auto header = decode_object(token.substr(0, first));
     const auto payload = decode_object(token.substr(first + 1, last - first - 1));
-    if (!header || !payload || string_member(*header, "alg") != "HS256" ||
-        json_object_get(header->raw(), "crit") != nullptr) {
+    if (!header || !payload || string_member(*header, "alg") != "HS256" || !header->member("crit").is_missing()) {
         return std::nullopt;
     }
     const auto access = access_named(string_member(*payload, "role"));
     const auto issued = time_member(*payload, "iat");
     const auto expires = time_member(*payload, "exp");
     const std::string_view subject = string_member(*payload, "sub");
-    const bool waits = json_object_get(payload->raw(), "nbf") != nullptr &&
+    const bool waits = !payload->member("nbf").is_missing() &&
                        time_member(*payload, "nbf").value_or(INT64_MAX) > now + kClockSkewSeconds;
     if (waits || !is_for_us(*payload) || subject.empty() || !access || !issued || !expires || *expires <= now ||
         *issued > now + kClockSkewSeconds) {

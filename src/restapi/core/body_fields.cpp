@@ -29,20 +29,19 @@ BodyFields::BodyFields(const HttpRequest &request) : object_(Json::object()) {
                                   "the body must be JSON, with the header Content-Type: application/json");
         return;
     }
-    auto parsed = Json::parse(request.body);
+    auto parsed = parse_body(request.body);
     if (!parsed) {
         problem_ = error_response(400, "malformed_json", parsed.error().message);
-    } else if (!json_is_object(parsed->raw())) {
+    } else if (!parsed->is_object()) {
         problem_ = error_response(400, "malformed_json", "the body must be a JSON object");
     } else {
         object_ = std::move(*parsed);
     }
 }
 
-const json_t *BodyFields::take(const char *name) {
+Json BodyFields::take(const char *name) {
     known_.insert(name);
-    const json_t *value = json_object_get(object_.raw(), name);
-    return value == nullptr || json_is_null(value) ? nullptr : value;
+    return object_.member(name);
 }
 
 void BodyFields::complain(const char *name, const std::string &what) {
@@ -52,13 +51,13 @@ void BodyFields::complain(const char *name, const std::string &what) {
 }
 
 std::optional<double> BodyFields::number(const char *name, double min, double max) {
-    const json_t *value = take(name);
-    if (value == nullptr) {
+    const Json value = take(name);
+    if (value.is_null()) {
         return std::nullopt;
     }
-    const double number = json_number_value(value);
-    if (!json_is_number(value) || number < min || number > max) {
-        complain(name, "must be a number from " + number_json(min).text() + " to " + number_json(max).text());
+    const double number = value.number().value_or(0);
+    if (!value.number() || number < min || number > max) {
+        complain(name, "must be a number from " + number_json(min).dump() + " to " + number_json(max).dump());
         return std::nullopt;
     }
     return number;
@@ -74,21 +73,20 @@ std::optional<int> BodyFields::integer(const char *name, int min, int max) {
 }
 
 bool BodyFields::flag(const char *name) {
-    const json_t *value = take(name);
-    if (value != nullptr && !json_is_boolean(value)) {
+    const Json value = take(name);
+    if (!value.is_null() && !value.boolean()) {
         complain(name, "must be true or false");
     }
-    return json_is_true(value);
+    return value.boolean() == true;
 }
 
 std::optional<std::string> BodyFields::text(const char *name) {
-    const json_t *value = take(name);
-    if (value != nullptr && !json_is_string(value)) {
+    const Json value = take(name);
+    if (!value.is_null() && !value.string()) {
         complain(name, "must be a string");
         return std::nullopt;
     }
-    return value == nullptr ? std::nullopt
-                            : std::optional(std::string(json_string_value(value), json_string_length(value)));
+    return value.is_null() ? std::nullopt : std::optional(std::string(*value.string()));
 }
 
 std::optional<int64_t> BodyFields::time(const char *name) {
@@ -120,7 +118,7 @@ bool BodyFields::required_flag(const char *name) {
 }
 
 void BodyFields::require(const char *name) {
-    if (take(name) == nullptr) {
+    if (take(name).is_null()) {
         complain(name, "is missing");
     }
 }

@@ -3,8 +3,8 @@
 // Only the first problem is reported to the caller. An invalid member yields a default value.
 #pragma once
 
+#include "common/json.h"
 #include "restapi/http/http_message.h"
-#include "restapi/http/json.h"
 
 #include <optional>
 #include <set>
@@ -38,7 +38,7 @@ class BodyFields {
     void complain(const char *name, const std::string &what);
 
   private:
-    const json_t *take(const char *name);
+    Json take(const char *name);
     void require(const char *name);
 
     Json object_;

@@ -1,7 +1,7 @@
 // event_json.h: events and operations as JSON, in the form that all responses use.
 #pragma once
 
-#include "restapi/http/json.h"
+#include "common/json.h"
 #include "shm/shared_state.h"
 
 namespace pgbalancer {

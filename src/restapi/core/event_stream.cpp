@@ -51,7 +51,7 @@ bool EventStream::tell(Listener &listener, bool beat) {
         shared_.for_each_event([&](const Event &event) {
             if (event.number > listener.last_seen && event.number <= last) {
                 text += "id: " + std::to_string(event.number) + "\nevent: " + std::string(name_of(event.type)) +
-                        "\ndata: " + event_json(shared_, event).text() + "\n\n";
+                        "\ndata: " + event_json(shared_, event).dump() + "\n\n";
             }
         });
     }

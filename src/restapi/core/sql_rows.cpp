@@ -1,7 +1,7 @@
 #include "restapi/core/sql_rows.h"
 
+#include "common/json.h"
 #include "common/number_text.h"
-#include "restapi/http/json.h"
 
 #include <algorithm>
 #include <cstdint>
@@ -72,7 +72,7 @@ bool SqlRows::write(const PGresult &result, size_t &room) {
         for (int i = 0; i < columns; i++) {
             names.add(PQfname(&result, i));
         }
-        open_piece() = R"({"columns":)" + names.text() + R"(,"rows":[)";
+        open_piece() = R"({"columns":)" + names.dump() + R"(,"rows":[)";
     }
     const size_t end = bytes() + room;
     bool whole = true;

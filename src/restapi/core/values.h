@@ -1,8 +1,8 @@
 // values.h: numbers and node tags as JSON values. Pure.
 #pragma once
 
+#include "common/json.h"
 #include "config/config.h"
-#include "restapi/http/json.h"
 
 namespace pgbalancer {
 

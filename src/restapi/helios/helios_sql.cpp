@@ -16,7 +16,7 @@ HttpResponse sql_response(const ApiCall &call, SqlAnswer answer) {
     if (answer.end == SqlAnswer::End::done) {
         std::string body =
             Json::object({{"query_type", answer.kind}, {"routed_to", answer.node}, {"node_role", answer.node_role}})
-                .text();
+                .dump();
         body.back() = ',';
         body += "\"result\":";
         answer.result.back() += "}\n";
@@ -31,7 +31,7 @@ HttpResponse sql_response(const ApiCall &call, SqlAnswer answer) {
                 body->set(name, text);
             }
         }
-        response.body = body->text() + "\n";
+        response.body = body->dump() + "\n";
     }
     return response;
 }
@@ -58,14 +58,14 @@ Reply post_helios_sql(Api &api, ApiCall &call) {
     if (trimmed(question.text).empty()) {
         return call.face->refuse(400, "invalid_value", "Empty query");
     }
-    const json_t *parameters = json_object_get(body.object().raw(), "params");
-    const size_t count = json_array_size(parameters); // 0 if `params` is missing or not an array
-    if (parameters != nullptr && !json_is_null(parameters) && (!json_is_array(parameters) || count > kMostParameters)) {
+    const Json parameters = body.object().member("params");
+    const size_t count = parameters.size(); // 0 if `params` is missing or not an array
+    if (!parameters.is_null() && (!parameters.is_array() || count > kMostParameters)) {
         return call.face->refuse(400, "invalid_value",
                                  "params must be an array of at most " + std::to_string(kMostParameters) + " values");
     }
     for (size_t i = 0; i < count; i++) {
-        question.values.push_back(values.text_of(json_array_get(parameters, i)));
+        question.values.push_back(values.text_of(parameters.element(i)));
     }
     api.sql().run(call, std::move(question), sql_response);
     return std::nullopt;

@@ -77,43 +77,46 @@ SqlParameters::SqlParameters(std::string_view body) {
     }
 }
 
-std::optional<std::string> SqlParameters::text_of(const json_t *value) const {
-    switch (json_typeof(value)) {
-    case JSON_NULL: return std::nullopt;
-    case JSON_STRING: return std::string(json_string_value(value), json_string_length(value));
-    case JSON_INTEGER: return whole_if_exact(number_at(value));
-    default: break;
+std::optional<std::string> SqlParameters::text_of(const Json &value) const {
+    if (value.is_null()) {
+        return std::nullopt;
+    }
+    if (const auto string = value.string()) {
+        return std::string(*string);
+    }
+    if (value.integer()) {
+        return whole_if_exact(number_at(value));
     }
     std::string text;
     append_json(text, value);
     return text;
 }
 
-std::string_view SqlParameters::number_at(const json_t *index) const {
-    return numbers_[static_cast<size_t>(json_integer_value(index))];
+std::string_view SqlParameters::number_at(const Json &index) const {
+    return numbers_[static_cast<size_t>(index.integer().value_or(0))];
 }
 
 // NOLINTNEXTLINE(misc-no-recursion): jansson limits the depth
-void SqlParameters::append_json(std::string &out, const json_t *value) const {
-    if (json_is_integer(value)) {
+void SqlParameters::append_json(std::string &out, const Json &value) const {
+    if (value.integer()) {
         out += number_at(value);
-    } else if (json_is_array(value)) {
+    } else if (value.is_array()) {
         out += '[';
-        for (size_t i = 0; i < json_array_size(value); i++) {
+        for (size_t i = 0; i < value.size(); i++) {
             out += i == 0 ? "" : ",";
-            append_json(out, json_array_get(value, i));
+            append_json(out, value.element(i));
         }
         out += ']';
-    } else if (json_is_object(value)) {
+    } else if (value.is_object()) {
         out += '{';
         const char *separator = "";
-        for (const char *name : Json::share(value).names()) {
-            out.append(std::exchange(separator, ",")).append(Json(name).text()).append(":");
-            append_json(out, json_object_get(value, name));
+        for (const char *name : value.names()) {
+            out.append(std::exchange(separator, ",")).append(Json(name).dump()).append(":");
+            append_json(out, value.member(name));
         }
         out += '}';
     } else {
-        out += Json::share(value).text();
+        out += value.dump();
     }
 }
 

@@ -4,7 +4,7 @@
 // numbers are taken out of the body before it is parsed, and passed on as the client wrote them. Pure.
 #pragma once
 
-#include "restapi/http/json.h"
+#include "common/json.h"
 
 #include <optional>
 #include <string>
@@ -21,11 +21,11 @@ class SqlParameters {
     // Returns the body with each number replaced by its index. The result is valid JSON exactly if the original is.
     std::string take_indexed_body() { return std::move(indexed_); }
     // Returns the text for `value`, which is a part of the parsed indexed body. nullopt stands for SQL NULL.
-    std::optional<std::string> text_of(const json_t *value) const;
+    std::optional<std::string> text_of(const Json &value) const;
 
   private:
-    std::string_view number_at(const json_t *index) const;
-    void append_json(std::string &out, const json_t *value) const;
+    std::string_view number_at(const Json &index) const;
+    void append_json(std::string &out, const Json &value) const;
 
     std::string indexed_;
     std::vector<std::string_view> numbers_;

@@ -16,18 +16,18 @@ namespace pgbalancer {
 namespace {
 
 // Converts a JSON value to the text of a configuration value. JSON null becomes nullopt.
-Result<std::optional<std::string>> text_of(const char *name, const json_t *value) {
-    if (json_is_null(value)) {
+Result<std::optional<std::string>> text_of(const char *name, const Json &value) {
+    if (value.is_null()) {
         return std::optional<std::string>();
     }
-    if (json_is_string(value)) {
-        return std::optional(std::string(json_string_value(value), json_string_length(value)));
+    if (value.string()) {
+        return std::optional(std::string(*value.string()));
     }
-    if (json_is_boolean(value)) {
-        return std::optional<std::string>(json_is_true(value) ? "on" : "off");
+    if (value.boolean()) {
+        return std::optional<std::string>(value.boolean() == true ? "on" : "off");
     }
-    if (json_is_number(value)) {
-        return std::optional(Json::share(value).text());
+    if (value.number()) {
+        return std::optional(value.dump());
     }
     return Error{std::string(name) + " must be a string, a number, true, false or null"};
 }
@@ -40,7 +40,7 @@ struct Changes {
 Result<Changes> read_changes(const Json &object) {
     Changes changes;
     for (const char *name : object.names()) {
-        const auto value = text_of(name, json_object_get(object.raw(), name));
+        const auto value = text_of(name, object.member(name));
         const auto line = value ? configuration_line(name, *value) : Result<std::string>(value.error());
         if (!line) {
             return line.error();

@@ -1,11 +1,11 @@
 // GET /metrics: all counters and gauges, summed over the workers at the time of the scrape.
 #include "restapi/native/handlers.h"
 
+#include "common/json.h"
 #include "config.h"
 #include "failover/forecast.h"
 #include "restapi/core/api.h"
 #include "restapi/core/cluster_view.h"
-#include "restapi/http/json.h"
 #include "restapi/http/metrics_text.h"
 #include "shm/names.h"
 #include "shm/route_reason.h"

@@ -140,7 +140,7 @@ Reply post_node_weight(Api &api, ApiCall &call) {
     if (!request) {
         return request.error();
     }
-    call.detail = "weight " + number_json(request->weight).text();
+    call.detail = "weight " + number_json(request->weight).dump();
     return api.requests().ask(call, *request, api.config().rest_api_timeout,
                               [&shared = api.shared(), asked = *request](ApiCall &, const AnswerBody &answer) -> Reply {
                                   NodeSnapshot node;

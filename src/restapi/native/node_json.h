@@ -1,10 +1,10 @@
 // node_json.h: the JSON form of a node that all responses use, and the lookup of a node named in a path.
 #pragma once
 
+#include "common/json.h"
 #include "restapi/core/cluster_view.h"
 #include "restapi/core/values.h"
 #include "restapi/http/http_message.h"
-#include "restapi/http/json.h"
 
 #include <optional>
 #include <string>

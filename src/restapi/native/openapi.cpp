@@ -102,7 +102,7 @@ Json describe_route(const ApiRoute &route, Json parameters) {
 
 Json describe_schemas() {
     const StaticFile *file = find_static_file("openapi-schemas.json");
-    auto parsed = file == nullptr ? Result<Json>(Error{}) : Json::parse(file->content);
+    auto parsed = file == nullptr ? JsonError{} : Json::parse(file->content);
     if (!parsed) {
         abort(); // cannot happen: the file is compiled in, and a test parses it
     }
@@ -116,10 +116,10 @@ Json describe_api() {
     for (const ApiRoute &route : native_face().routes) {
         Json parameters = Json::array();
         const std::string path = path_template(route.pattern, parameters);
-        const json_t *known = json_object_get(paths.raw(), path.c_str());
+        const Json known = paths.member(path.c_str());
         Json methods = Json::object();
-        if (known != nullptr) {
-            methods.merge(Json::share(known));
+        if (!known.is_missing()) {
+            methods.merge(known);
         }
         methods.set(lower_case(method_text(route.method)).c_str(), describe_route(route, std::move(parameters)));
         paths.set(path.c_str(), std::move(methods));

@@ -2,7 +2,7 @@
 // static/openapi-schemas.json.
 #pragma once
 
-#include "restapi/http/json.h"
+#include "common/json.h"
 
 namespace pgbalancer {
 

@@ -20,11 +20,11 @@ constexpr size_t kMostBytesKept = 1 << 20;
 std::string path_of(const Config &config) { return config.work_dir + "/pgbalancer.patroni.json"; }
 
 // Reads a JSON integer, or a string in Patroni's notation, as a number in the parameter's unit.
-std::optional<uint64_t> number_in(const json_t *value, std::optional<uint64_t> (*parse)(std::string_view)) {
-    if (json_is_integer(value) && json_integer_value(value) >= 0) {
-        return static_cast<uint64_t>(json_integer_value(value));
+std::optional<uint64_t> number_in(const Json &value, std::optional<uint64_t> (*parse)(std::string_view)) {
+    if (value.integer() && *value.integer() >= 0) {
+        return static_cast<uint64_t>(*value.integer());
     }
-    return json_is_string(value) ? parse(json_string_value(value)) : std::nullopt;
+    return value.string() ? parse(*value.string()) : std::nullopt;
 }
 
 std::optional<uint64_t> parse_whole_seconds(std::string_view text) {
@@ -66,9 +66,9 @@ bool is_default(const Counterpart &counterpart, const Config &config) {
     return counterpart.in_force(config) == counterpart.in_force(Config());
 }
 
-const json_t *member_of(const Json &document, const Counterpart &counterpart) {
-    const json_t *value = json_object_get(document.raw(), counterpart.keys[0]);
-    return value != nullptr ? value : json_object_get(document.raw(), counterpart.keys[1]);
+Json member_of(const Json &document, const Counterpart &counterpart) {
+    const Json value = document.member(counterpart.keys[0]);
+    return !value.is_missing() ? value : document.member(counterpart.keys[1]);
 }
 
 bool is_paused(const Json &document) { return BodyReader(document).flag("pause"); }
@@ -84,56 +84,55 @@ bool is_hidden_key(std::string_view key, Viewer viewer) {
 }
 
 // `hidden` is true if the value is nested under a key that must be masked.
-Json masked_value(const json_t *value, bool hidden, Viewer viewer) {
-    if (json_is_object(value)) {
+Json masked_value(const Json &value, bool hidden, Viewer viewer) {
+    if (value.is_object()) {
         Json result = Json::object();
-        for (const char *key : Json::share(value).names()) {
-            result.set(key, masked_value(json_object_get(value, key), hidden || is_hidden_key(key, viewer), viewer));
+        for (const char *key : value.names()) {
+            result.set(key, masked_value(value.member(key), hidden || is_hidden_key(key, viewer), viewer));
         }
         return result;
     }
-    if (json_is_array(value)) {
+    if (value.is_array()) {
         Json result = Json::array();
-        for (size_t i = 0; i < json_array_size(value); i++) {
-            result.add(masked_value(json_array_get(value, i), hidden, viewer));
+        for (size_t i = 0; i < value.size(); i++) {
+            result.add(masked_value(value.element(i), hidden, viewer));
         }
         return result;
     }
-    const bool is_secret = json_is_string(value)
-                               ? json_string_length(value) > 0 && (hidden || holds_password(json_string_value(value)))
-                               : hidden && json_is_number(value);
-    return is_secret ? Json(kMask) : Json::share(value);
+    const bool is_secret = value.string() ? !value.string()->empty() && (hidden || holds_password(*value.string()))
+                                          : hidden && value.number();
+    return is_secret ? Json(kMask) : value;
 }
 
-// `kept` is the value at the same place in the stored document, or null.
-Json unmasked_value(const json_t *value, const json_t *kept) {
-    if (json_is_object(value)) {
+// `kept` is the value at the same place in the stored document; it may be missing.
+Json unmasked_value(const Json &value, const Json &kept) {
+    if (value.is_object()) {
         Json result = Json::object();
-        for (const char *key : Json::share(value).names()) {
-            result.set(key, unmasked_value(json_object_get(value, key), json_object_get(kept, key)));
+        for (const char *key : value.names()) {
+            result.set(key, unmasked_value(value.member(key), kept.member(key)));
         }
         return result;
     }
-    const auto is_mask = [](const json_t *one) { return json_is_string(one) && json_string_value(one) == kMask; };
-    if (!json_is_array(value)) {
-        return Json::share(is_mask(value) && kept != nullptr ? kept : value);
+    const auto is_mask = [](const Json &one) { return one.string() == kMask; };
+    if (!value.is_array()) {
+        return is_mask(value) && !kept.is_missing() ? kept : value;
     }
     // A list such as pg_hba may have gained lines, so match its masks to the stored lines with passwords in order.
-    std::vector<const json_t *> with_password;
-    for (size_t i = json_array_size(kept); i > 0; i--) {
-        const json_t *line = json_array_get(kept, i - 1);
-        if (json_is_string(line) && holds_password(json_string_value(line))) {
+    std::vector<Json> with_password;
+    for (size_t i = kept.size(); i > 0; i--) {
+        const Json line = kept.element(i - 1);
+        if (line.string() && holds_password(*line.string())) {
             with_password.push_back(line);
         }
     }
     Json result = Json::array();
-    for (size_t i = 0; i < json_array_size(value); i++) {
-        const json_t *item = json_array_get(value, i);
+    for (size_t i = 0; i < value.size(); i++) {
+        const Json item = value.element(i);
         if (is_mask(item) && !with_password.empty()) {
-            result.add(Json::share(with_password.back()));
+            result.add(with_password.back());
             with_password.pop_back();
         } else {
-            result.add(unmasked_value(item, json_array_get(kept, i)));
+            result.add(unmasked_value(item, kept.element(i)));
         }
     }
     return result;
@@ -151,16 +150,16 @@ Result<Json> load_dynamic_config(const Config &config) {
         return Json::object({{"ttl", 30}, {"loop_wait", 10}, {"retry_timeout", 10}}); // Patroni's own defaults
     }
     const auto file = Json::parse(**text);
-    const json_t *version = file ? json_object_get(file->raw(), "version") : nullptr;
-    const json_t *document = file ? json_object_get(file->raw(), "config") : nullptr;
-    if (json_integer_value(version) != kFileVersion || !json_is_object(document)) {
+    const Json version = file ? file->member("version") : Json();
+    const Json document = file ? file->member("config") : Json();
+    if (version.integer() != kFileVersion || !document.is_object()) {
         return Error{path + " is damaged, or was written by a newer version of pgbalancer"};
     }
-    return Json::share(document);
+    return document;
 }
 
 Status save_dynamic_config(const Config &config, const Json &document) {
-    const std::string text = Json::object({{"version", kFileVersion}, {"config", document}}).text() + "\n";
+    const std::string text = Json::object({{"version", kFileVersion}, {"config", document}}).dump() + "\n";
     if (text.size() > kMostBytesKept) {
         return Error{"the document is larger than a megabyte"};
     }
@@ -170,12 +169,12 @@ Status save_dynamic_config(const Config &config, const Json &document) {
 Json patched(const Json &document, const Json &patch) {
     Json result = Json::object().merge(document); // a shallow copy is safe: members are replaced, never modified
     for (const char *name : patch.names()) {
-        const Json value = Json::share(json_object_get(patch.raw(), name));
-        if (json_is_null(value.raw())) {
+        const Json value = patch.member(name);
+        if (value.is_null()) {
             result.remove(name);
-        } else if (json_is_object(value.raw())) {
-            const json_t *before = json_object_get(result.raw(), name);
-            result.set(name, patched(json_is_object(before) ? Json::share(before) : Json::object(), value));
+        } else if (value.is_object()) {
+            const Json before = result.member(name);
+            result.set(name, patched(before.is_object() ? before : Json::object(), value));
         } else {
             result.set(name, value);
         }
@@ -206,16 +205,16 @@ Json with_values_in_force(const Json &document, const Config &config, bool in_ma
     return result;
 }
 
-Json with_masks(const Json &document, Viewer viewer) { return masked_value(document.raw(), false, viewer); }
+Json with_masks(const Json &document, Viewer viewer) { return masked_value(document, false, viewer); }
 
-Json without_masks(const Json &document, const Json &kept) { return unmasked_value(document.raw(), kept.raw()); }
+Json without_masks(const Json &document, const Json &kept) { return unmasked_value(document, kept); }
 
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance) {
     DynamicChanges changes;
     for (const Counterpart &counterpart : kCounterparts) {
-        const json_t *value = member_of(document, counterpart);
+        const Json value = member_of(document, counterpart);
         const auto number = number_in(value, counterpart.parse);
-        if (value != nullptr && !number) {
+        if (!value.is_missing() && !number) {
             return Error{std::string(counterpart.keys[0]) + " has an invalid value"};
         }
         if (number ? counterpart.to_parameter(*number) == counterpart.in_force(config)

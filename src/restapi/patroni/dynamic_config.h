@@ -5,10 +5,10 @@
 // each request.
 #pragma once
 
+#include "common/json.h"
 #include "common/result.h"
 #include "config/config.h"
 #include "config/config_loader.h"
-#include "restapi/http/json.h"
 
 #include <optional>
 #include <string>

@@ -1,8 +1,8 @@
 // patroni_schedules.h: shows and deletes scheduled switchovers and restarts in the format of Patroni's API.
 #pragma once
 
+#include "common/json.h"
 #include "restapi/core/api_call.h"
-#include "restapi/http/json.h"
 #include "restapi/patroni/member.h"
 #include "shm/shared_state.h"
 

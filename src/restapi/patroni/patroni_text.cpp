@@ -3,6 +3,7 @@
 #include "common/timestamp.h"
 #include "common/words.h"
 #include "config/duration_text.h"
+#include "restapi/http/responses.h"
 
 #include <algorithm>
 
@@ -21,39 +22,38 @@ Result<Json, HttpResponse> read_object(const HttpRequest &request, BodyNeed need
             request.header("content-length") != nullptr || request.header("transfer-encoding") != nullptr;
         return text_response(has_length ? 400 : 411, "a JSON object is needed");
     }
-    auto parsed = Json::parse(request.body);
+    auto parsed = parse_body(request.body);
     if (!parsed) {
         return text_response(400, parsed.error().message);
     }
-    if (!json_is_object(parsed->raw()) || (json_object_size(parsed->raw()) == 0 && need == BodyNeed::required)) {
+    if (!parsed->is_object() || (parsed->names().empty() && need == BodyNeed::required)) {
         return text_response(400, "the body must be a non-empty JSON object");
     }
     return std::move(*parsed);
 }
 
 std::optional<std::string> BodyReader::text(const char *name) {
-    const json_t *value = json_object_get(object_.raw(), name);
-    if (value == nullptr || json_is_null(value)) {
+    const Json value = object_.member(name);
+    if (value.is_null()) {
         return std::nullopt;
     }
-    if (json_is_integer(value)) {
-        return std::to_string(json_integer_value(value)); // a timeout or a version may be sent as a number
+    if (value.integer()) {
+        return std::to_string(*value.integer()); // a timeout or a version may be sent as a number
     }
-    if (!json_is_string(value)) {
+    if (!value.string()) {
         problem_ = std::string(name) + " must be a string";
         return std::nullopt;
     }
-    return std::string(json_string_value(value), json_string_length(value));
+    return std::string(*value.string());
 }
 
 bool BodyReader::flag(const char *name) const {
-    const json_t *value = json_object_get(object_.raw(), name);
-    if (json_is_string(value)) {
+    const Json value = object_.member(name);
+    if (value.string()) {
         static constexpr std::string_view kYes[] = {"on", "true", "yes", "1"};
-        return std::ranges::any_of(kYes,
-                                   [&](std::string_view yes) { return same_word(json_string_value(value), yes); });
+        return std::ranges::any_of(kYes, [&](std::string_view yes) { return same_word(*value.string(), yes); });
     }
-    return json_is_true(value) || json_integer_value(value) == 1;
+    return value.boolean() == true || value.integer() == 1;
 }
 
 ScheduledTime read_schedule(std::string_view text, std::string_view action, int64_t now_us) {

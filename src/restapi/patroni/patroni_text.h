@@ -2,8 +2,8 @@
 // Pure.
 #pragma once
 
+#include "common/json.h"
 #include "restapi/core/api_call.h"
-#include "restapi/http/json.h"
 
 #include <chrono>
 #include <cstdint>

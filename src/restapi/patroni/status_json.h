@@ -1,7 +1,7 @@
 // status_json.h: a member's status in Patroni's format, returned by each health check and by /patroni.
 #pragma once
 
-#include "restapi/http/json.h"
+#include "common/json.h"
 #include "restapi/patroni/member.h"
 
 #include <cstdint>

@@ -1,42 +1,11 @@
 #include "watchdog/agreed/agreed_state.h"
 
-#include <cstdlib>
-#include <jansson.h>
-#include <memory>
+#include <algorithm>
 #include <utility>
 
 namespace pgbalancer {
 
 namespace {
-
-using Json = std::unique_ptr<json_t, decltype([](json_t *value) { json_decref(value); })>;
-
-// Keys are sorted, so equal values give equal texts.
-std::string text_of(const json_t *value) {
-    const std::unique_ptr<char, decltype([](char *text) { free(text); })> text(
-        json_dumps(value, JSON_COMPACT | JSON_ENCODE_ANY | JSON_SORT_KEYS));
-    return text.get();
-}
-
-struct Command {
-    json_t *expect; // null if the command lacks the key
-    json_t *set;
-    json_t *events;
-};
-
-bool is_absent_or(const json_t *value, json_type type) { return value == nullptr || json_typeof(value) == type; }
-
-bool is_well_formed(const Command &command) {
-    const char *name;
-    json_t *revision;
-    json_object_foreach(command.expect, name, revision) {
-        if (!json_is_integer(revision)) {
-            return false;
-        }
-    }
-    return is_absent_or(command.expect, JSON_OBJECT) && is_absent_or(command.set, JSON_OBJECT) &&
-           is_absent_or(command.events, JSON_ARRAY);
-}
 
 void append_item(std::string &list, uint64_t revision, std::string_view json) {
     list.append(R"({"revision":)").append(std::to_string(revision)).append(R"(,"value":)").append(json).append("}");
@@ -45,26 +14,28 @@ void append_item(std::string &list, uint64_t revision, std::string_view json) {
 } // namespace
 
 bool AgreedState::apply(uint64_t index, std::string_view text) {
-    const Json parsed(json_loadb(text.data(), text.size(), 0, nullptr));
-    const Command command = {.expect = json_object_get(parsed.get(), "expect"),
-                             .set = json_object_get(parsed.get(), "set"),
-                             .events = json_object_get(parsed.get(), "events")};
-    if (!json_is_object(parsed.get()) || !is_well_formed(command) || !is_expected(command.expect)) {
+    const auto command = Json::parse(text, DuplicateKeys::last_wins);
+    if (!command || !command->is_object()) {
         return false;
     }
-    const char *name;
-    json_t *value;
-    json_object_foreach(command.set, name, value) {
-        if (!json_is_null(value)) {
-            values_[name] = {.revision = index, .json = text_of(value)};
+    const Json expect = command->member("expect");
+    const Json set = command->member("set");
+    const Json events = command->member("events");
+    const bool well_formed = (expect.is_missing() || expect.is_object()) && (set.is_missing() || set.is_object()) &&
+                             (events.is_missing() || events.is_array());
+    if (!well_formed || !is_expected(expect)) {
+        return false;
+    }
+    for (const char *name : set.names()) {
+        if (const Json value = set.member(name); !value.is_null()) {
+            values_[name] = {.revision = index, .json = value.dump(JsonStyle::canonical)};
             revision_ = index;
         } else if (values_.erase(name) > 0) {
             revision_ = index;
         }
     }
-    size_t place;
-    json_array_foreach(command.events, place, value) {
-        events_.push_back({.revision = index, .json = text_of(value)});
+    for (const Json &event : events.elements()) {
+        events_.push_back({.revision = index, .json = event.dump(JsonStyle::canonical)});
         revision_ = index;
     }
     while (events_.size() > kMostEvents) {
@@ -73,24 +44,19 @@ bool AgreedState::apply(uint64_t index, std::string_view text) {
     return true;
 }
 
-bool AgreedState::is_expected(json_t *revisions) const {
-    const char *name;
-    json_t *revision;
-    json_object_foreach(revisions, name, revision) {
+bool AgreedState::is_expected(const Json &revisions) const {
+    return std::ranges::all_of(revisions.names(), [&](const char *name) {
+        const auto expected = revisions.member(name).integer();
         const auto value = values_.find(name);
-        const uint64_t found = value == values_.end() ? 0 : value->second.revision;
-        if (!std::cmp_equal(json_integer_value(revision), found)) {
-            return false;
-        }
-    }
-    return true;
+        return expected && std::cmp_equal(*expected, value == values_.end() ? 0 : value->second.revision);
+    });
 }
 
 std::string AgreedState::text() const {
     std::string text = R"({"revision":)" + std::to_string(revision_) + R"(,"values":{)";
     const char *separator = "";
     for (const auto &[name, value] : values_) {
-        text.append(separator).append(text_of(Json(json_stringn(name.data(), name.size())).get())).append(":");
+        text.append(separator).append(Json(name).dump()).append(":");
         append_item(text, value.revision, value.json);
         separator = ",";
     }

@@ -9,13 +9,13 @@
 // is optional. Revision 0 expects that the value does not exist; null removes a value. Unknown keys are ignored.
 #pragma once
 
+#include "common/json.h"
+
 #include <cstdint>
 #include <deque>
 #include <map>
 #include <string>
 #include <string_view>
-
-struct json_t;
 
 namespace pgbalancer {
 
@@ -46,7 +46,7 @@ class AgreedState {
         std::string json;
     };
 
-    bool is_expected(json_t *revisions) const;
+    bool is_expected(const Json &revisions) const;
 
     uint64_t revision_ = 0;
     std::map<std::string, Value, std::less<>> values_;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 #include <iterator>
+#include <type_traits>
 
 namespace pgbalancer {
 
@@ -62,26 +63,38 @@ std::optional<Choice> choice_in(const Name<Choice> (&names)[N], std::string_view
     return found == std::end(names) ? std::nullopt : std::optional(found->choice);
 }
 
-template <class Enum> Enum small_choice(const PeerMessageReader &message, std::string_view name, Enum last) {
-    return static_cast<Enum>(std::min(message.number<uint8_t>(name), static_cast<uint8_t>(last)));
+// One list of fields serves both writing and reading, so that neither can miss a field.
+template <class Each> void for_each_request_field(Each each, auto &request) {
+    each("force", request.force);
+    each("mode", request.mode);
+    each("node", request.node);
+    each("seconds", request.seconds);
+    each("weight", request.weight);
+    each("at", request.at_us);
+    each("leader", request.leader);
+    each("if_pending", request.conditions.pending);
+    each("if_role", request.conditions.role);
+    each("if_older_than", request.conditions.older_than);
+    each("schedule", request.schedule);
+    each("patient", request.patient);
 }
+
+// An enum value that this release does not know is read as the last known value.
+constexpr ShutDownMode last_known(ShutDownMode) { return ShutDownMode::immediate; }
+constexpr NodeRole last_known(NodeRole) { return NodeRole::standby; }
 
 } // namespace
 
 void put_request(PeerMessageWriter &writer, const RequestBody &request) {
-    writer.put("request", name_in(kKinds, request.kind))
-        .put("force", request.force ? 1 : 0)
-        .put("mode", static_cast<int>(request.mode))
-        .put("node", request.node)
-        .put("seconds", request.seconds)
-        .put("weight", request.weight)
-        .put("at", request.at_us)
-        .put("leader", request.leader)
-        .put("if_pending", request.conditions.pending)
-        .put("if_role", static_cast<int>(request.conditions.role))
-        .put("if_older_than", request.conditions.older_than)
-        .put("schedule", request.schedule)
-        .put("patient", request.patient ? 1 : 0);
+    writer.put("request", name_in(kKinds, request.kind));
+    const auto put_field = [&writer]<class T>(const char *name, T value) {
+        if constexpr (std::is_enum_v<T> || std::is_same_v<T, bool>) {
+            writer.put(name, static_cast<int>(value));
+        } else {
+            writer.put(name, value);
+        }
+    };
+    for_each_request_field(put_field, request);
 }
 
 std::optional<RequestBody> request_of(const PeerMessageReader &message) {
@@ -91,18 +104,17 @@ std::optional<RequestBody> request_of(const PeerMessageReader &message) {
     }
     RequestBody request{};
     request.kind = *kind;
-    request.force = message.number<int>("force") == 1;
-    request.mode = small_choice(message, "mode", ShutDownMode::immediate);
-    request.node = message.number<int32_t>("node", -1);
-    request.seconds = message.number<uint32_t>("seconds");
-    request.weight = message.number<double>("weight");
-    request.at_us = message.number<int64_t>("at");
-    request.leader = message.number<int32_t>("leader", -1);
-    request.conditions.pending = message.number<uint8_t>("if_pending");
-    request.conditions.role = small_choice(message, "if_role", NodeRole::standby);
-    request.conditions.older_than = message.number<int32_t>("if_older_than");
-    request.schedule = message.number<uint64_t>("schedule");
-    request.patient = message.number<int>("patient") == 1;
+    request.node = request.leader = -1; // a number that the message lacks keeps its value
+    const auto read_field = [&message]<class T>(const char *name, T &value) {
+        if constexpr (std::is_enum_v<T>) {
+            value = std::min(static_cast<T>(message.number<uint8_t>(name)), last_known(value));
+        } else if constexpr (std::is_same_v<T, bool>) {
+            value = message.number<int>(name) == 1;
+        } else {
+            value = message.number<T>(name, value);
+        }
+    };
+    for_each_request_field(read_field, request);
     return request;
 }
 

@@ -72,7 +72,7 @@ TEST(nesting_without_end_is_not_understood) {
 TEST(a_cluster_that_is_down_is_an_answer) {
     const HttpAnswer down{.status = 503, .body = R"({"status": "down"})"};
     const auto health = read_answer(down, 503), other = read_answer(down);
-    assert_true(health && health->root().member("status").text() == "down");
+    assert_true(health && health->member("status").string() == "down");
     assert_true(!other);
 }
 

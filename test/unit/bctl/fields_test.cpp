@@ -16,14 +16,14 @@ constexpr char kRows[] = R"([
     {"id": 10, "host": "db2", "status": "down", "lag": null}])";
 
 std::string rows(const char *json, Look look) {
-    const auto document = JsonDocument::parse(json);
-    const auto text = rows_text(document->root(), kFields, look);
+    const auto document = pgbalancer::Json::parse(json);
+    const auto text = rows_text(*document, kFields, look);
     return text ? *text : "failed: " + text.error().message;
 }
 
 std::string record(const char *json, Look look) {
-    const auto document = JsonDocument::parse(json);
-    const auto text = record_text(document->root(), kFields, look);
+    const auto document = pgbalancer::Json::parse(json);
+    const auto text = record_text(*document, kFields, look);
     return text ? *text : "failed: " + text.error().message;
 }
 
@@ -124,9 +124,9 @@ TEST(units) {
         {"[\"text\"]", Kind::any, "text", "text"},
     };
     for (const auto &[json, kind, person, program] : cases) {
-        const auto document = JsonDocument::parse(json);
-        const auto for_person = value_text(document->root().element(0), kind, Reader::person);
-        const auto for_program = value_text(document->root().element(0), kind, Reader::program);
+        const auto document = pgbalancer::Json::parse(json);
+        const auto for_person = value_text(document->element(0), kind, Reader::person);
+        const auto for_program = value_text(document->element(0), kind, Reader::program);
         if ((person != nullptr && for_person != person) || for_program != program) {
             fail_msg("%s: %s, %s", json, for_person->c_str(), for_program->c_str());
         }

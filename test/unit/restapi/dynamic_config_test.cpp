@@ -24,8 +24,8 @@ TEST(patches_go_into_the_depth) {
     };
     for (const auto &c : cases) {
         const Json document = json(c.document);
-        const std::string result = patched(document, json(c.patch)).text();
-        if (result != c.expected || document.text() != c.document) {
+        const std::string result = patched(document, json(c.patch)).dump();
+        if (result != c.expected || document.dump() != c.document) {
             fail_msg("%s with %s: %s", c.document, c.patch, result.c_str());
         }
     }
@@ -53,7 +53,7 @@ TEST(own_parameters_are_shown_as_they_are) {
         {R"({"primary_start_timeout":"1min"})", plain, false, R"({"primary_start_timeout":"1min"})"},
     };
     for (const auto &c : cases) {
-        const std::string result = with_values_in_force(json(c.document), c.config, c.in_maintenance).text();
+        const std::string result = with_values_in_force(json(c.document), c.config, c.in_maintenance).dump();
         if (result != c.expected) {
             fail_msg("%s: %s", c.document, result.c_str());
         }

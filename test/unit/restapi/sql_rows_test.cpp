@@ -1,7 +1,7 @@
 // Answers of statements as JSON: in full, and in small steps.
+#include "common/json.h"
 #include "pgclient/libpq_handles.h"
 #include "restapi/core/sql_rows.h"
-#include "restapi/http/json.h"
 
 #include <algorithm>
 #include <optional>
@@ -51,7 +51,7 @@ TEST(text_is_written_in_steps_of_any_size) {
         "\xc0\x80\xed\xa0\x80\xf4\x90\x80\x80z\xff\xe2\x82", // overlong, a surrogate, too large, cut off
     };
     for (const std::string_view text : cases) {
-        const std::string expected = Json(text).text();
+        const std::string expected = Json(text).dump();
         for (size_t most = 1; most <= text.size() + 1; most++) {
             std::string out = "\"";
             size_t longest = 0;
@@ -74,7 +74,7 @@ TEST(a_large_row_takes_many_turns) {
         large += "\xe2\x82\xac \"x\"\n\x02";
     }
     const LibpqAnswer row = row_of({{kInt4, "7"}, {kText, large}, {kText, std::nullopt}, {kText, ""}, {kText, "end"}});
-    const std::string one = "[7," + Json(large).text() + R"(,null,"","end"])";
+    const std::string one = "[7," + Json(large).dump() + R"(,null,"","end"])";
     const std::string expected =
         R"({"columns":["a\"b","a\"b","a\"b","a\"b","a\"b"],"rows":[)" + one + "," + one + R"(],"row_count":2)";
     for (const size_t most : {size_t{100}, size_t{4096}, 3 * SqlRows::kPieceBytes}) {

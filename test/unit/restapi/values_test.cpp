@@ -1,8 +1,9 @@
 // The small values that answers are made of: JSON, metrics, rates, and which route a path means.
+#include "common/json.h"
 #include "restapi/core/rate_sampler.h"
 #include "restapi/helios/helios_face.h"
-#include "restapi/http/json.h"
 #include "restapi/http/metrics_text.h"
+#include "restapi/http/responses.h"
 #include "restapi/native/native_face.h"
 
 #include <cmath>
@@ -20,7 +21,7 @@ TEST(json_holds_any_text) {
                                            {"whole", uint64_t{9007199254740993}},
                                            {"yes", true},
                                            {"none", std::optional<int>()}})
-                                 .text();
+                                 .dump();
     assert_string_equal(text.c_str(), "{\"text\":\"a\\\"\\n\xef\xbf\xbd\xc3\xa4\",\"nul\":\"a\\u0000b\",\"real\":35.16,"
                                       "\"nan\":null,\"whole\":9007199254740993,\"yes\":true,\"none\":null}");
 }
@@ -43,10 +44,10 @@ TEST(what_is_no_utf8_is_replaced) {
 }
 
 TEST(a_body_that_is_no_json_says_where) {
-    const auto broken = Json::parse("{\"a\": }");
-    const auto twice = Json::parse("{\"a\":1,\"a\":2}");
-    const auto deep = Json::parse(std::string(100000, '['));
-    const auto number = Json::parse("1");
+    const auto broken = parse_body("{\"a\": }");
+    const auto twice = parse_body("{\"a\":1,\"a\":2}");
+    const auto deep = parse_body(std::string(100000, '['));
+    const auto number = parse_body("1");
     const std::string message = broken ? "" : broken.error().message;
     assert_true(message.find("line 1, column 7") != std::string::npos);
     assert_false(twice || deep || number);

@@ -8,7 +8,6 @@
 #include "watchdog/leases/lease_policy.h"
 
 #include <algorithm>
-#include <jansson.h>
 #include <limits>
 #include <map>
 #include <memory>
@@ -23,8 +22,6 @@ namespace pgbalancer::test {
 inline constexpr unsigned kNodes = 3;            // PostgreSQL servers
 inline constexpr raft_time kSettledDiskMs = 200; // every write that was begun has ended
 inline constexpr raft_time kPromiseMs = 800;     // not to vote; of an election time-out of 1 s
-
-using Json = std::unique_ptr<json_t, decltype([](json_t *value) { json_decref(value); })>;
 
 // The servers, as they are. Nobody in the simulation knows but by looking whether one answers.
 struct World {
@@ -67,8 +64,8 @@ struct Truth {
     }
 };
 
-inline int number_in(const json_t *object, const char *name) {
-    return static_cast<int>(json_integer_value(json_object_get(object, name)));
+inline int number_in(const Json &object, const char *name) {
+    return static_cast<int>(object.member(name).integer().value_or(0));
 }
 
 class SimulatedPeer {
@@ -139,19 +136,18 @@ class SimulatedPeer {
         }
         const Json cluster = value("cluster");
         const Json operation = value("operation");
-        const int epoch = number_in(cluster.get(), "epoch");
-        const int primary = number_in(cluster.get(), "primary");
-        const std::string step =
-            json_is_object(operation.get()) ? json_string_value(json_object_get(operation.get(), "step")) : "ended";
-        const int node = number_in(operation.get(), "node");
-        if (!cluster) {
+        const int epoch = number_in(cluster, "epoch");
+        const int primary = number_in(cluster, "primary");
+        const std::string step(operation.member("step").string().value_or("ended"));
+        const int node = number_in(operation, "node");
+        if (cluster.is_null()) {
             propose({"cluster"}, R"("cluster":{"epoch":1,"primary":0})");
         } else if (step == "promoting") {
-            world_.promote(number_in(operation.get(), "epoch"), node);
+            world_.promote(number_in(operation, "epoch"), node);
             propose({"cluster", "operation"}, R"("cluster":{"epoch":)" + std::to_string(epoch + 1) + R"(,"primary":)" +
                                                   std::to_string(node) + "}," + operation_text("ended", epoch, node));
         } else if (step == "begun") {
-            const bool own = number_in(operation.get(), "peer") == static_cast<int>(place_);
+            const bool own = number_in(operation, "peer") == static_cast<int>(place_);
             propose({"operation"}, operation_text(own ? "promoting" : "ended", epoch, node));
         } else if (world_.lost.contains(primary)) {
             // Each has another opinion of who should follow.
@@ -268,8 +264,7 @@ class SimulatedPeer {
 
     Json value(const std::string &name) const {
         const auto found = state_.values().find(name);
-        return Json(found == state_.values().end() ? nullptr
-                                                   : json_loads(found->second.json.c_str(), JSON_DECODE_ANY, nullptr));
+        return found == state_.values().end() ? Json() : *Json::parse(found->second.json);
     }
     std::string operation_text(const std::string &step, int epoch, int node) const {
         return R"("operation":{"step":")" + step + R"(","epoch":)" + std::to_string(epoch) + R"(,"node":)" +
@@ -284,9 +279,8 @@ class SimulatedPeer {
         const uint64_t before = state_.revision();
         state_.apply(index, command);
         truth_.expect(state_.revision() >= before && state_.revision() <= index, "a revision went back");
-        const Truth::Step step = {.command = std::string(command),
-                                  .state = state_.text(),
-                                  .epoch = number_in(value("cluster").get(), "epoch")};
+        const Truth::Step step = {
+            .command = std::string(command), .state = state_.text(), .epoch = number_in(value("cluster"), "epoch")};
         const auto [known, first] = truth_.steps.try_emplace(index, step);
         truth_.expect(known->second.command == step.command, "two commands at index " + std::to_string(index));
         truth_.expect(known->second.state == step.state, "two states at index " + std::to_string(index));
