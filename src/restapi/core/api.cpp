@@ -366,7 +366,7 @@ bool Api::has_primary() const {
 void Api::sample() {
     const int64_t now = monotonic_now_us();
     LoadTotals all;
-    const std::vector<NodeReport> nodes = read_nodes(shared_);
+    const std::vector<NodeReport> nodes = read_node_reports(shared_);
     for (size_t i = 0; i < nodes.size(); i++) {
         const NodeTotals &totals = nodes[i].totals;
         const LoadTotals node{.queries = totals.queries(),

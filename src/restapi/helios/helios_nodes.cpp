@@ -52,14 +52,14 @@ Reply change_node(Api &api, ApiCall &call, RequestKind kind, const char *done) {
 
 Reply get_helios_nodes(Api &api, ApiCall &) {
     Json nodes = Json::array();
-    for (const NodeReport &node : read_nodes(api.shared())) {
+    for (const NodeReport &node : read_node_reports(api.shared())) {
         nodes.add(node_json(node));
     }
     return json_response(nodes);
 }
 
 Reply get_helios_node(Api &api, ApiCall &call) {
-    const std::vector<NodeReport> nodes = read_nodes(api.shared());
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const auto index = find_node_at(api.shared(), call.arguments[0]);
     const auto found = std::ranges::find(nodes, index.value_or(-1), &NodeReport::index);
     return found == nodes.end() ? node_not_found(call) : json_response(node_json(*found));

@@ -31,7 +31,7 @@ struct Totals {
           received(sum_of(shared, &WorkerCountersShm::client_bytes_in)),
           sent(sum_of(shared, &WorkerCountersShm::client_bytes_out)),
           failovers(shared.operations_succeeded(OperationKind::failover)) {
-        for (const NodeReport &node : read_nodes(shared)) {
+        for (const NodeReport &node : read_node_reports(shared)) {
             queries += node.totals.queries();
         }
     }
@@ -73,7 +73,7 @@ Reply exposition_if_wanted(const ApiCall &call, const Totals &totals) {
 Reply get_helios_config(Api &api, ApiCall &) {
     const Config &config = api.config();
     Json nodes = Json::array();
-    for (const NodeReport &node : read_nodes(api.shared())) {
+    for (const NodeReport &node : read_node_reports(api.shared())) {
         nodes.add(Json::object({{"address", address_of(node.snapshot)},
                                 {"role", name_of(node.is_primary ? NodeRole::primary : NodeRole::standby)},
                                 {"weight", number_json(node.snapshot.weight)},
@@ -117,7 +117,7 @@ Reply get_helios_sessions(Api &api, ApiCall &) {
 
 Reply get_helios_pools(Api &api, ApiCall &) {
     Json pools = Json::array();
-    for (const NodeReport &node : read_nodes(api.shared())) {
+    for (const NodeReport &node : read_node_reports(api.shared())) {
         pools.add(Json::object({{"node", address_of(node.snapshot)},
                                 {"active_connections", node.connections.active},
                                 {"idle_connections", node.connections.idle},

@@ -137,7 +137,7 @@ Reply word(bool good, std::string_view code, std::string_view why) {
 
 Reply get_health(Api &api, ApiCall &) {
     const SharedState &shared = api.shared();
-    const std::vector<NodeReport> nodes = read_nodes(shared);
+    const std::vector<NodeReport> nodes = read_node_reports(shared);
     const HealthReport health = health_of(api, nodes);
     const auto up =
         std::ranges::count(nodes, NodeStatus::up, [](const NodeReport &node) { return node.snapshot.status; });
@@ -162,8 +162,8 @@ Reply get_health(Api &api, ApiCall &) {
 Reply get_health_live(Api &, ApiCall &) { return word(true, {}, {}); }
 
 Reply get_health_ready(Api &api, ApiCall &) {
-    return word(!api.config().is_witness() && health_of(api, read_nodes(api.shared())).status != "down", "not_ready",
-                "no client can be served now");
+    return word(!api.config().is_witness() && health_of(api, read_node_reports(api.shared())).status != "down",
+                "not_ready", "no client can be served now");
 }
 
 Reply get_health_primary(Api &api, ApiCall &) {
@@ -183,7 +183,7 @@ Reply get_health_replica(Api &api, ApiCall &call) {
             return error_response(400, "invalid_parameter", "lag must be a size such as 100, 16kB or 10MB");
         }
     }
-    const std::vector<NodeReport> nodes = read_nodes(api.shared());
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const bool found = !api.config().is_witness() && std::ranges::any_of(nodes, [&](const NodeReport &node) {
         return is_usable_standby(node) && (!most || (node.lag_bytes && *node.lag_bytes <= *most));
     });
@@ -192,7 +192,7 @@ Reply get_health_replica(Api &api, ApiCall &call) {
 }
 
 Reply get_health_read_only(Api &api, ApiCall &) {
-    const std::vector<NodeReport> nodes = read_nodes(api.shared());
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const bool readable = has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby);
     return word(readable && !api.config().is_witness(), "no_node", "no node is available for reads");
 }
@@ -200,7 +200,7 @@ Reply get_health_read_only(Api &api, ApiCall &) {
 Reply get_health_stats(Api &api, ApiCall &) {
     const auto milliseconds = [](int64_t us) { return rounded(static_cast<double>(us) / 1000, 3); };
     Json list = Json::array();
-    for (const NodeReport &node : read_nodes(api.shared())) {
+    for (const NodeReport &node : read_node_reports(api.shared())) {
         const NodeObservation &seen = node.seen;
         const auto successes = static_cast<int64_t>(std::max<uint64_t>(seen.successes, 1));
         list.add(Json::object({{"node_id", node.snapshot.id},

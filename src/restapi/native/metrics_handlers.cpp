@@ -45,7 +45,7 @@ uint64_t least_of(const SharedState &shared, CounterShm WorkerCountersShm::*coun
 class ClusterMetrics {
   public:
     ClusterMetrics(const SharedState &shared, const Config &config, MetricsFormat format)
-        : shared_(shared), config_(config), nodes_(read_nodes(shared)), text_(format) {
+        : shared_(shared), config_(config), nodes_(read_node_reports(shared)), text_(format) {
         for (const NodeReport &node : nodes_) {
             labelled_.push_back({.view = &node,
                                  .id = std::to_string(node.snapshot.id),
@@ -121,8 +121,9 @@ class ClusterMetrics {
         }
         text_.family("backend_replication_lag_seconds", gauge, "Replication lag of a node in seconds");
         for (const LabelledNode &node : labelled_) {
-            if (node.view->lag_seconds) {
-                text_.sample({{"node_id", node.id}, {"hostname", node.hostname}}, *node.view->lag_seconds);
+            if (node.view->lag_us) {
+                text_.sample({{"node_id", node.id}, {"hostname", node.hostname}},
+                             static_cast<double>(*node.view->lag_us) / 1e6);
             }
         }
     }

@@ -15,7 +15,7 @@ namespace pgbalancer {
 
 Reply get_nodes(Api &api, ApiCall &) {
     Json list = Json::array();
-    const std::vector<NodeReport> nodes = read_nodes(api.shared());
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     for (const NodeReport &node : nodes) {
         list.add(node_json(api, node));
     }
@@ -28,7 +28,7 @@ Reply get_node(Api &api, ApiCall &call) {
     if (!index) {
         return unknown_node(call.arguments[0]);
     }
-    const std::vector<NodeReport> nodes = read_nodes(api.shared());
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const auto found = std::ranges::find(nodes, *index, &NodeReport::index);
     if (found == nodes.end()) { // the node was removed after find_node()
         return unknown_node(call.arguments[0]);

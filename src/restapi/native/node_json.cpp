@@ -33,29 +33,30 @@ std::string remark_on(const Api &api, const NodeReport &node) {
 
 Json node_json(Api &api, const NodeReport &node) {
     const NodeSnapshot &snapshot = node.snapshot;
-    return Json::object({{"node_id", snapshot.id},
-                         {"hostname", snapshot.hostname.view()},
-                         {"port", snapshot.port},
-                         {"status", public_status(snapshot.status)},
-                         {"state", name_of(snapshot.status)},
-                         {"role", name_of(snapshot.role)},
-                         {"is_primary", node.is_primary},
-                         {"takes_writes", node.is_primary && accepts_writes(api.shared())},
-                         {"weight", number_json(snapshot.weight)},
-                         {"select_cnt", node.totals.selects},
-                         {"replication_delay", node.lag_bytes},
-                         {"replication_delay_seconds", node.lag_seconds},
-                         {"replication_state", node.position.replication_state.view()},
-                         {"replication_sync_state", node.position.replication_sync_state.view()},
-                         {"last_status_change", utc_text(snapshot.last_status_change_us)},
-                         {"last_health_check", utc_text(node.seen.last_check_us)},
-                         {"health_check_failures", node.seen.consecutive_failures},
-                         {"last_error", snapshot.last_error.view()},
-                         {"remark", remark_on(api, node)},
-                         {"tags", tags_json(api.config(), node.index)},
-                         {"connections", Json::object({{"active", node.connections.active},
-                                                       {"idle", node.connections.idle},
-                                                       {"total", node.connections.total}})}});
+    return Json::object(
+        {{"node_id", snapshot.id},
+         {"hostname", snapshot.hostname.view()},
+         {"port", snapshot.port},
+         {"status", public_status(snapshot.status)},
+         {"state", name_of(snapshot.status)},
+         {"role", name_of(snapshot.role)},
+         {"is_primary", node.is_primary},
+         {"takes_writes", node.is_primary && accepts_writes(api.shared())},
+         {"weight", number_json(snapshot.weight)},
+         {"select_cnt", node.totals.selects},
+         {"replication_delay", node.lag_bytes},
+         {"replication_delay_seconds", node.lag_us ? Json(static_cast<double>(*node.lag_us) / 1e6) : Json()},
+         {"replication_state", node.position.replication_state.view()},
+         {"replication_sync_state", node.position.replication_sync_state.view()},
+         {"last_status_change", utc_text(snapshot.last_status_change_us)},
+         {"last_health_check", utc_text(node.seen.last_check_us)},
+         {"health_check_failures", node.seen.consecutive_failures},
+         {"last_error", snapshot.last_error.view()},
+         {"remark", remark_on(api, node)},
+         {"tags", tags_json(api.config(), node.index)},
+         {"connections", Json::object({{"active", node.connections.active},
+                                       {"idle", node.connections.idle},
+                                       {"total", node.connections.total}})}});
 }
 
 std::optional<int> find_node(const SharedState &shared, std::string_view name) {

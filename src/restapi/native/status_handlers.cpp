@@ -14,7 +14,7 @@ namespace pgbalancer {
 
 Reply get_status(Api &api, ApiCall &) {
     const SharedState &shared = api.shared();
-    const std::vector<NodeReport> nodes = read_nodes(shared);
+    const std::vector<NodeReport> nodes = read_node_reports(shared);
     const PoolView pool = read_pool(shared);
     const LoadRates rates = api.rates();
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);

@@ -1,0 +1,85 @@
+// node_report.h: everything that shared memory knows about a node, for the reports that show nodes: the REST APIs,
+// `pgbalancer status` and SHOW POOL_NODES. They take a node's status, role and lag from here, so that they agree.
+//
+// Works in any process, and only reads. Nothing blocks or fails: an entry that was never written, or is being written,
+// keeps its defaults, which mean "unknown".
+#pragma once
+
+#include "shm/shared_state.h"
+
+#include <array>
+#include <cstdint>
+#include <optional>
+#include <vector>
+
+namespace pgbalancer {
+
+inline bool is_lent(ConnectionState state) {
+    return state == ConnectionState::active || state == ConnectionState::pinned;
+}
+
+// The counters of one node, summed over all workers.
+struct NodeTotals {
+    std::array<uint64_t, kRouteReasonSlots> routed{};
+    uint64_t selects = 0;
+    uint64_t inserts = 0;
+    uint64_t updates = 0;
+    uint64_t deletes = 0;
+    uint64_t ddl = 0;
+    uint64_t others = 0;
+    uint64_t errors = 0;
+    std::array<uint64_t, kDurationBoundsMs.size() + 1> durations{}; // see DurationsShm
+    uint64_t duration_ms = 0;                                       // sum of all durations
+    uint64_t openings = 0; // server connections opened; `closings` counts those closed
+    uint64_t closings = 0;
+    uint64_t waiting = 0; // clients that wait for a connection to the node
+
+    uint64_t writes() const { return inserts + updates + deletes + ddl; }
+    uint64_t queries() const { return selects + writes() + others; }
+    uint64_t timed() const;
+    NodeTotals &operator+=(const NodeTotals &other);
+};
+
+struct ConnectionCounts {
+    uint64_t active = 0;
+    uint64_t idle = 0;
+    uint64_t total = 0; // includes connections that are being opened or closed
+};
+
+struct NodeReport {
+    int index = -1;        // in the node table
+    NodeSnapshot snapshot; // the supervisor's decision: status, role and weight
+    NodeObservation seen;  // the result of the last health check
+    NodePosition position;
+    NodeDetails details;
+    NodeLogins logins;
+    bool is_primary = false;
+    uint64_t detaches = 0;
+    uint64_t attaches = 0;
+
+    // Replication lag behind the current primary: 0 for the primary itself, nullopt if unknown.
+    std::optional<uint64_t> lag_bytes;
+    std::optional<int64_t> lag_us;
+    std::optional<int64_t> staleness_us; // an upper bound for how far the node's data is out of date
+
+    // Only read_node_reports() fills these two, because they are summed over all workers.
+    NodeTotals totals;
+    ConnectionCounts connections;
+
+    bool is_up() const { return snapshot.status == NodeStatus::up; }
+    // Whether the server responded to the last health check, even if pgbalancer does not use the node.
+    bool responds() const { return seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::alive; }
+    bool is_confirmed_standby() const { return snapshot.role == NodeRole::standby && !snapshot.unconfirmed; }
+};
+
+// Reports the node at that index, without `totals` and `connections`.
+NodeReport read_node_report(const SharedState &shared, int index);
+// Reports all current nodes. Skips nodes that a reload has removed, although they stay in the node table.
+std::vector<NodeReport> read_node_reports(const SharedState &shared);
+
+// Returns the index in the node table of the node with number `id` (N of backend_*N), or -1 if there is none.
+int index_of_node(const SharedState &shared, int id);
+// Returns the number (N of backend_*N) of the node at that index, or -1 if there is none.
+int id_of_node(const SharedState &shared, int index);
+
+} // namespace pgbalancer

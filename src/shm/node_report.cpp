@@ -1,0 +1,150 @@
+#include "shm/node_report.h"
+
+#include "common/clock.h"
+
+#include <algorithm>
+#include <numeric>
+
+namespace pgbalancer {
+
+namespace {
+
+uint64_t counter_value(const CounterShm &counter) { return counter.load(std::memory_order_relaxed); }
+
+NodeTotals read_totals(const NodeCountersShm &counters) {
+    NodeTotals totals;
+    std::ranges::transform(counters.routed, totals.routed.begin(), counter_value);
+    totals.selects = counter_value(counters.selects);
+    totals.inserts = counter_value(counters.inserts);
+    totals.updates = counter_value(counters.updates);
+    totals.deletes = counter_value(counters.deletes);
+    totals.ddl = counter_value(counters.ddl);
+    totals.others = counter_value(counters.others);
+    totals.errors = counter_value(counters.errors) + counter_value(counters.fatals) + counter_value(counters.panics);
+    std::ranges::transform(counters.durations.counts, totals.durations.begin(), counter_value);
+    totals.duration_ms = counter_value(counters.durations.sum_ms);
+    totals.closings = counter_value(counters.closings); // read first, so closings never exceed openings
+    totals.openings = counter_value(counters.openings);
+    totals.waiting = counter_value(counters.waiting);
+    return totals;
+}
+
+void count_connections(const SharedState &shared, std::vector<NodeReport> &nodes) {
+    for (int worker = 0; worker < shared.worker_count(); worker++) {
+        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+            ConnectionInfo info;
+            ConnectionLease lease;
+            if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) || info.node < 0 ||
+                static_cast<size_t>(info.node) >= nodes.size()) {
+                continue;
+            }
+            ConnectionCounts &counts = nodes[static_cast<size_t>(info.node)].connections;
+            counts.total++;
+            counts.active += is_lent(lease.state) ? 1 : 0;
+            counts.idle += lease.state == ConnectionState::idle ? 1 : 0;
+        }
+    }
+}
+
+// Sets the node's lag behind the current primary. Positions measured against an earlier primary are ignored.
+void set_lag(const SharedState &shared, int primary, NodeReport &node) {
+    if (node.is_primary) {
+        node.lag_bytes = 0;
+        node.lag_us = node.staleness_us = 0;
+        return;
+    }
+    NodeSnapshot primary_snapshot;
+    NodePosition primary_position;
+    const NodePosition &position = node.position;
+    if (primary < 0 || !shared.read_node(primary, primary_snapshot) || position.epoch != primary_snapshot.epoch ||
+        position.lsn == 0) {
+        return;
+    }
+    if (shared.read_position(primary, primary_position) && primary_position.lsn != 0) {
+        node.lag_bytes = position.lag_bytes;
+    }
+    if (position.delay_us >= 0) {
+        node.lag_us = position.delay_us;
+    }
+    if (position.fresh_until_us != 0) {
+        node.staleness_us = monotonic_now_us() - position.fresh_until_us;
+    }
+}
+
+NodeReport report_of_node(const SharedState &shared, int index, int primary) {
+    NodeReport node;
+    node.index = index;
+    node.is_primary = index == primary;
+    (void)shared.read_node(index, node.snapshot);
+    (void)shared.read_observation(index, node.seen);
+    NodePosition position; // a local copy: g++ 12 mistakes a nested NodePosition for its first member
+    (void)shared.read_position(index, position);
+    node.position = position;
+    (void)shared.read_details(index, node.details);
+    (void)shared.read_logins(index, node.logins);
+    node.detaches = shared.detaches(index);
+    node.attaches = shared.attaches(index);
+    set_lag(shared, primary, node);
+    return node;
+}
+
+} // namespace
+
+NodeTotals &NodeTotals::operator+=(const NodeTotals &other) {
+    for (size_t i = 0; i < routed.size(); i++) {
+        routed[i] += other.routed[i];
+    }
+    selects += other.selects;
+    inserts += other.inserts;
+    updates += other.updates;
+    deletes += other.deletes;
+    ddl += other.ddl;
+    others += other.others;
+    errors += other.errors;
+    for (size_t i = 0; i < durations.size(); i++) {
+        durations[i] += other.durations[i];
+    }
+    duration_ms += other.duration_ms;
+    openings += other.openings;
+    closings += other.closings;
+    waiting += other.waiting;
+    return *this;
+}
+
+uint64_t NodeTotals::timed() const { return std::accumulate(durations.begin(), durations.end(), uint64_t{0}); }
+
+NodeReport read_node_report(const SharedState &shared, int index) {
+    return report_of_node(shared, index, shared.primary_node());
+}
+
+std::vector<NodeReport> read_node_reports(const SharedState &shared) {
+    std::vector<NodeReport> nodes;
+    const int count = shared.node_count();
+    const int primary = shared.primary_node(); // read once, so that at most one report shows a primary
+    for (int i = 0; i < count; i++) {
+        NodeReport &node = nodes.emplace_back(report_of_node(shared, i, primary));
+        for (int worker = 0; worker < shared.worker_count(); worker++) {
+            node.totals += read_totals(shared.node_counters(worker, i));
+        }
+    }
+    count_connections(shared, nodes);
+    std::erase_if(nodes, [](const NodeReport &node) { return node.snapshot.status == NodeStatus::removed; });
+    return nodes;
+}
+
+int index_of_node(const SharedState &shared, int id) {
+    for (int i = 0; i < shared.node_count(); i++) {
+        NodeSnapshot node;
+        if (shared.read_node(i, node) && node.id == id && node.status != NodeStatus::removed) {
+            return i;
+        }
+    }
+    return -1;
+}
+
+int id_of_node(const SharedState &shared, int index) {
+    NodeSnapshot node;
+    return index >= 0 && index < shared.node_count() && shared.read_node(index, node) ? node.id : -1;
+}
+
+} // namespace pgbalancer
