@@ -121,13 +121,19 @@ class Restart {
 
     bool await_idle() {
         const auto began = monotonic_now();
+        // The standby gets no new reads here, and the other pgbalancers have finished their reads on it.
+        const auto is_drained_elsewhere = [&] {
+            NodeSnapshot node;
+            return bench_.shared.read_node(node_, node) && node.status != NodeStatus::up && bench_.shared.all_comply();
+        };
         const auto idle = [&] {
             return is_primary_ ? (bench_.shared.hold() & kHoldRestart) != 0 && bench_.shared.all_held()
-                               : monotonic_now() - began >= kTurnTime && bench_.shared.leases(node_).none();
+                               : monotonic_now() - began >= kTurnTime && is_drained_elsewhere() &&
+                                     bench_.shared.leases(node_).none();
         };
         // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
         return await(idle, bench_.config.switchover_drain_timeout, kRestartLook) ||
-               (!is_primary_ && bench_.shared.leases(node_).active == 0);
+               (!is_primary_ && is_drained_elsewhere() && bench_.shared.leases(node_).active == 0);
     }
 
     int restart() {

@@ -1,9 +1,12 @@
 """Several pgbalancers and a primary that is lost or relieved: it happens once, and all know where writes go."""
 
+import os
+import shlex
 import signal
 
 import pytest
 
+from support import processes
 from support.moving_cluster import (
     ADMIN,
     await_outcome,
@@ -14,6 +17,7 @@ from support.moving_cluster import (
     primary_of,
     restarting,
     role_of,
+    status_of,
     writes,
 )
 from support.peers import Peers
@@ -95,6 +99,48 @@ def test_a_restart_of_the_primary_is_waited_for_by_all(moving, guards):
     assert outcomes(peers.balancers[leader], "restart")[0].startswith("succeeded")
     assert moving.nodes[0].scalar("SELECT pg_postmaster_start_time()::text") != began
     assert {primary_of(balancer) for balancer in peers.balancers} == {0}
+
+
+def test_no_failover_follows_a_restart_of_the_primary(moving, guards, session_directory):
+    """The leader's last health check found the server down. A failover would abort the transactions of every pgbalancer."""
+    gate = session_directory.make("gate") / "gate"
+    os.mkfifo(gate, 0o666)
+    settings = restarting(moving)
+    settings["restart_command"] = f"cat {shlex.quote(str(gate))} && {settings['restart_command']}"
+    peers = guards(**settings)
+    leader = peers.balancers[peers.await_leader()]
+    await_writes(leader)
+    assert leader.command("ctl", "restart", "0").returncode == 0
+    await_condition(lambda: "restart_command: started" in leader.log_text(), 20, "the command runs")
+    end(moving.nodes[0], signal.SIGINT)
+    await_condition(lambda: status_of(leader, 0) == "down", 20, "the leader finds the server down")
+    [health] = [pid for pid in processes.children(leader.pid) if "health" in processes.command_line(pid)]
+    os.kill(health, signal.SIGSTOP)
+    try:
+        gate.write_text("")
+        assert await_outcome(leader, "restart").startswith("succeeded")
+        assert "failover" not in leader.command("ctl", "operations").stdout
+        assert primary_of(leader) == 0
+    finally:
+        os.kill(health, signal.SIGCONT)
+
+
+def test_a_restart_of_a_standby_waits_for_the_reads_of_all(moving, guards):
+    peers = guards(**restarting(moving), switchover_drain_timeout="1s")
+    leader = peers.await_leader()
+    standby = moving.nodes[1]
+    sleepers = "SELECT count({}) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+    with peers.balancers[(leader + 1) % 3].connect(dbname="postgres") as client:
+        hint = "/*+ pgbalancer: node=1 */"
+        await_condition(lambda: client.execute(f"{hint} SELECT inet_server_port()").fetchone() == (standby.port,), 20, "node 1 is used")
+        client.pgconn.send_query(f"{hint} SELECT pg_sleep(600)".encode())
+        await_condition(lambda: standby.scalar(sleepers.format("*")) == 1, 20, "a read runs on the standby")
+        assert peers.balancers[leader].command("ctl", "restart", "1").returncode == 0
+        assert "switchover_drain_timeout" in await_outcome(peers.balancers[leader], "restart")
+        standby.query(sleepers.format("pg_cancel_backend(pid)"))
+        client.close()
+    assert peers.balancers[leader].command("ctl", "restart", "1").returncode == 0
+    assert await_outcome(peers.balancers[leader], "restart", 2).startswith("succeeded")
 
 
 def test_the_leader_is_lost_with_the_primary(moving, guards):

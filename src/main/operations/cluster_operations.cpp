@@ -325,9 +325,14 @@ Operations::Begun ClusterOperations::restart(const Restart &asked) {
     if (std::string missing = missing_means(OperationKind::restart, asked.force); !missing.empty()) {
         return {.code = AnswerCode::conflict, .message = std::move(missing)};
     }
-    const bool lost = shared_.primary_node() < 0 && former_primary_ >= 0 && !is_taken_out(former_primary_);
+    int primary = shared_.primary_node();
+    if (primary < 0) {
+        // A lost primary is restarted as the primary, with a hold. So is a first primary that is not agreed yet.
+        const int expected = former_primary_ >= 0 ? former_primary_ : parts_.nodes.nominee();
+        primary = expected >= 0 && !is_taken_out(expected) ? expected : -1;
+    }
     const auto patience = asked.patience > 0s ? asked.patience : parts_.config.startup_grace;
-    return begin(OperationKind::restart, asked.node, lost ? former_primary_ : shared_.primary_node(),
+    return begin(OperationKind::restart, asked.node, primary,
                  {.force = asked.force, .restart = {.conditions = asked.conditions, .patience = patience}});
 }
 
@@ -442,7 +447,11 @@ void ClusterOperations::on_report(const OperationReportBody &report) {
                 parts_.nodes.nominate(report.node);
                 record_.promised = -1;
                 record_.promoted = true;
-            } else {
+            }
+            // A restarted primary needs no agreement. It must count as up at once: the last health check may have found
+            // it down, which would start a failover as soon as the restart ends.
+            if (council_ == nullptr ||
+                (operation_.kind == OperationKind::restart && report.node == parts_.nodes.agreed_primary())) {
                 parts_.nodes.promote(report.node, operation_.old_primary);
             }
         }

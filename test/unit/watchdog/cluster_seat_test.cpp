@@ -222,6 +222,47 @@ TEST(a_hold_counts_from_when_it_is_agreed) {
     assert_int_equal(as_follower, 0);
 }
 
+TEST(a_hold_does_not_take_the_revision_of_an_earlier_proposal) {
+    Instance here;
+    here.agree(opinion_of_others(), true);
+    while (!here.proposals.empty()) {
+        here.commit();
+    }
+    double former = 0;
+    here.nodes.set_weight(1, 0.75, former);
+    here.seat.look();
+    here.shared.watchdog().leads_until_us = monotonic_now_us() + 3'600'000'000;
+    struct Operator final : Requester {
+        bool take_answer(const AnswerBody &, int) override { return true; }
+    } who;
+    RequestBody pause{};
+    pause.kind = RequestKind::pause;
+    pause.seconds = 60;
+    here.requests.handle(pause, {}, who);
+    here.commit();
+    const uint64_t after_weight = here.watchdog.hold_revision;
+    here.commit();
+    assert_true(after_weight == std::numeric_limits<uint64_t>::max());
+    assert_int_equal(here.watchdog.hold_revision, here.agreed.revision());
+}
+
+// Otherwise the server would be restarted like a standby, without a hold.
+TEST(a_restart_counts_the_proposed_primary_as_the_primary) {
+    Instance here;
+    here.config.restart_command = "true";
+    here.tell(true);
+    NodeObservation seen;
+    seen.outcome = ProbeOutcome::answered;
+    seen.last_check_us = wall_now_us();
+    here.shared.publish_observation(0, seen);
+    here.nodes.observe(0);
+    here.nodes.end_first_look();
+    const auto begun = here.operations.restart({.node = 0, .force = false, .conditions = {}, .patience = 1s});
+    assert_true(begun.code == AnswerCode::begun);
+    assert_int_equal(here.nodes.primary(), -1);
+    assert_int_equal(here.operations.record().shown.old_primary, 0);
+}
+
 TEST(others_are_asked_who_finds_a_server_lost) {
     Instance here;
     WatchdogView view;
