@@ -1,6 +1,6 @@
 // Rules of method ldap: what is made of them, shown of them, and handed on.
 #include "authenticator/password_check.h"
-#include "child/login/hba_parser.cpp"
+#include "child/login/hba.h"
 
 #include <string>
 #include <utility>
