@@ -59,7 +59,8 @@ std::optional<std::string> put_together(const LdapRule &rule, const std::string 
 constexpr std::string_view kPlaceholder = "$username";
 
 std::string filter_of(const LdapRule &rule) {
-    return rule.filter.empty() ? "(" + (rule.attribute.empty() ? "uid" : rule.attribute) + "=$username)" : rule.filter;
+    return rule.filter.empty() ? fmt::format("({}=$username)", rule.attribute.empty() ? "uid" : rule.attribute)
+                               : rule.filter;
 }
 
 std::string filter_for(const LdapRule &rule, const std::string &user) {
@@ -180,7 +181,7 @@ class LdapConversation {
         if (dn.empty() || question.password.empty()) {
             return {.right = false, .why_not = "the user name or password is empty"};
         }
-        if (!bind(dn, question.password, "LDAP login failed for user \"" + dn + "\" on server \"" + uri_ + "\"")) {
+        if (!bind(dn, question.password, fmt::format("LDAP login failed for user \"{}\" on server \"{}\"", dn, uri_))) {
             return refuse();
         }
         if (!question.checks_spelling) {
@@ -207,12 +208,12 @@ class LdapConversation {
         if (read_timeout_.has_run_out()) {
             code_ = LDAP_TIMEOUT;
         }
-        why_ = what + ": " + ldap_err2string(code_);
+        why_ = fmt::format("{}: {}", what, ldap_err2string(code_));
         char *said = nullptr;
         if (ldap_ && ldap_get_option(ldap_.get(), LDAP_OPT_DIAGNOSTIC_MESSAGE, &said) == LDAP_SUCCESS &&
             said != nullptr) {
             const LdapText text(said);
-            why_ += *said != '\0' ? " (" + std::string(said) + ")" : "";
+            why_ += *said != '\0' ? fmt::format(" ({})", said) : "";
         }
         return false;
     }
@@ -235,7 +236,7 @@ class LdapConversation {
         LDAP *made = nullptr;
         const int code = ldap_initialize(&made, uri_.c_str());
         ldap_.reset(made);
-        if (!check(code, "could not initialize LDAP for \"" + uri_ + "\"")) {
+        if (!check(code, fmt::format("could not initialize LDAP for \"{}\"", uri_))) {
             return false;
         }
         const int version = LDAP_VERSION3;
@@ -243,7 +244,7 @@ class LdapConversation {
         read_timeout_.apply_to(ldap_.get(), limit(LDAP_OPT_NETWORK_TIMEOUT));
         limit(LDAP_OPT_TIMEOUT);
         return !rule.starts_tls || check(ldap_start_tls_s(ldap_.get(), nullptr, nullptr),
-                                         "could not start LDAP TLS session with \"" + uri_ + "\"");
+                                         fmt::format("could not start LDAP TLS session with \"{}\"", uri_));
     }
 
     bool bind(const std::string &dn, const SecretText &password, const std::string &failure) {
@@ -256,8 +257,8 @@ class LdapConversation {
     // Returns the distinguished name of the user's entry, or nullopt unless the search finds exactly one entry.
     std::optional<std::string> find(const LdapRule &rule, const std::string &user) {
         if (!bind(rule.bind_dn, rule.bind_password,
-                  "could not perform initial LDAP bind for ldapbinddn \"" + rule.bind_dn + "\" on server \"" + uri_ +
-                      "\"")) {
+                  fmt::format("could not perform initial LDAP bind for ldapbinddn \"{}\" on server \"{}\"",
+                              rule.bind_dn, uri_))) {
             return std::nullopt;
         }
         const std::string filter = filter_for(rule, user);
@@ -267,14 +268,14 @@ class LdapConversation {
         const int code = ldap_search_ext_s(ldap_.get(), rule.base_dn.c_str(), rule.scope, filter.c_str(), attributes, 0,
                                            nullptr, nullptr, nullptr, LDAP_NO_LIMIT, &received);
         const LdapMessage found(received);
-        const std::string searched = "filter \"" + filter + "\" on server \"" + uri_ + "\"";
+        const std::string searched = fmt::format("filter \"{}\" on server \"{}\"", filter, uri_);
         if (!check(code, "could not search LDAP for " + searched)) {
             return std::nullopt;
         }
         const int count = ldap_count_entries(ldap_.get(), found.get());
         if (count != 1) {
-            why_ = "LDAP user \"" + user + "\" " + (count == 0 ? "does not exist" : "is not unique") +
-                   ": LDAP search for " + searched + " returned " + std::to_string(std::max(count, 0)) + " entries";
+            why_ = fmt::format("LDAP user \"{}\" {}: LDAP search for {} returned {} entries", user,
+                               count == 0 ? "does not exist" : "is not unique", searched, std::max(count, 0));
             return std::nullopt;
         }
         const LdapText name(ldap_get_dn(ldap_.get(), ldap_first_entry(ldap_.get(), found.get())));
@@ -289,7 +290,7 @@ class LdapConversation {
         const int code = ldap_search_ext_s(ldap_.get(), dn.c_str(), LDAP_SCOPE_BASE, nullptr, attributes.data(), 0,
                                            nullptr, nullptr, nullptr, LDAP_NO_LIMIT, &received);
         const LdapMessage found(received);
-        if (!check(code, "could not read the entry \"" + dn + "\" on LDAP server \"" + uri_ + "\"")) {
+        if (!check(code, fmt::format("could not read the entry \"{}\" on LDAP server \"{}\"", dn, uri_))) {
             return {};
         }
         std::vector<std::string> names;
@@ -311,7 +312,7 @@ class LdapConversation {
         berval *received = nullptr;
         const int code = ldap_whoami_s(ldap_.get(), &received, nullptr, nullptr);
         const CHandle<berval, ber_bvfree> identity(received);
-        if (!check(code, "could not look up how the user name is spelled on LDAP server \"" + uri_ + "\"") ||
+        if (!check(code, fmt::format("could not look up how the user name is spelled on LDAP server \"{}\"", uri_)) ||
             !identity) {
             return {};
         }
@@ -333,27 +334,24 @@ class LdapConversation {
 std::vector<std::string> words_of(std::string_view text) {
     std::vector<std::string> words;
     while (!text.empty()) {
-        const size_t end = std::min(text.find(' '), text.size());
-        if (end > 0) {
-            words.emplace_back(text.substr(0, end));
+        if (const std::string_view word = take_until(text, ' '); !word.empty()) {
+            words.emplace_back(word);
         }
-        text.remove_prefix(std::min(end + 1, text.size()));
     }
     return words;
 }
 
 // Returns host:port of each LDAP server in the DNS SRV records of base_dn's domain.
 Result<std::vector<std::string>> servers_of_domain(const std::string &base_dn) {
-    const auto failed = [](const std::string &why) { return Error{why}; };
     char *found = nullptr;
     if (ldap_dn2domain(base_dn.c_str(), &found) != LDAP_SUCCESS || found == nullptr) {
-        return failed("could not extract domain name from ldapbasedn");
+        return Error{"could not extract domain name from ldapbasedn"};
     }
     const LdapText domain(found);
     char *list = nullptr;
     if (ldap_domain2hostlist(domain.get(), &list) != LDAP_SUCCESS || list == nullptr) {
-        return failed("could not find DNS SRV records for \"" + std::string(domain.get()) +
-                      "\": set an LDAP server name explicitly");
+        return make_error("could not find DNS SRV records for \"{}\": set an LDAP server name explicitly",
+                          domain.get());
     }
     const LdapText hosts(list);
     return words_of(hosts.get());
@@ -372,7 +370,7 @@ Result<std::vector<std::string>> uris_of(const LdapRule &rule) {
     }
     const int port = rule.port != 0 ? rule.port : scheme == "ldaps" ? LDAPS_PORT : LDAP_PORT;
     for (std::string &host : hosts) {
-        host = scheme + "://" + host + (named ? ":" + std::to_string(port) : "");
+        host = fmt::format("{}://{}{}", scheme, host, named ? fmt::format(":{}", port) : "");
     }
     return hosts;
 }
@@ -382,13 +380,13 @@ Result<std::vector<std::string>> uris_of(const LdapRule &rule) {
 Status read_ldap_url(const std::string &url, LdapRule &rule) {
     LDAPURLDesc *parsed = nullptr;
     if (ldap_url_parse(url.c_str(), &parsed) != LDAP_URL_SUCCESS) {
-        return Error{"could not parse LDAP URL \"" + url + "\""};
+        return make_error("could not parse LDAP URL \"{}\"", url);
     }
     const std::unique_ptr<LDAPURLDesc, decltype([](LDAPURLDesc *u) { ldap_free_urldesc(u); })> parts(parsed);
     const auto text = [](const char *part) { return std::string(part != nullptr ? part : ""); };
     rule.scheme = text(parts->lud_scheme);
     if (rule.scheme != "ldap" && rule.scheme != "ldaps") {
-        return Error{"unsupported LDAP URL scheme: " + rule.scheme};
+        return make_error("unsupported LDAP URL scheme: {}", rule.scheme);
     }
     if (parts->lud_host != nullptr) {
         rule.servers = parts->lud_host;

@@ -96,8 +96,8 @@ LoginAnswer ask_pam(const PamRule &rule, const LoginQuestion &question) {
     }
     LoginAnswer answer{.right = code == PAM_SUCCESS, .why_not = {}};
     if (!answer.right) {
-        answer.why_not = step + " failed for service \"" + rule.service + "\": " + pam_strerror(pam, code) +
-                         (talk.said.empty() ? "" : " (" + talk.said + ")");
+        answer.why_not = fmt::format("{} failed for service \"{}\": {}{}", step, rule.service, pam_strerror(pam, code),
+                                     talk.said.empty() ? "" : fmt::format(" ({})", talk.said));
     } else if (question.checks_spelling) {
         answer = judge_spelling(question.user, spellings_of(pam, question.user));
     }

@@ -90,7 +90,7 @@ LoginAnswer judge_spelling(const std::string &user, const std::vector<std::strin
     }
     const auto stored = std::ranges::find_if(spellings, [&user](const auto &name) { return same_word(name, user); });
     if (stored != spellings.end()) {
-        return {.right = false, .why_not = "the user's name is spelled \"" + *stored + "\""};
+        return {.right = false, .why_not = fmt::format("the user's name is spelled \"{}\"", *stored)};
     }
     const bool plain = std::ranges::all_of(user, [](char c) { return c > ' ' && c <= '~' && c == lower(c); });
     return plain ? LoginAnswer{.right = true}
@@ -148,22 +148,19 @@ std::optional<LoginQuestion> receive_question(int socket) {
     return size <= 0 ? std::nullopt : read_question({packet.data(), static_cast<size_t>(size)});
 }
 
-LoginAnswer ask_others(const LoginQuestion &question) {
-    const auto *pam = std::get_if<PamRule>(&question.rule);
-    return pam != nullptr ? ask_pam(*pam, question) : ask_ldap(std::get<LdapRule>(question.rule), question);
-}
-
 } // namespace
 
 int answer_login(int socket) {
     leave_no_core();
     const auto question = receive_question(socket);
     if (!question) {
-        return 0; // no valid question: the worker has given up
+        return 0; // no valid request: the worker has given up
     }
     using std::chrono::seconds;
     alarm(static_cast<unsigned>(std::chrono::ceil<seconds>(question->patience).count()) + 1);
-    const std::string answer = write_answer(ask_others(*question));
+    const auto *pam = std::get_if<PamRule>(&question->rule);
+    const std::string answer = write_answer(pam != nullptr ? ask_pam(*pam, *question)
+                                                           : ask_ldap(std::get<LdapRule>(question->rule), *question));
     (void)send(socket, answer.data(), answer.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
     return 0;
 }

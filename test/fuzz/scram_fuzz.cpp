@@ -91,16 +91,12 @@ void attack_client(Fixture &fixture, const std::vector<std::string> &messages) {
 // What is accepted is within the message and within its bounds.
 void parse(std::string_view message, bool bound) {
     const auto first = parse_client_first(message, bound ? ScramBinding::chosen : ScramBinding::none);
-    if (const auto *parsed = std::get_if<ClientFirst>(&first)) {
-        if (!message.ends_with(parsed->bare) || parsed->nonce.size() > message.size()) {
-            abort();
-        }
+    if (first && (!message.ends_with(first->bare) || first->nonce.size() > message.size())) {
+        abort();
     }
     const auto final = parse_client_final(message, bound ? 'p' : 'n', "hash");
-    if (const auto *parsed = std::get_if<ClientFinal>(&final)) {
-        if (!message.starts_with(parsed->without_proof) || parsed->without_proof.size() >= message.size()) {
-            abort();
-        }
+    if (final && (!message.starts_with(final->without_proof) || final->without_proof.size() >= message.size())) {
+        abort();
     }
     const auto server_first = parse_server_first(message, "abc");
     if (server_first &&

@@ -24,9 +24,9 @@ CredentialProblems check_credentials(const Config &config) {
         if (users && config.password_command.empty()) {
             for (const ServerUserEntry &entry : config.server_user_map) {
                 if (entry.server_user != entry.user && users->find(entry.server_user) == nullptr) {
-                    problems.warnings.push_back("server_user_map: no password is known for user \"" +
-                                                entry.server_user +
-                                                "\"; add the user to pool_passwd, or set password_command");
+                    problems.warnings.push_back(fmt::format("server_user_map: no password is known for user \"{}\"; "
+                                                            "add the user to pool_passwd, or set password_command",
+                                                            entry.server_user));
                 }
             }
         }
@@ -56,6 +56,8 @@ bool has_rules_for_others(const Config &config) {
     const auto rules = config.enable_pool_hba ? HbaRules::load(config, problems) : std::nullopt;
     return rules && rules->asks_others();
 }
+
+// ---- pgbalancer hba-test ----
 
 namespace {
 
@@ -106,7 +108,7 @@ Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &clie
         } else if (match == HbaMatch::needs_members) {
             auto answer = ask_role_members(config);
             if (!answer) {
-                return Error{rule->place() + ": could not read role memberships: " + answer.error().message};
+                return make_error("{}: could not read role memberships: {}", rule->place(), answer.error().message);
             }
             members = std::move(*answer);
             request.members = &members;
@@ -121,30 +123,14 @@ Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &clie
     }
 }
 
-namespace {
-
-constexpr size_t kMostNameBytes = 63; // PostgreSQL's limit for a name
-
-Error complaint(std::string text) { return {.message = std::move(text)}; }
-
-Status check_name(std::string_view user) {
-    if (user.empty() || user.size() > kMostNameBytes) {
-        return complaint("a user name must be 1 to 63 bytes long");
-    }
-    if (user.front() == '#' || user.find_first_of(std::string_view(":\r\n\0", 4)) != std::string_view::npos) {
-        return complaint("pool_passwd cannot list a user whose name begins with # or contains a colon or a line break");
-    }
-    return Ok{};
-}
-
-} // namespace
+// ---- pgbalancer passwd ----
 
 Result<Secret> make_secret(PasswordNotation notation, std::string_view user, std::string_view password) {
     if (password.empty()) {
-        return complaint("empty password");
+        return Error{"empty password"};
     }
     if (password.find_first_of(std::string_view("\r\n\0", 3)) != std::string_view::npos) {
-        return complaint("a password must not contain a line break or a zero byte");
+        return Error{"a password must not contain a line break or a zero byte"};
     }
     if (notation == PasswordNotation::plain) {
         return Secret(PlainSecret{SecretText(password)});
@@ -158,18 +144,22 @@ Result<Secret> make_secret(PasswordNotation notation, std::string_view user, std
     if (notation == PasswordNotation::md5) {
         auto hex = md5_hex(password, user);
         return hex ? Result<Secret>(Secret(Md5Secret{std::move(*hex)}))
-                   : complaint("could not compute MD5 hash: forbidden by OpenSSL's configuration");
+                   : Error{"could not compute MD5 hash: forbidden by OpenSSL's configuration"};
     }
     return Secret(new_verifier(password));
 }
 
 Result<SecretText> with_password_entry(std::string_view text, std::string_view user, const Secret &secret) {
-    if (const Status good = check_name(user); !good) {
-        return good.error();
+    constexpr size_t kMaxNameLength = 63; // PostgreSQL's limit for a name
+    if (user.empty() || user.size() > kMaxNameLength) {
+        return Error{"a user name must be 1 to 63 bytes long"};
+    }
+    if (user.front() == '#' || user.find_first_of(std::string_view(":\r\n\0", 4)) != std::string_view::npos) {
+        return Error{"pool_passwd cannot list a user whose name begins with # or contains a colon or a line break"};
     }
     if (is_userlist(text)) {
-        return complaint("cannot change a file in pgbouncer's userlist.txt format; convert the file with \"pgbalancer "
-                         "import --output-directory=DIR pgbouncer.ini\"");
+        return Error{"cannot change a file in pgbouncer's userlist.txt format; convert the file with \"pgbalancer "
+                     "import --output-directory=DIR pgbouncer.ini\""};
     }
     const std::string before = std::string(user) + ":";
     size_t at = text.size(); // offset of the user's line; `size` is its length without the line break
@@ -178,7 +168,7 @@ Result<SecretText> with_password_entry(std::string_view text, std::string_view u
         const std::string_view line = text.substr(begin, text.find('\n', begin) - begin);
         if (line.starts_with(before)) {
             if (at != text.size()) {
-                return complaint("user \"" + std::string(user) + "\" is listed twice; delete one of the lines");
+                return make_error("user \"{}\" is listed twice; delete one of the lines", user);
             }
             at = begin;
             size = line.size() - (line.ends_with('\r') ? 1 : 0);

@@ -20,7 +20,7 @@ namespace {
 Result<std::vector<AddressRange>> local_interfaces() {
     ifaddrs *list = nullptr;
     if (getifaddrs(&list) != 0) {
-        return Error{std::string("could not list the network interfaces: ") + strerror(errno)};
+        return make_error("could not list the network interfaces: {}", strerror(errno));
     }
     std::vector<AddressRange> out;
     for (const ifaddrs *i = list; i != nullptr; i = i->ifa_next) {
@@ -76,12 +76,12 @@ std::optional<IdentMaps> load_maps(const Config &config, FileProblems &problems)
                    : config.pool_ident_file;
     const AuthFiles::Text file = files.read(path);
     if (file.missing && is_default) {
-        problems.warnings.push_back(path + ": " + file.error + "; rules with map= reject every client");
+        problems.warnings.push_back(fmt::format("{}: {}; rules with map= reject every client", path, file.error));
         return IdentMaps();
     }
     const size_t errors = problems.errors.size();
     if (!file.error.empty()) {
-        problems.errors.push_back(path + ": " + file.error);
+        problems.errors.push_back(fmt::format("{}: {}", path, file.error));
     }
     IdentMaps maps = IdentMaps::parse(read_auth_records(file.text, path, files), problems);
     return problems.errors.size() == errors ? std::optional(std::move(maps)) : std::nullopt;
@@ -132,25 +132,22 @@ std::optional<HbaRules> HbaRules::load_rules(const Config &config, FileProblems 
     }
     const auto interfaces = local_interfaces();
     if (!interfaces) {
-        problems.errors.push_back(path + ": " + interfaces.error().message);
+        problems.errors.push_back(fmt::format("{}: {}", path, interfaces.error().message));
         return std::nullopt;
     }
     AuthFilesOnDisk files;
     auto rules = parse(text->view(), path, files, *interfaces, problems);
-    if (rules && config.ssl == ClientEncryption::off) {
-        for (const HbaRule &rule : rules->rules_) {
-            if (rule.connection == HbaRule::Connection::hostssl) {
-                problems.warnings.push_back(rule.place() + ": this hostssl rule cannot match because ssl is off");
-            }
-        }
+    if (!rules) {
+        return std::nullopt;
     }
-    if (rules && config.ssl != ClientEncryption::off && config.ssl_ca_cert.empty()) {
-        for (const HbaRule &rule : rules->rules_) {
-            if (rule.method == HbaMethod::cert || rule.client_cert != HbaRule::ClientCert::off) {
-                problems.warnings.push_back(
-                    rule.place() +
-                    ": this rule rejects every client; set ssl_ca_cert so that client certificates can be verified");
-            }
+    for (const HbaRule &rule : rules->rules_) {
+        const bool needs_certificate = rule.method == HbaMethod::cert || rule.client_cert != HbaRule::ClientCert::off;
+        if (config.ssl == ClientEncryption::off && rule.connection == HbaRule::Connection::hostssl) {
+            problems.warnings.push_back(rule.place() + ": this hostssl rule cannot match because ssl is off");
+        } else if (config.ssl != ClientEncryption::off && config.ssl_ca_cert.empty() && needs_certificate) {
+            problems.warnings.push_back(
+                rule.place() +
+                ": this rule rejects every client; set ssl_ca_cert so that client certificates can be verified");
         }
     }
     return rules;
@@ -165,7 +162,7 @@ std::optional<HbaRules> HbaRules::parse(std::string_view text, const std::string
         if (auto rule = parse_hba_rule(record, interfaces)) {
             out.rules_.push_back(std::move(*rule));
         } else {
-            problems.errors.push_back(record.place() + ": " + rule.error().message);
+            problems.errors.push_back(fmt::format("{}: {}", record.place(), rule.error().message));
         }
     }
     if (problems.errors.size() == errors && out.rules_.empty()) {
@@ -193,28 +190,25 @@ HbaDecision HbaRules::decide(const HbaRequest &request) const {
 
 AuthError hba_refusal(const HbaRequest &request, const HbaRule *rule) {
     const bool physical = request.replication == Replication::physical;
-    std::string message = rule != nullptr ? physical ? "pool_hba.conf rejects replication connection for host \""
-                                                     : "pool_hba.conf rejects connection for host \""
-                          : physical      ? "no pool_hba.conf entry for replication connection from host \""
-                                          : "no pool_hba.conf entry for host \"";
-    message += request.address.text() + "\", user \"" + std::string(request.user) + "\", ";
-    if (!physical) {
-        message += "database \"" + std::string(request.database) + "\", ";
-    }
-    message += request.tls ? "SSL encryption" : "no encryption";
+    const char *what = rule != nullptr ? physical ? "pool_hba.conf rejects replication connection for"
+                                                  : "pool_hba.conf rejects connection for"
+                       : physical      ? "no pool_hba.conf entry for replication connection from"
+                                       : "no pool_hba.conf entry for";
+    const std::string database = physical ? "" : fmt::format("database \"{}\", ", request.database);
     return {.sqlstate = "28000",
-            .message = std::move(message),
-            .detail = {},
+            .message = fmt::format("{} host \"{}\", user \"{}\", {}{}", what, request.address.text(), request.user,
+                                   database, request.tls ? "SSL encryption" : "no encryption"),
             .log_detail = rule != nullptr ? rule->place() : std::string()};
 }
+
+// ---- The methods peer and cert ----
 
 namespace {
 
 IdentityCheck not_by(const char *kind, std::string_view user, std::string log_detail) {
     return {.match = HbaMatch::no,
             .refusal = {.sqlstate = "28000",
-                        .message = std::string(kind) + " authentication failed for user \"" + std::string(user) + "\"",
-                        .detail = {},
+                        .message = fmt::format("{} authentication failed for user \"{}\"", kind, user),
                         .log_detail = std::move(log_detail)}};
 }
 
@@ -226,9 +220,9 @@ IdentityCheck check_name(const char *kind, std::string_view what, std::string_vi
         return {.match = match};
     }
     return not_by(kind, request.user,
-                  std::string(what) + " is \"" + std::string(name) + "\", " +
-                      (rule.map.empty() ? "which differs from the user name"
-                                        : "which map \"" + rule.map + "\" does not map to this user"));
+                  fmt::format("{} is \"{}\", {}", what, name,
+                              rule.map.empty() ? "which differs from the user name"
+                                               : fmt::format("which map \"{}\" does not map to this user", rule.map)));
 }
 
 struct CloseFile {
@@ -245,7 +239,6 @@ IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, 
         return {.match = HbaMatch::no,
                 .refusal = {.sqlstate = "28000",
                             .message = "connection requires a valid client certificate",
-                            .detail = {},
                             .log_detail = rule.place()}};
     }
     if (rule.client_cert == HbaRule::ClientCert::verify_ca) {
@@ -265,15 +258,14 @@ IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const R
 }
 
 Result<std::string> account_of_peer(int socket) {
-    const auto failure = [](std::string why) { return Error{std::move(why)}; };
     ucred peer{};
     socklen_t size = sizeof peer;
     if (getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) != 0 || size != sizeof peer) {
-        return failure(std::string("could not get peer credentials: ") + strerror(errno));
+        return make_error("could not get peer credentials: {}", strerror(errno));
     }
     const std::unique_ptr<FILE, CloseFile> accounts(fopen("/etc/passwd", "re"));
     if (accounts == nullptr) {
-        return failure(std::string("/etc/passwd: ") + strerror(errno));
+        return make_error("/etc/passwd: {}", strerror(errno));
     }
     std::vector<char> room(64 * 1024);
     passwd entry{};
@@ -283,7 +275,7 @@ Result<std::string> account_of_peer(int socket) {
             return std::string(entry.pw_name);
         }
     }
-    return failure("/etc/passwd has no user with ID " + std::to_string(peer.uid));
+    return make_error("/etc/passwd has no user with ID {}", peer.uid);
 }
 
 } // namespace pgbalancer

@@ -3,8 +3,8 @@
 // The format is that of pg_hba.conf in PostgreSQL 13 to 18 (manual, "The pg_hba.conf File"). An unsupported method is
 // an error with file and line, because silently skipping its rule could let a later rule admit the client.
 //
-// auth_hba_lexer.h splits the text into tokens, and auth_records.h reads the included files. auth_hba_parser.h turns
-// each line into a rule, using auth_hba_options.h for the method's options. auth_names.h and auth_ident.h match names.
+// hba_file.h reads the files and splits them into tokens. hba_parser.cpp turns each line into a rule. hba_names.h
+// matches names. hba.cpp finds the rule for a client.
 //
 // A reload replaces the rules, or keeps the old rules if there are errors. Runs in the worker. load() blocks on the
 // disk and reads the addresses of the network interfaces; decide() does neither.
@@ -67,7 +67,7 @@ struct HbaRule {
     std::string text = {}; // the rule as written, with secrets masked
 
     HbaMatch match(const HbaRequest &request) const;
-    std::string place() const { return file + ":" + std::to_string(line); }
+    std::string place() const { return fmt::format("{}:{}", file, line); }
 };
 
 struct HbaDecision {
@@ -75,11 +75,9 @@ struct HbaDecision {
     HbaMatch match = HbaMatch::no; // a needs_* value means that the caller must look that up and ask again
 };
 
+// An empty rule set refuses every client.
 class HbaRules {
   public:
-    // Creates an empty rule set, which refuses every client.
-    HbaRules() = default;
-
     // Loads pool_hba and its included files, and pool_ident if a rule has map=. Returns nullopt on any error.
     static std::optional<HbaRules> load(const Config &config, FileProblems &problems);
     // Reads the same files again. An error in the rules keeps the former rules, and an error in pool_ident keeps the
@@ -108,41 +106,11 @@ class HbaRules {
 // Returns error 28000, worded as in PostgreSQL. `rule` is the matching reject rule, or null if no rule matched.
 AuthError hba_refusal(const HbaRequest &request, const HbaRule *rule);
 
-// PART
-// parses the method of a pool_hba rule and the options that follow it. Pure; any process.
-
-// Stores the method and its options in `rule`, whose connection type must be set. `options` are the fields after the
-// method. Returns an empty string, or the first error as PostgreSQL words it. For a method that only PostgreSQL
-// supports, the error says what to use instead.
-std::string set_hba_method(const std::string &method, std::span<const HbaField> options, HbaRule &rule);
-
-// PART
-// turns the fields of one pool_hba line into a rule. Pure; any process.
+// ---- Parsing one line (hba_parser.cpp) ----
 
 // `interfaces` holds this host's addresses with their masks, for samehost and samenet. On failure, the error describes
 // the leftmost problem in the line.
 Result<HbaRule> parse_hba_rule(const AuthRecord &record, const std::vector<AddressRange> &interfaces);
-
-// PART
-// the methods peer and cert, where the operating system or a certificate identifies the client. Runs
-// in the worker.
-
-struct IdentityCheck {
-    HbaMatch match = HbaMatch::yes;
-    AuthError refusal = {}; // the error for the client if `match` is no
-};
-
-// Checks that the client's certificate, or the lack of one, satisfies `rule`. With method cert or with
-// clientcert=verify-full, the certificate must name the user, directly or through the rule's map. Pure.
-IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, const IdentMaps &maps);
-
-// Checks whether the operating system user `account` may log in under a rule with method peer. Pure.
-IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const Result<std::string> &account,
-                         const IdentMaps &maps);
-
-// Returns the operating system user of the process that connected to this Unix-domain socket. Only /etc/passwd is read,
-// because a network directory (LDAP, SSSD) could block all sessions of this worker.
-Result<std::string> account_of_peer(int socket);
 
 // The options of method ldap in one rule.
 class LdapOptions {
@@ -162,5 +130,24 @@ class LdapOptions {
 
 // Returns a line of pool_hba that is safe to show: the value of ldapbindpasswd is replaced with ***.
 std::string without_secrets(std::string_view line);
+
+// ---- The methods peer and cert, where the operating system or a certificate identifies the client ----
+
+struct IdentityCheck {
+    HbaMatch match = HbaMatch::yes;
+    AuthError refusal = {}; // the error for the client if `match` is no
+};
+
+// Checks that the client's certificate, or the lack of one, satisfies `rule`. With method cert or with
+// clientcert=verify-full, the certificate must name the user, directly or through the rule's map. Pure.
+IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, const IdentMaps &maps);
+
+// Checks whether the operating system user `account` may log in under a rule with method peer. Pure.
+IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const Result<std::string> &account,
+                         const IdentMaps &maps);
+
+// Returns the operating system user of the process that connected to this Unix-domain socket. Only /etc/passwd is read,
+// because a network directory (LDAP, SSSD) could block all sessions of this worker.
+Result<std::string> account_of_peer(int socket);
 
 } // namespace pgbalancer

@@ -2,6 +2,7 @@
 
 #include "common/edited_file.h"
 #include "common/typed_text.h"
+#include "common/words.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -15,7 +16,7 @@ namespace pgbalancer {
 std::optional<SecretText> read_auth_file(const std::string &path, unsigned &mode, FileProblems &problems) {
     auto file = read_edited_file(path, kMaxAuthFileBytes);
     if (!file) {
-        problems.errors.push_back(path + ": " + file.error().message);
+        problems.errors.push_back(fmt::format("{}: {}", path, file.error().message));
         return std::nullopt;
     }
     // Ignore group read permission if root owns the file: root may have granted access through a group on purpose.
@@ -54,15 +55,12 @@ TokenEnd take_token(std::string_view &rest, HbaToken &token) {
     return quoting ? TokenEnd::unterminated_quote : TokenEnd::blank;
 }
 
-} // namespace
-
+// Removes and returns the next line, joined with its continuation lines. `lines` receives the number of lines removed.
 std::string take_hba_line(std::string_view &text, int &lines) {
     std::string out;
     lines = 0;
     for (bool more = true; more && !text.empty();) {
-        const size_t end = text.find('\n');
-        std::string_view line = text.substr(0, end);
-        text.remove_prefix(end == std::string_view::npos ? text.size() : end + 1);
+        std::string_view line = take_until(text, '\n');
         while (line.ends_with('\r')) {
             line.remove_suffix(1);
         }
@@ -75,6 +73,8 @@ std::string take_hba_line(std::string_view &text, int &lines) {
     }
     return out;
 }
+
+} // namespace
 
 HbaFields split_hba_line(std::string_view line) {
     HbaFields out;
@@ -209,12 +209,12 @@ class RecordReader {
     void include(const std::string &named, const AuthRecord &at, bool may_be_missing, std::vector<AuthRecord> &out) {
         const std::string path = beside(named, at);
         if (depth_ == kDeepestInclude) {
-            fail(at, "could not open file \"" + path + "\": maximum nesting depth exceeded", out);
+            fail(at, fmt::format("could not open file \"{}\": maximum nesting depth exceeded", path), out);
             return;
         }
         if (++includes_ > kMostIncludes) {
             if (includes_ == kMostIncludes + 1) {
-                fail(at, "more than " + std::to_string(kMostIncludes) + " files are included", out);
+                fail(at, fmt::format("more than {} files are included", kMostIncludes), out);
             }
             return;
         }
@@ -223,7 +223,7 @@ class RecordReader {
             return;
         }
         if (!file.error.empty()) {
-            fail(at, "could not open file \"" + path + "\": " + file.error, out);
+            fail(at, fmt::format("could not open file \"{}\": {}", path, file.error), out);
             return;
         }
         depth_++;
@@ -235,7 +235,7 @@ class RecordReader {
         const std::string path = beside(named, at);
         auto names = files_.list(path);
         if (!names) {
-            fail(at, "could not open directory \"" + path + "\": " + names.error().message, out);
+            fail(at, fmt::format("could not open directory \"{}\": {}", path, names.error().message), out);
             return;
         }
         std::ranges::sort(*names);

@@ -1,6 +1,13 @@
-// hba_file.h: reads the whole text of pool_passwd, pool_hba or pool_ident, and collects the problems found in it.
+// hba_file.h: reads the text of pool_hba and pool_ident, with the files that they include, and splits it into lines,
+// fields and tokens (PostgreSQL manual, "The pg_hba.conf File").
 //
-// Blocks on the disk: called at start, at reload and by `check`, never for a connection.
+// Blanks separate fields, and commas separate the tokens of a field. '#' begins a comment. A backslash at the end of a
+// line joins it to the next. Quoted text may contain blanks, commas and '#', and is never a keyword. Inside quotes, a
+// doubled quote stands for one quote.
+//
+// `include FILE`, `include_if_exists FILE` and `include_dir DIRECTORY` each take a whole line. @FILE in place of a name
+// adds all names in that file to the field. As in PostgreSQL, paths are relative to the including file, and files nest
+// at most ten deep. Reading blocks on the disk: it happens at start, at reload and in `check`, never for a connection.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -22,17 +29,10 @@ struct FileProblems {
     std::vector<std::string> warnings;
 };
 
-// Returns nullopt and adds one error if the file is unreadable, is not a regular file or exceeds 64 MiB. `mode`
-// receives the file's permission bits, without group read permission if root owns the file.
+// Reads pool_passwd or pool_hba. Returns nullopt and adds one error if the file is unreadable, is not a regular file or
+// exceeds 64 MiB.
+// `mode` receives the file's permission bits, without group read permission if root owns the file.
 std::optional<SecretText> read_auth_file(const std::string &path, unsigned &mode, FileProblems &problems);
-
-// PART
-// splits the text of pool_hba and pool_ident into lines, fields and tokens (PostgreSQL manual, "The
-// pg_hba.conf File").
-//
-// Blanks separate fields, and commas separate the tokens of a field. '#' begins a comment. A backslash at the end of a
-// line joins it to the next. Quoted text may contain blanks, commas and '#', and is never a keyword. Inside quotes, a
-// doubled quote stands for one quote. Pure; any process.
 
 struct HbaToken {
     std::string text;
@@ -43,22 +43,13 @@ struct HbaToken {
 
 using HbaField = std::vector<HbaToken>; // at least one token, unless the field names an empty @file
 
-// Removes and returns the next line, joined with its continuation lines. `lines` receives the number of lines removed.
-std::string take_hba_line(std::string_view &text, int &lines);
-
 struct HbaFields {
     std::vector<HbaField> fields; // empty for a blank line or a comment
     bool unterminated = false;    // a quote is not closed; as in PostgreSQL, its token is the rest of the line
 };
 HbaFields split_hba_line(std::string_view line);
 
-// PART
-// reads the non-empty lines of pool_hba and pool_ident, together with those of included files.
-//
-// `include FILE`, `include_if_exists FILE` and `include_dir DIRECTORY` each take a whole line. @FILE in place of a name
-// adds all names in that file to the field. As in PostgreSQL, paths are relative to the including file, and files nest
-// at most ten deep. Reading blocks on the disk if the given AuthFiles does.
-
+// A non-empty line.
 struct AuthRecord {
     std::string file;
     int line = 0;     // number of the record's first line
@@ -67,7 +58,7 @@ struct AuthRecord {
     bool unterminated = false; // see HbaFields
     std::string error = {};    // why the line is unusable, usually a failed include; empty if it is usable
 
-    std::string place() const { return file + ":" + std::to_string(line); }
+    std::string place() const { return fmt::format("{}:{}", file, line); }
 };
 
 // Access to included files.

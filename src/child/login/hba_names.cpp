@@ -17,9 +17,8 @@ class SyntaxTranslator {
 
     Result<std::string> translate() {
         if (rest_.starts_with("***")) {
-            return refuse("***");
-        }
-        if (rest_.starts_with("(?i)")) {
+            bad_ = "***";
+        } else if (rest_.starts_with("(?i)")) {
             take(4);
         }
         while (!rest_.empty() && bad_.empty()) {
@@ -33,14 +32,10 @@ class SyntaxTranslator {
                 take(1);
             }
         }
-        return bad_.empty() ? Result<std::string>(std::move(out_)) : refuse(bad_);
+        return bad_.empty() ? Result<std::string>(std::move(out_)) : make_error("\"{}\" is not supported here", bad_);
     }
 
   private:
-    static Error refuse(std::string_view what) {
-        return {.message = "\"" + std::string(what) + "\" is not supported here"};
-    }
-
     void take(size_t bytes) {
         out_ += rest_.substr(0, bytes);
         rest_.remove_prefix(bytes);
@@ -107,15 +102,13 @@ bool has_reluctant_quantifier(std::string_view expression) {
 
 } // namespace
 
-Result<std::string> to_re2_syntax(std::string_view expression) { return SyntaxTranslator(expression).translate(); }
-
 AuthPattern::AuthPattern(std::unique_ptr<re2::RE2> regex) : regex_(std::move(regex)) {}
 AuthPattern::AuthPattern(AuthPattern &&) noexcept = default;
 AuthPattern &AuthPattern::operator=(AuthPattern &&) noexcept = default;
 AuthPattern::~AuthPattern() = default;
 
 Result<AuthPattern> AuthPattern::compile(std::string_view expression) {
-    const auto translated = to_re2_syntax(expression);
+    const auto translated = SyntaxTranslator(expression).translate();
     if (!translated) {
         return translated.error();
     }
@@ -147,6 +140,8 @@ std::optional<std::string> AuthPattern::first_group(std::string_view name) const
     return std::string(groups[1].data(), groups[1].size());
 }
 
+// ---- Names and keywords ----
+
 namespace {
 
 Result<AuthName> name_or_pattern(const HbaToken &token) {
@@ -156,7 +151,7 @@ Result<AuthName> name_or_pattern(const HbaToken &token) {
     const std::string_view expression = std::string_view(token.text).substr(1);
     auto pattern = AuthPattern::compile(expression);
     if (!pattern) {
-        return Error{"invalid regular expression \"" + std::string(expression) + "\": " + pattern.error().message};
+        return make_error("invalid regular expression \"{}\": {}", expression, pattern.error().message);
     }
     return AuthName{.kind = AuthName::Kind::pattern, .text = token.text, .pattern = std::move(*pattern)};
 }
@@ -214,11 +209,9 @@ HbaMatch match_database(const AuthName &name, std::string_view database, std::st
     }
 }
 
-namespace {
+// ---- The maps of pool_ident ----
 
 constexpr std::string_view kFirstGroup = "\\1";
-
-} // namespace
 
 Result<IdentMaps::Line> IdentMaps::parse_line(const AuthRecord &record) {
     if (!record.error.empty()) {
@@ -236,19 +229,19 @@ Result<IdentMaps::Line> IdentMaps::parse_line(const AuthRecord &record) {
     const HbaToken &system_user = fields[1].front();
     const HbaToken &role = fields[2].front();
     // Treat the system user as quoted, because `all` and +role have no special meaning in that field.
-    auto whom = AuthName::of_role({.text = system_user.text, .quoted = true});
-    if (!whom) {
-        return whom.error();
+    auto user_name = AuthName::of_role({.text = system_user.text, .quoted = true});
+    if (!user_name) {
+        return user_name.error();
     }
-    auto as_whom = AuthName::of_role(role);
-    if (!as_whom) {
-        return as_whom.error();
+    auto role_name = AuthName::of_role(role);
+    if (!role_name) {
+        return role_name.error();
     }
-    const bool takes_group = whom->kind == AuthName::Kind::pattern && as_whom->kind == AuthName::Kind::literal &&
+    const bool takes_group = user_name->kind == AuthName::Kind::pattern && role_name->kind == AuthName::Kind::literal &&
                              role.text.find(kFirstGroup) != std::string::npos;
     return Line{.map = fields[0].front().text,
-                .system_user = std::move(*whom),
-                .role = std::move(*as_whom),
+                .system_user = std::move(*user_name),
+                .role = std::move(*role_name),
                 .role_takes_group = takes_group};
 }
 
@@ -259,7 +252,7 @@ IdentMaps IdentMaps::parse(const std::vector<AuthRecord> &records, FileProblems 
         if (auto line = parse_line(record)) {
             maps.lines_.push_back(std::move(*line));
         } else {
-            problems.errors.push_back(record.place() + ": " + line.error().message);
+            problems.errors.push_back(fmt::format("{}: {}", record.place(), line.error().message));
         }
     }
     return maps;
@@ -278,7 +271,7 @@ std::optional<HbaMatch> IdentMaps::allow(const Line &line, std::string_view syst
         }
         std::string expanded = line.role.text;
         expanded.replace(expanded.find(kFirstGroup), kFirstGroup.size(), *group);
-        match = expanded == role ? HbaMatch::yes : HbaMatch::no;
+        match = if_true(expanded == role);
     } else {
         match = match_role(line.role, role, members);
     }
@@ -288,7 +281,7 @@ std::optional<HbaMatch> IdentMaps::allow(const Line &line, std::string_view syst
 HbaMatch IdentMaps::allow(std::string_view map, std::string_view system_user, std::string_view role,
                           const RoleMembers *members) const {
     if (map.empty()) {
-        return system_user == role ? HbaMatch::yes : HbaMatch::no;
+        return if_true(system_user == role);
     }
     for (const Line &line : lines_) {
         if (const auto answer = line.map == map ? allow(line, system_user, role, members) : std::nullopt) {

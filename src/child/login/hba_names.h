@@ -1,9 +1,5 @@
-// hba_names.h: a regular expression for names, as in pg_hba.conf and pg_ident.conf from PostgreSQL 16 on.
-//
-// The syntax is PostgreSQL's (manual, "POSIX Regular Expressions"), but RE2 does the matching. So the time is linear in
-// the name's length, whatever name a client sends. compile() refuses syntax that RE2 lacks (back references, lookahead)
-// or would read differently. Names are matched as bytes, as PostgreSQL does before it knows the database. An
-// AuthPattern is immutable and movable; any process.
+// hba_names.h: matches database and role names against the names, patterns and keywords in pool_hba, and against the
+// maps of pool_ident. Pure; any process.
 #pragma once
 
 #include "child/login/hba_file.h"
@@ -22,6 +18,12 @@ class RE2;
 
 namespace pgbalancer {
 
+// A regular expression for names, as in pg_hba.conf and pg_ident.conf from PostgreSQL 16 on.
+//
+// The syntax is PostgreSQL's (manual, "POSIX Regular Expressions"), but RE2 does the matching. So the time is linear in
+// the name's length, whatever name a client sends. compile() refuses syntax that RE2 lacks (back references, lookahead)
+// or would read differently. Names are matched as bytes, as PostgreSQL does before it knows the database. An
+// AuthPattern is immutable and movable; any process.
 class AuthPattern {
   public:
     // The error's message says what is wrong with the expression.
@@ -39,12 +41,6 @@ class AuthPattern {
     explicit AuthPattern(std::unique_ptr<re2::RE2> regex);
     std::unique_ptr<re2::RE2> regex_;
 };
-
-// Translates an expression from PostgreSQL's syntax to RE2's.
-Result<std::string> to_re2_syntax(std::string_view expression);
-
-// PART
-// matches database and role names against the names in pool_hba and pool_ident. Pure; any process.
 
 enum class Replication : uint8_t {
     none,
@@ -76,10 +72,8 @@ HbaMatch match_role(const AuthName &name, std::string_view user, const RoleMembe
 HbaMatch match_database(const AuthName &name, std::string_view database, std::string_view user, Replication replication,
                         const RoleMembers *members);
 
-// PART
-// the maps of pool_ident, which say which roles an operating system user or a certificate's subject may
-// log in as (PostgreSQL manual, "User Name Maps"). Immutable; pure.
-
+// The maps of pool_ident, which say which roles an operating system user or a certificate's subject may log in as
+// (PostgreSQL manual, "User Name Maps"). Immutable.
 class IdentMaps {
   public:
     // Parses the lines, and adds their errors and warnings to `problems`.

@@ -1,3 +1,4 @@
+// hba_parser.cpp: turns the fields of one pool_hba line into a rule, with PostgreSQL's error messages. Pure.
 #include "authenticator/password_check.h"
 #include "child/login/hba.h"
 
@@ -16,6 +17,8 @@
 #include <vector>
 
 namespace pgbalancer {
+
+// ---- The options of method ldap ----
 
 std::string LdapOptions::set(std::string_view name, std::string_view value) {
     static constexpr std::pair<std::string_view, std::string LdapRule::*> kTexts[] = {
@@ -39,10 +42,10 @@ std::string LdapOptions::set(std::string_view name, std::string_view value) {
     }
     if (name == "ldapport") {
         ldap_.port = atoi(text.c_str()); // NOLINT: atoi() accepts the same input as PostgreSQL does
-        return ldap_.port == 0 ? "invalid LDAP port number: \"" + text + "\"" : "";
+        return ldap_.port == 0 ? fmt::format("invalid LDAP port number: \"{}\"", text) : "";
     }
     if (name == "ldapscheme" && value != "ldap" && value != "ldaps") {
-        return "invalid ldapscheme value: \"" + text + "\"";
+        return fmt::format("invalid ldapscheme value: \"{}\"", text);
     }
     if (name == "ldaptls") {
         ldap_.starts_tls = value == "1";
@@ -93,6 +96,8 @@ std::string without_secrets(std::string_view line) {
     }
     return shown.append(line);
 }
+
+// ---- Methods and their options ----
 
 namespace {
 
@@ -212,11 +217,11 @@ class OptionReader {
                             .value = std::string_view(token.text).substr(equals + 1)};
         const auto *const known = std::ranges::find(kOptions, option.name, &OptionEntry::name);
         if (known == std::end(kOptions)) {
-            return "unrecognized authentication option name: \"" + std::string(option.name) + "\"";
+            return fmt::format("unrecognized authentication option name: \"{}\"", option.name);
         }
         if (known->methods != kAnyMethod && (known->methods & method_.bit) == 0) {
-            return "authentication option \"" + std::string(option.name) +
-                   "\" is only valid for authentication methods " + std::string(known->method_names);
+            return fmt::format("authentication option \"{}\" is only valid for authentication methods {}", option.name,
+                               known->method_names);
         }
         return option.name == "clientcert"   ? set_client_cert(option.value)
                : option.name == "clientname" ? set_client_name(option.value)
@@ -255,7 +260,7 @@ class OptionReader {
             }
             rule_.client_cert = HbaRule::ClientCert::off;
         } else {
-            return "invalid value for clientcert: \"" + std::string(value) + "\"";
+            return fmt::format("invalid value for clientcert: \"{}\"", value);
         }
         return {};
     }
@@ -265,7 +270,7 @@ class OptionReader {
             return R"(clientname can only be configured for "hostssl" rows)";
         }
         if (value != "CN" && value != "DN") {
-            return "invalid value for clientname: \"" + std::string(value) + "\"";
+            return fmt::format("invalid value for clientname: \"{}\"", value);
         }
         rule_.client_name_is_dn = value == "DN";
         return {};
@@ -277,41 +282,29 @@ class OptionReader {
     PamRule pam_{.service = "postgresql"};
 };
 
-std::string misplaced(HbaMethod method, HbaRule::Connection connection) {
-    if (method == HbaMethod::peer && connection != HbaRule::Connection::local) {
-        return "peer authentication is only supported on local sockets";
-    }
-    if (method == HbaMethod::cert && connection != HbaRule::Connection::hostssl) {
-        return "cert authentication is only supported on hostssl connections";
-    }
-    return {};
-}
-
-} // namespace
-
-std::string_view to_string(HbaMethod method) {
-    return std::ranges::find(kMethods, std::optional(method), &MethodEntry::method)->name;
-}
-
+// Stores the method and its options in `rule`, whose connection type must be set. `options` are the fields after the
+// method. Returns an empty string, or the first error as PostgreSQL words it. For a method that only PostgreSQL
+// supports, the error says what to use instead.
 std::string set_hba_method(const std::string &method, std::span<const HbaField> options, HbaRule &rule) {
     // As in PostgreSQL, ident on a Unix-domain socket means peer.
     const bool is_peer = method == "ident" && rule.connection == HbaRule::Connection::local;
     const auto *const known =
         std::ranges::find(kMethods, is_peer ? std::string_view("peer") : std::string_view(method), &MethodEntry::name);
     if (known == std::end(kMethods)) {
-        return "invalid authentication method \"" + method + "\"";
+        return fmt::format("invalid authentication method \"{}\"", method);
     }
-    if (known->method) {
-        rule.method = *known->method;
-        if (std::string error = misplaced(rule.method, rule.connection); !error.empty()) {
-            return error;
-        }
+    rule.method = known->method.value_or(rule.method);
+    if (known->method == HbaMethod::peer && rule.connection != HbaRule::Connection::local) {
+        return "peer authentication is only supported on local sockets";
+    }
+    if (known->method == HbaMethod::cert && rule.connection != HbaRule::Connection::hostssl) {
+        return "cert authentication is only supported on hostssl connections";
     }
     if (std::string error = OptionReader(*known, rule).read(options); !error.empty()) {
         return error;
     }
     if (!known->method) {
-        return "authentication method \"" + method + "\" is not supported: " + std::string(known->instead);
+        return fmt::format("authentication method \"{}\" is not supported: {}", method, known->instead);
     }
     if (rule.method == HbaMethod::cert) {
         rule.client_cert = HbaRule::ClientCert::verify_full;
@@ -319,7 +312,7 @@ std::string set_hba_method(const std::string &method, std::span<const HbaField> 
     return {};
 }
 
-namespace {
+// ---- The fields of a line ----
 
 // Parses an IP address. Like PostgreSQL's getaddrinfo(), accepts short forms (10.1 is 10.0.0.1) and an IPv6 %interface.
 std::optional<PeerAddress> numeric_address(const std::string &text) {
@@ -377,7 +370,7 @@ class RuleParser {
             return nullptr;
         }
         if (at_ == fields_.size()) {
-            fail(std::string("end-of-line before ") + before);
+            fail(fmt::format("end-of-line before {}", before));
             return nullptr;
         }
         return &fields_[at_++];
@@ -407,7 +400,7 @@ class RuleParser {
                 return;
             }
         }
-        fail("invalid connection type \"" + token->text + "\"");
+        fail(fmt::format("invalid connection type \"{}\"", token->text));
     }
 
     void parse_names(const char *before, std::vector<AuthName> &out, Result<AuthName> (*read)(const HbaToken &)) {
@@ -443,7 +436,7 @@ class RuleParser {
         const std::string host = token->text.substr(0, slash);
         const auto base = numeric_address(host);
         if (!base && slash != std::string::npos) {
-            fail("specifying both host name and CIDR mask is invalid: \"" + token->text + "\"");
+            fail(fmt::format("specifying both host name and CIDR mask is invalid: \"{}\"", token->text));
             return;
         }
         if (!base) {
@@ -466,7 +459,7 @@ class RuleParser {
         const bool mapped = base.family == PeerAddress::Family::ipv4 && host.find(':') != std::string_view::npos;
         bits -= mapped ? 96 : 0;
         if (code != std::errc() || end != text.data() + text.size() || bits < 0 || bits > base.width()) {
-            fail("invalid CIDR mask in address \"" + std::string(host) + "/" + std::string(text) + "\"");
+            fail(fmt::format("invalid CIDR mask in address \"{}/{}\"", host, text));
             return std::nullopt;
         }
         return prefix_mask(base.family, bits);
@@ -479,7 +472,7 @@ class RuleParser {
         }
         const auto mask = numeric_address(token->text);
         if (!mask) {
-            fail("invalid IP mask \"" + token->text + "\"");
+            fail(fmt::format("invalid IP mask \"{}\"", token->text));
         } else if (mask->family != family) {
             fail("IP address and mask do not match");
         }
@@ -494,6 +487,10 @@ class RuleParser {
 };
 
 } // namespace
+
+std::string_view to_string(HbaMethod method) {
+    return std::ranges::find(kMethods, std::optional(method), &MethodEntry::method)->name;
+}
 
 Result<HbaRule> parse_hba_rule(const AuthRecord &record, const std::vector<AddressRange> &interfaces) {
     if (!record.error.empty()) {

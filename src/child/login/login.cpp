@@ -10,6 +10,8 @@
 
 namespace pgbalancer {
 
+// ---- Login limits ----
+
 namespace {
 
 constexpr int64_t kForgottenMs = 6000; // one failure is forgotten per interval, which makes ten a minute
@@ -61,11 +63,18 @@ int64_t note_failed_login(const SharedState &shared, const PeerAddress &address,
     return std::clamp((fewest - kFreeFailures) * kStepMs, int64_t{0}, most_ms);
 }
 
+// ---- The state machine ----
+
 namespace {
 
-constexpr int kMaxEncryptionRequests = 2;  // one for TLS and one for GSSAPI, as in PostgreSQL
-constexpr uint32_t kCleartextPassword = 3; // AuthenticationCleartextPassword
+constexpr int kMaxEncryptionRequests = 2; // one for TLS and one for GSSAPI, as in PostgreSQL
+// The codes of the Authentication messages.
+enum AuthenticationCode : uint32_t { kAskCleartext = 3, kAskMd5 = 5, kAskSasl = 10, kSaslContinue, kSaslFinal };
 constexpr uint32_t kMaxPasswordLength = kMaxPasswordMessageBytes + 4;
+
+void append_authentication(std::string &out, uint32_t code, std::string_view data = {}) {
+    MessageWriter(out).begin('R').u32(code).bytes(data).end();
+}
 
 void append_negotiation(std::string &out, const StartupMessage &startup) {
     MessageWriter w(out);
@@ -86,11 +95,6 @@ bool is_mapped_as_anybody(const Config &config, const StartupMessage &startup) {
 }
 
 } // namespace
-
-void append_authentication(std::string &out, uint32_t code, std::string_view data) {
-    MessageWriter w(out);
-    w.begin('R').u32(code).bytes(data).end();
-}
 
 Login::Outcome Login::refuse(std::string sqlstate, std::string message, std::string log_detail) {
     refusal_.sqlstate = std::move(sqlstate);
@@ -113,8 +117,8 @@ Login::Outcome Login::take(std::string_view data, const Rules &rules, size_t &ta
     }
     const MessageHeader header = read_header(data.data());
     if (header.type != 'p') {
-        return refuse("08P01", "expected password response, got message type " +
-                                   std::to_string(static_cast<unsigned char>(header.type)));
+        return refuse("08P01", fmt::format("expected password response, got message type {}",
+                                           static_cast<unsigned char>(header.type)));
     }
     if (header.length < 4 || header.length > kMaxPasswordLength) {
         return refuse("08P01", "invalid password response length");
@@ -126,7 +130,7 @@ Login::Outcome Login::take(std::string_view data, const Rules &rules, size_t &ta
     return take_answer(data.substr(kHeaderBytes, header.body()), rules, out);
 }
 
-// -- The first packet.
+// ---- The first packet ----
 
 Login::Outcome Login::take_first_packet(std::string_view data, const Rules &rules, size_t &taken, std::string &out) {
     if (data.size() < 4) {
@@ -179,7 +183,7 @@ Login::Outcome Login::take_encryption_request(EncryptionRequest request, bool mo
     return granted ? Outcome::encrypts : Outcome::more;
 }
 
-// -- Authentication.
+// ---- Authentication ----
 
 Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
     if (startup_.minor != 0 || !startup_.unknown_protocol_options.empty()) {
@@ -187,7 +191,7 @@ Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
     }
     if (const std::string_view missing = missing_encryption(rules.config.ssl, address_, encrypted_.get());
         !missing.empty()) {
-        return refuse_account({"28000", std::string(missing), {}, {}});
+        return refuse_account({"28000", std::string(missing)});
     }
     return decide(rules, out);
 }
@@ -218,7 +222,7 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
             {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
     }
     if (external_) {
-        append_authentication(out, kCleartextPassword);
+        append_authentication(out, kAskCleartext);
         return Outcome::more;
     }
     if (rules.asks_servers && method_ != ClientAuthMethod::trust && secret(rules) == nullptr) {
@@ -286,17 +290,17 @@ Login::Outcome Login::ask(const Rules &rules, std::string &out) {
         const SecretKinds &listed = rules.passwords.kinds();
         if (fetched_ ? !fetched_->hashes_are_md5
                      : rules.keys.asks_by_scram(startup_.user, listed.verifiers, listed.others)) {
-            decision_.exchange = ClientAuthDecision::Exchange::sasl_scram;
+            decision_.exchange = AuthExchange::sasl_scram;
         }
     }
     switch (decision_.exchange) {
-    case ClientAuthDecision::Exchange::none: return Outcome::proven;
-    case ClientAuthDecision::Exchange::cleartext_password: append_authentication(out, kCleartextPassword); break;
-    case ClientAuthDecision::Exchange::md5_password:
+    case AuthExchange::none: return Outcome::proven;
+    case AuthExchange::cleartext_password: append_authentication(out, kAskCleartext); break;
+    case AuthExchange::md5_password:
         random_bytes(salt_);
-        append_authentication(out, 5, {reinterpret_cast<const char *>(salt_.data()), salt_.size()});
+        append_authentication(out, kAskMd5, {reinterpret_cast<const char *>(salt_.data()), salt_.size()});
         break;
-    case ClientAuthDecision::Exchange::sasl_scram: {
+    case AuthExchange::sasl_scram: {
         const std::string_view end_point = encrypted_ ? std::string_view(encrypted_->end_point) : std::string_view();
         scram_ = std::make_unique<ScramServer>(startup_.user, secret(rules), rules.keys, end_point);
         std::string mechanisms;
@@ -304,7 +308,7 @@ Login::Outcome Login::ask(const Rules &rules, std::string &out) {
             mechanisms.append(kScramPlusMechanism).push_back('\0');
         }
         mechanisms.append(kScramMechanism).append(2, '\0');
-        append_authentication(out, 10, mechanisms);
+        append_authentication(out, kAskSasl, mechanisms);
         break;
     }
     }
@@ -316,20 +320,22 @@ Login::Outcome Login::take_answer(std::string_view body, const Rules &rules, std
         const bool first = !std::exchange(scram_started_, true);
         auto answer = first ? scram_->on_initial_response(body) : scram_->on_response(body);
         switch (answer.outcome) {
-        case ScramServer::Outcome::challenge: append_authentication(out, 11, answer.data); return Outcome::more;
+        case ScramServer::Outcome::challenge:
+            append_authentication(out, kSaslContinue, answer.data);
+            return Outcome::more;
         case ScramServer::Outcome::refused:
             if (decision_.doomed && !answer.error.log_detail.empty()) {
                 answer.error.log_detail = decision_.log_detail;
             }
             return refuse_account(std::move(answer.error));
-        case ScramServer::Outcome::accepted: append_authentication(out, 12, answer.data); return prove();
+        case ScramServer::Outcome::accepted: append_authentication(out, kSaslFinal, answer.data); return prove();
         }
     }
     const auto read = read_password_message(body);
-    if (const auto *error = std::get_if<AuthError>(&read)) {
-        return refuse_account(*error);
+    if (!read) {
+        return refuse_account(read.error());
     }
-    const std::string_view password = std::get<std::string_view>(read);
+    const std::string_view password = *read;
     if (external_) {
         password_ = std::make_unique<const SecretText>(password);
         checks_spelling_ = is_mapped_as_anybody(rules.config, startup_);
@@ -337,10 +343,10 @@ Login::Outcome Login::take_answer(std::string_view body, const Rules &rules, std
     }
     const std::string &user = startup_.user;
     const Secret *expected = secret(rules);
-    const bool right = expected != nullptr && !decision_.doomed &&
-                       (decision_.exchange == ClientAuthDecision::Exchange::md5_password
-                            ? md5_response_matches(*expected, user, salt_, password)
-                            : password_matches(*expected, user, password, rules.keys));
+    const bool right =
+        expected != nullptr && !decision_.doomed &&
+        (decision_.exchange == AuthExchange::md5_password ? md5_response_matches(*expected, user, salt_, password)
+                                                          : password_matches(*expected, user, password, rules.keys));
     return right ? prove() : refuse_account(password_authentication_failed(user, decision_.log_detail));
 }
 
@@ -355,18 +361,17 @@ LoginQuestion Login::question() const {
 
 Login::Outcome Login::go_on(const LoginAnswer &answer) {
     const std::string method = std::holds_alternative<PamRule>(*external_) ? "PAM" : "LDAP";
-    return answer.right
-               ? Outcome::proven
-               : refuse_account({.sqlstate = "28000",
-                                 .message = method + " authentication failed for user \"" + startup_.user + "\"",
-                                 .detail = {},
-                                 .log_detail = answer.why_not});
+    return answer.right ? Outcome::proven
+                        : refuse_account({.sqlstate = "28000",
+                                          .message = fmt::format("{} authentication failed for user \"{}\"", method,
+                                                                 startup_.user),
+                                          .log_detail = answer.why_not});
 }
 
 // Finishes a login whose password was correct. As in PostgreSQL, the right to log in is checked after the password.
 Login::Outcome Login::prove() {
     if (fetched_ && !fetched_->may_log_in) {
-        return refuse_account({"28000", "role \"" + startup_.user + "\" is not permitted to log in", {}, {}});
+        return refuse_account({"28000", fmt::format("role \"{}\" is not permitted to log in", startup_.user)});
     }
     return Outcome::proven;
 }

@@ -1,8 +1,9 @@
-// login.h: counts the clients that are logging in ("at the door"), and delays the error after repeated wrong passwords.
+// login.h: the state machine of a client's login, from the first packet to a verified user name, and the limits on
+// logins.
 //
-// The more often an address fails, the later its clients get the error. A client keeps its login slot during the delay,
-// even if it disconnects. So the limits on these slots (session/admission.cpp) bound the rate of guesses. A correct
-// password is never delayed. The counts are per address and cover all workers (shm/door_layout.h). No I/O.
+// Login takes the client's input, and returns the reply and an Outcome. The session checks the connection limits
+// between the startup packet and authenticate(). The object is freed when the client has logged in. No I/O; a password
+// that is not cached costs a key derivation.
 #pragma once
 
 #include "authenticator/password_check.h"
@@ -24,6 +25,13 @@
 #include <utility>
 
 namespace pgbalancer {
+
+// ---- Login limits ----
+
+// The more often an address sends a wrong password, the later its clients get the error. A client keeps its login slot
+// during the delay, even if it disconnects. So the limits on these slots, which the worker checks when it accepts a
+// client, bound the rate of guesses. A correct password is never delayed. The counts are per address, and cover all
+// workers through shared memory.
 
 // The login slot of one client. The client counts as logging in for as long as this object lives.
 class DoorPlace {
@@ -48,12 +56,7 @@ uint64_t clients_at_door(const SharedState &shared, const PeerAddress &address);
 // Records a wrong password from this address. Returns the delay for the error in milliseconds, at most `most_ms`.
 int64_t note_failed_login(const SharedState &shared, const PeerAddress &address, int64_t now_ms, int64_t most_ms);
 
-// PART
-// the state machine of a client's login, from the first packet to a verified user name.
-//
-// Login takes the client's input, and returns the reply and an Outcome. The session checks the connection limits
-// between the startup packet and authenticate(). The object is freed when the client has logged in. No I/O; a password
-// that is not cached costs a key derivation.
+// ---- The state machine ----
 
 class Login {
   public:
@@ -73,10 +76,10 @@ class Login {
         started,        // the startup packet has arrived; call authenticate()
         encrypts,       // answer 'S', run the TLS handshake, then call encrypted()
         cancels,        // the client has sent a cancel request, and will send nothing else
-        fetches,        // fetch the user's password with auth_query, then call go_on()
-        asks_host_name, // a pool_hba rule needs the client's host name; look it up, then call go_on()
-        awaits_members, // a rule needs the role memberships; call go_on() when they arrive or the wait times out
-        checks,         // LDAP or PAM must check the password; send question(), then call go_on()
+        fetches,        // fetch the user's password with auth_query, then call resume()
+        asks_host_name, // a pool_hba rule needs the client's host name; look it up, then call resume()
+        awaits_members, // a rule needs the role memberships; call resume() when they arrive or the wait times out
+        checks,         // LDAP or PAM must check the password; send check_request(), then call resume()
         proven,         // the client is authenticated
         refused,
     };
@@ -96,11 +99,12 @@ class Login {
     Outcome take(std::string_view data, const Rules &rules, size_t &taken, std::string &out);
     Outcome authenticate(const Rules &rules, std::string &out);
     Outcome go_on(const FetchedSecret &fetched, const Rules &rules, std::string &out);
-    // `host_name` is null after Outcome::awaits_members, and empty if the client's address has no name.
+    // `host_name` is null after Outcome::needs_members, and empty if the client's address has no name.
     Outcome go_on(const std::string *host_name, const Rules &rules, std::string &out);
     Outcome go_on(const LoginAnswer &answer);
     LoginQuestion question() const;
-    // Returns the password given to LDAP or PAM, which is correct once the login is proven. Null for other methods.
+    // Returns the password given to LDAP or PAM, which is correct once the login is authenticated. Null for other
+    // methods.
     const SecretText *password_for_others() const { return password_.get(); }
     // True if the user's password was looked up with auth_query.
     bool is_known_to_server() const { return fetched_ != nullptr; }
@@ -115,7 +119,7 @@ class Login {
     // If the refusal has no SQLSTATE, the connection is closed without a message.
     const Refusal &refusal() const { return refusal_; }
 
-    // The client counts as logging in from enter() until leave_door() or the destruction of this object.
+    // The client counts as logging in from take_slot() until leave_door() or the destruction of this object.
     void enter(std::unique_ptr<const DoorPlace> place) { place_ = std::move(place); }
     void leave_door() { place_.reset(); }
     int64_t came_ms() const { return place_ ? place_->since_ms() : 0; }
@@ -161,7 +165,5 @@ class Login {
     bool scram_started_ = false;
     bool checks_spelling_ = false; // see LoginQuestion
 };
-
-void append_authentication(std::string &out, uint32_t code, std::string_view data = {});
 
 } // namespace pgbalancer

@@ -83,7 +83,7 @@ FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view us
     }
     const int columns = PQnfields(&answer);
     if (columns != 2 && columns != 3) {
-        return nobody("auth_query must return two or three columns, not " + std::to_string(columns));
+        return nobody(fmt::format("auth_query must return two or three columns, not {}", columns));
     }
     if (PQntuples(&answer) == 0 || (PQntuples(&answer) == 1 && PQgetisnull(&answer, 0, 0) != 0)) {
         return nobody("auth_query returned no row for the user");

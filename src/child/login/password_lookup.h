@@ -1,9 +1,5 @@
-// password_lookup.h: caches the results of auth_query, for bursts of client logins and for pgbalancer's own logins to
-// servers.
-//
-// One per worker. A login normally gets a result that is newer than the login, so a password change applies at once. In
-// a burst ("storm"), a user's logins share ten queries a second. A password is kept for the worker's lifetime, because
-// open sessions need it for new server connections. No I/O, no clock; times are in milliseconds.
+// password_lookup.h: passwords that auth_query fetches from a server: which server to ask, what its result means, and
+// the cache of results. No I/O and no clock; times are in milliseconds. The worker's AuthQuery runs the query.
 #pragma once
 
 #include "common/auth_secret.h"
@@ -28,6 +24,10 @@ struct FetchedSecret {
     bool hashes_are_md5 = false;  // the last hash fetched was md5, so an unknown user is asked for md5 too
 };
 
+// Caches the results of auth_query, for bursts of client logins and for pgbalancer's own logins to servers. One per
+// worker. A login normally gets a result that is newer than the login, so a password change applies at once. In a
+// burst, a user's logins share ten queries a second. A password is kept for the worker's lifetime, because open
+// sessions need it for new server connections.
 class FetchedSecrets {
   public:
     // Returns the last result if another query for this user would exceed the rate limit, or null if the caller should
@@ -66,15 +66,9 @@ class FetchedSecrets {
     bool last_was_md5_ = false;
 };
 
-// PART
-// converts a server's result of auth_query into a FetchedSecret.
-
 // Expects at most one row: the user name, the password as in pg_authid or null, and optionally whether the user may log
 // in. Any other result yields no secret, so the login is refused.
 FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user);
-
-// PART
-// chooses the server for auth_query, and decides what to do when that server does not answer. Pure.
 
 // A node that accepts connections.
 struct LookupNode {

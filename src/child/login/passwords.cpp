@@ -16,10 +16,11 @@ namespace pgbalancer {
 
 AuthError password_authentication_failed(std::string_view user, std::string log_detail) {
     return {.sqlstate = "28P01",
-            .message = "password authentication failed for user \"" + std::string(user) + "\"",
-            .detail = {},
+            .message = fmt::format("password authentication failed for user \"{}\"", user),
             .log_detail = std::move(log_detail)};
 }
+
+// ---- pool_passwd ----
 
 namespace {
 
@@ -28,9 +29,7 @@ constexpr const char *kLikePgpass =
 
 // Takes the next line, without its line end.
 std::string_view take_line(std::string_view &rest) {
-    const size_t end = rest.find('\n');
-    std::string_view line = rest.substr(0, end);
-    rest.remove_prefix(end == std::string_view::npos ? rest.size() : end + 1);
+    std::string_view line = take_until(rest, '\n');
     if (line.ends_with('\r')) {
         line.remove_suffix(1);
     }
@@ -42,8 +41,6 @@ struct PasswordEntry {
     std::optional<Secret> secret; // unset if the user has no password
     std::string doubt = {};       // a warning if the line is probably a mistake
 };
-
-Error wrong_line(std::string text) { return {.message = std::move(text)}; }
 
 bool says_nothing(std::string_view line) {
     const std::string_view text = without_outer_blanks(line);
@@ -65,15 +62,15 @@ std::string doubt_about(std::string_view user, std::string_view secret) {
         return "the text after # counts as part of the password; put comments on separate lines";
     }
     const bool has_other_case = same_word(secret.substr(0, 4), "TEXT") && !secret.starts_with("TEXT");
-    return has_other_case ? "\"" + std::string(secret.substr(0, 4)) +
-                                "\" counts as part of the password; write the prefix TEXT in capitals"
+    return has_other_case ? fmt::format("\"{}\" counts as part of the password; write the prefix TEXT in capitals",
+                                        secret.substr(0, 4))
                           : "";
 }
 
 Result<PasswordEntry> read_line(std::string_view line) {
     const size_t colon = line.find(':');
     if (colon == std::string_view::npos || colon == 0 || line.find('\0') != std::string_view::npos) {
-        return wrong_line("expected user:secret");
+        return Error{"expected user:secret"};
     }
     const std::string_view user = line.substr(0, colon);
     const std::string_view text = line.substr(colon + 1);
@@ -84,7 +81,7 @@ Result<PasswordEntry> read_line(std::string_view line) {
         secret = parse_secret(text);
     }
     if (!secret) {
-        return wrong_line("user \"" + std::string(user) + "\": " + secret.error().message);
+        return make_error("user \"{}\": {}", user, secret.error().message);
     }
     const std::string doubt = is_pgpass_line(line) ? kLikePgpass : doubt_about(user, is_plain ? text : "");
     return PasswordEntry{.user = std::string(user), .secret = std::move(*secret), .doubt = doubt};
@@ -93,7 +90,7 @@ Result<PasswordEntry> read_line(std::string_view line) {
 Result<PasswordEntry> read_userlist_line(std::string_view line) {
     auto entry = parse_userlist_line(line);
     if (!entry) {
-        return wrong_line("expected \"user\" \"secret\", as in the other lines");
+        return Error{"expected \"user\" \"secret\", as in the other lines"};
     }
     if (entry->secret.empty()) {
         return PasswordEntry{.user = std::move(entry->user),
@@ -102,7 +99,7 @@ Result<PasswordEntry> read_userlist_line(std::string_view line) {
     }
     Result<Secret> secret = parse_secret(entry->secret.view());
     return secret ? Result(PasswordEntry{.user = std::move(entry->user), .secret = std::move(*secret)})
-                  : wrong_line("user \"" + entry->user + "\": " + secret.error().message);
+                  : make_error("user \"{}\": {}", entry->user, secret.error().message);
 }
 
 } // namespace
@@ -125,15 +122,14 @@ std::optional<PasswordFile> PasswordFile::parse(std::string_view text, std::stri
     const bool of_pgbouncer = is_userlist(text);
     bool bad = false;
     for (int number = 1; !text.empty(); number++) {
-        const std::string place = std::string(name) + ":" + std::to_string(number) + ": ";
+        const std::string place = fmt::format("{}:{}: ", name, number);
         const std::string_view line = take_line(text);
         if (of_pgbouncer ? is_userlist_comment(line) : says_nothing(line)) {
             continue;
         }
         auto entry = of_pgbouncer ? read_userlist_line(line) : read_line(line);
         if (entry && !first_line.emplace(entry->user, number).second) {
-            entry = wrong_line("user \"" + entry->user + "\" is already listed on line " +
-                               std::to_string(first_line[entry->user]));
+            entry = make_error("user \"{}\" is already listed on line {}", entry->user, first_line[entry->user]);
         }
         if (!entry) {
             problems.errors.push_back(place + entry.error().message);
@@ -141,17 +137,14 @@ std::optional<PasswordFile> PasswordFile::parse(std::string_view text, std::stri
             continue;
         }
         if (!entry->doubt.empty()) {
-            problems.warnings.push_back(place + "user \"" + entry->user + "\": " + entry->doubt);
+            problems.warnings.push_back(fmt::format("{}user \"{}\": {}", place, entry->user, entry->doubt));
         }
         if (entry->secret) {
             file.kinds_.count(*entry->secret);
             file.users_.emplace(std::move(entry->user), std::move(*entry->secret));
         }
     }
-    if (bad) {
-        return std::nullopt;
-    }
-    return file;
+    return bad ? std::nullopt : std::optional(std::move(file));
 }
 
 const Secret *PasswordFile::find(std::string_view user) const {
@@ -159,10 +152,7 @@ const Secret *PasswordFile::find(std::string_view user) const {
     return found == users_.end() ? nullptr : &found->second;
 }
 
-const ScramVerifier *PasswordFile::find_verifier(std::string_view user) const {
-    const Secret *secret = find(user);
-    return secret == nullptr ? nullptr : std::get_if<ScramVerifier>(secret);
-}
+// ---- Cached SCRAM keys ----
 
 namespace {
 
@@ -287,26 +277,15 @@ size_t KeyCache::precompute(const PasswordFile &file, size_t limit) {
     return derived;
 }
 
-namespace {
-
-// Returns md5hex(password user) for the secret, or nullopt if the secret is a SCRAM verifier or MD5 is forbidden.
-std::optional<SecretText> stored_hash(const Secret &secret, std::string_view user) {
-    if (const auto *md5 = std::get_if<Md5Secret>(&secret)) {
-        return md5->hex;
-    }
-    if (const auto *plain = std::get_if<PlainSecret>(&secret)) {
-        return md5_hex(plain->password.view(), user);
-    }
-    return std::nullopt;
-}
-
-} // namespace
+// ---- The md5 and clear-text exchanges ----
 
 Result<SecretText> md5_response(const Secret &secret, std::string_view user, const Md5Salt &salt) {
     if (std::holds_alternative<ScramVerifier>(secret)) {
         return Error{"md5 authentication is not possible with a SCRAM-SHA-256 verifier", "28000"};
     }
-    const auto stored = stored_hash(secret, user);
+    const auto *plain = std::get_if<PlainSecret>(&secret);
+    const std::optional<SecretText> stored =
+        plain != nullptr ? md5_hex(plain->password.view(), user) : std::get<Md5Secret>(secret).hex;
     const auto hash =
         stored ? md5_hex(stored->view(), {reinterpret_cast<const char *>(salt.data()), salt.size()}) : std::nullopt;
     if (!hash) {
@@ -322,29 +301,14 @@ bool md5_response_matches(const Secret &secret, std::string_view user, const Md5
     return expected && same_bytes(expected->view(), response);
 }
 
-namespace {
-
-bool matches_md5(const Md5Secret &secret, std::string_view user, std::string_view password) {
-    const auto hash = md5_hex(password, user);
-    return hash && same_bytes(hash->view(), secret.hex.view());
-}
-
-// Applies SASLprep first, so that this method and SCRAM accept the same passwords. Compares digests, so that the time
-// taken does not reveal the length.
-bool matches_plain(const PlainSecret &secret, std::string_view password) {
-    return same_bytes(sha256(saslprep(secret.password.view()).view()), sha256(saslprep(password).view()));
-}
-
-} // namespace
-
-std::variant<std::string_view, AuthError> read_password_message(std::string_view body) {
+Result<std::string_view, AuthError> read_password_message(std::string_view body) {
     // The body must be exactly one NUL-terminated string.
     if (body.empty() || body.find('\0') != body.size() - 1) {
-        return AuthError{"08P01", "invalid password packet size", {}, {}};
+        return AuthError{"08P01", "invalid password packet size"};
     }
     body.remove_suffix(1);
     if (body.empty()) {
-        return AuthError{"28P01", "empty password returned by client", {}, {}};
+        return AuthError{"28P01", "empty password returned by client"};
     }
     return body;
 }
@@ -354,25 +318,18 @@ bool password_matches(const Secret &secret, std::string_view user, std::string_v
         return false;
     }
     if (const auto *plain = std::get_if<PlainSecret>(&secret)) {
-        return matches_plain(*plain, password);
+        // Apply SASLprep first, so that this method and SCRAM accept the same passwords. Compare digests, so that the
+        // time taken does not reveal the length.
+        return same_bytes(sha256(saslprep(plain->password.view()).view()), sha256(saslprep(password).view()));
     }
     if (const auto *md5 = std::get_if<Md5Secret>(&secret)) {
-        return matches_md5(*md5, user, password);
+        const auto hash = md5_hex(password, user);
+        return hash && same_bytes(hash->view(), md5->hex.view());
     }
     return cache.matches(std::get<ScramVerifier>(secret), password);
 }
 
-namespace {
-
-using LoginExchange = ClientAuthDecision::Exchange;
-
-std::string quoted(std::string_view user) { return "User \"" + std::string(user) + "\""; }
-
-ClientAuthDecision doomed(LoginExchange exchange, std::string log_detail) {
-    return {exchange, true, std::move(log_detail)};
-}
-
-} // namespace
+// ---- Which exchange is used ----
 
 bool trust_allowed(const PeerAddress &address, bool allow_trust_remote) {
     return allow_trust_remote || address.is_local_socket() || address.is_loopback();
@@ -392,23 +349,24 @@ std::string_view missing_encryption(ClientEncryption ssl, const PeerAddress &add
 }
 
 ClientAuthDecision decide_client_auth(ClientAuthMethod method, std::string_view user, const Secret *secret) {
-    LoginExchange exchange = LoginExchange::none;
+    AuthExchange exchange = AuthExchange::none;
     switch (method) {
-    case ClientAuthMethod::trust: return {LoginExchange::none, false, {}};
-    case ClientAuthMethod::password: exchange = LoginExchange::cleartext_password; break;
-    case ClientAuthMethod::md5: exchange = LoginExchange::md5_password; break;
-    case ClientAuthMethod::scram_sha_256: exchange = LoginExchange::sasl_scram; break;
+    case ClientAuthMethod::trust: return {};
+    case ClientAuthMethod::password: exchange = AuthExchange::cleartext_password; break;
+    case ClientAuthMethod::md5: exchange = AuthExchange::md5_password; break;
+    case ClientAuthMethod::scram_sha_256: exchange = AuthExchange::sasl_scram; break;
     }
     if (secret == nullptr) {
-        return doomed(exchange, quoted(user) + " has no entry in pool_passwd.");
+        return {exchange, true, fmt::format("User \"{}\" has no entry in pool_passwd.", user)};
     }
-    if (exchange == LoginExchange::sasl_scram && std::holds_alternative<Md5Secret>(*secret)) {
-        return doomed(exchange, quoted(user) + " has an md5 password hash, which scram-sha-256 cannot use.");
+    if (exchange == AuthExchange::sasl_scram && std::holds_alternative<Md5Secret>(*secret)) {
+        return {exchange, true,
+                fmt::format("User \"{}\" has an md5 password hash, which scram-sha-256 cannot use.", user)};
     }
-    if (exchange == LoginExchange::md5_password && std::holds_alternative<ScramVerifier>(*secret)) {
-        exchange = LoginExchange::sasl_scram;
+    if (exchange == AuthExchange::md5_password && std::holds_alternative<ScramVerifier>(*secret)) {
+        exchange = AuthExchange::sasl_scram;
     }
-    return {exchange, false, {}};
+    return {exchange};
 }
 
 Status decide_server_auth(ServerAuthRequest request, const Secret *secret, bool have_client_key) {

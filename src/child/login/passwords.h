@@ -1,8 +1,7 @@
-// passwords.h: the reason why a login failed, worded as in PostgreSQL.
+// passwords.h: the users' secrets (pool_passwd), and how a password is checked against them. Runs in the worker.
 //
-// `sqlstate`, `message` and `detail` go to the peer as a FATAL ErrorResponse. `log_detail` goes only to the log,
-// because it reveals what the peer must not learn (that a user exists, that the entry is an md5 hash). No field ever
-// contains a secret, but each may contain bytes that the peer chose.
+// decide_client_auth() and decide_server_auth() choose the exchange. The md5 and clear-text exchanges are here too;
+// SCRAM is in scram.h. Only PasswordFile::load() does I/O.
 #pragma once
 
 #include "child/login/hba_file.h"
@@ -25,11 +24,15 @@
 
 namespace pgbalancer {
 
+// The reason why a login failed, worded as in PostgreSQL. `sqlstate`, `message` and `detail` go to the peer as a FATAL
+// ErrorResponse. `log_detail` goes only to the log, because it reveals what the peer must not learn (that a user
+// exists, that the entry is an md5 hash). No field ever contains a secret, but each may contain bytes that the peer
+// chose.
 struct AuthError {
     std::string sqlstate;
     std::string message;
-    std::string detail;     // may be empty
-    std::string log_detail; // may be empty
+    std::string detail = {};
+    std::string log_detail = {};
 };
 
 // Returns error 28P01. A wrong password, an unknown user and an unusable entry all get this same error.
@@ -39,13 +42,7 @@ AuthError password_authentication_failed(std::string_view user, std::string log_
 inline constexpr size_t kMaxSaslMessageBytes = 1024;
 inline constexpr size_t kMaxPasswordMessageBytes = 65535;
 
-// PART
-// pool_passwd, the users who may log in and their secrets.
-//
-// Each line is `user:secret` (see auth_secret.h), and the user name ends at the first colon. Empty lines and lines that
-// begin with '#' are skipped. pgbouncer's userlist.txt format is accepted too (see userlist.h). A PasswordFile is
-// immutable. A reload creates a new one, but keeps the old one if there are errors, so that a typo locks no user out.
-// Runs in the worker; load() blocks on the disk, find() does not.
+// ---- pool_passwd ----
 
 // Counts the secrets by kind. The login of an unknown user imitates one of these kinds.
 struct SecretKinds {
@@ -54,11 +51,11 @@ struct SecretKinds {
     void count(const Secret &secret) { (std::holds_alternative<ScramVerifier>(secret) ? verifiers : others)++; }
 };
 
+// Each line is `user:secret` (see auth_secret.h), and the user name ends at the first colon. Empty lines and lines that
+// begin with '#' are skipped. pgbouncer's userlist.txt format is accepted too (see userlist.h). A PasswordFile is
+// immutable. A reload creates a new one, but keeps the old one if there are errors, so that a typo locks no user out.
 class PasswordFile {
   public:
-    // Creates a file without entries.
-    PasswordFile() = default;
-
     // Returns nullopt if there is any error; `problems` receives all of them. Group or world access causes a warning.
     static std::optional<PasswordFile> load(const std::string &path, FileProblems &problems);
     // `name` is the path shown in messages.
@@ -66,8 +63,6 @@ class PasswordFile {
 
     // Returns null if the user has no entry. The secret lives as long as this object; copy it to keep it past a reload.
     const Secret *find(std::string_view user) const;
-    // Returns null if the user has no entry, or the entry is not a SCRAM verifier.
-    const ScramVerifier *find_verifier(std::string_view user) const;
 
     size_t size() const { return users_.size(); }
     const SecretKinds &kinds() const { return kinds_; }
@@ -83,7 +78,8 @@ class PasswordFile {
     SecretKinds kinds_;
 };
 
-// PART
+// ---- Cached SCRAM keys ----
+
 // SCRAM keys derived once, so that no connection costs a key derivation.
 //
 // One per worker; it outlives the SCRAM exchanges that refer to it. When the cache is full, the least recently used
@@ -92,9 +88,6 @@ class PasswordFile {
 //
 // A miss computes PBKDF2 in the caller, that is in the event loop: about 1 ms for 4096 iterations, up to a quarter
 // of a second at kMaxScramIterations. precompute() moves that to load time.
-
-class PasswordFile;
-
 class KeyCache {
   public:
     // An entry takes about 300 bytes and is created when a user logs in. The capacity is large because an evicted
@@ -102,9 +95,9 @@ class KeyCache {
     static constexpr size_t kDefaultCapacity = 100'000;
     static constexpr size_t kPrecomputeLimit = 200; // deriving this many keys takes about 0.2 s
 
-    // `tree_key` is a random key that the supervisor creates once for all workers. The salts for unknown users and for
-    // users with clear-text passwords derive from it, so repeated logins do not reveal which users exist. (These salts
-    // change when pgbalancer restarts; the salt of a verifier in pool_passwd does not.)
+    // `shared_key` is a random key that the supervisor creates once for all workers. The salts for unknown users and
+    // for users with clear-text passwords derive from it, so repeated logins do not reveal which users exist. (These
+    // salts change when pgbalancer restarts; the salt of a verifier in pool_passwd does not.)
     explicit KeyCache(const Key &tree_key, size_t capacity = kDefaultCapacity);
     KeyCache(const KeyCache &) = delete;
     KeyCache &operator=(const KeyCache &) = delete;
@@ -158,33 +151,27 @@ class KeyCache {
     std::unordered_map<std::string_view, Order::iterator, DigestHash> index_;
 };
 
-// PART
-// the AuthenticationMD5Password exchange, with clients and with servers. Pure; worker process.
-//
-// The response is "md5" + md5hex(md5hex(password user) salt), PostgreSQL manual "Password Authentication".
+// ---- The md5 and clear-text exchanges ----
 
 using Md5Salt = std::array<unsigned char, 4>; // random per exchange
 
-// Returns the PasswordMessage text that answers `salt`. Fails for a SCRAM verifier, or if OpenSSL's policy forbids MD5.
-// The result is a secret for as long as the salt is in use.
+// Returns the PasswordMessage text that answers `salt`: "md5" + md5hex(md5hex(password user) salt); see the PostgreSQL
+// manual, "Password Authentication". Fails for a SCRAM verifier, or if OpenSSL's policy forbids MD5. The result is a
+// secret for as long as the salt is in use.
 Result<SecretText> md5_response(const Secret &secret, std::string_view user, const Md5Salt &salt);
 
 // Compares a client's response with the expected one in constant time. Returns false if md5_response() fails.
 bool md5_response_matches(const Secret &secret, std::string_view user, const Md5Salt &salt, std::string_view response);
 
-// PART
-// PasswordMessage bodies and the check of a clear-text password. Pure; worker process.
-
 // Returns the text of a PasswordMessage as a view into `body`. Returns PostgreSQL's error for a wrong size (08P01) or
 // an empty password (28P01).
-std::variant<std::string_view, AuthError> read_password_message(std::string_view body);
+Result<std::string_view, AuthError> read_password_message(std::string_view body);
 
 // Checks a clear-text password against any kind of secret. The time taken does not depend on where they differ. With a
 // SCRAM verifier, a password that is not cached costs a key derivation.
 bool password_matches(const Secret &secret, std::string_view user, std::string_view password, KeyCache &cache);
 
-// PART
-// decides how clients and servers authenticate. Pure: no I/O, clock or globals; worker process.
+// ---- Which exchange is used (pure) ----
 
 // Without HBA rules, `trust` is for loopback and Unix-domain sockets unless the configuration allows more.
 bool trust_allowed(const PeerAddress &address, bool allow_trust_remote);
@@ -193,13 +180,14 @@ bool trust_allowed(const PeerAddress &address, bool allow_trust_remote);
 // empty string. `encrypted` is null if the client does not use TLS.
 std::string_view missing_encryption(ClientEncryption ssl, const PeerAddress &address, const EncryptedClient *encrypted);
 
+enum class AuthExchange : uint8_t { none, cleartext_password, md5_password, sasl_scram };
+
 // The password exchange for a client. A `doomed` login cannot succeed, but its exchange still runs to the end and then
 // fails with password_authentication_failed(user, log_detail).
 struct ClientAuthDecision {
-    enum class Exchange : uint8_t { none, cleartext_password, md5_password, sasl_scram };
-    Exchange exchange = Exchange::none;
+    AuthExchange exchange = AuthExchange::none;
     bool doomed = false;
-    std::string log_detail; // set when doomed
+    std::string log_detail = {}; // set when doomed
 };
 
 // `secret` is null if the user has no entry. As in PostgreSQL, method md5 with a SCRAM verifier becomes SCRAM, and

@@ -1,12 +1,13 @@
 #include "child/login/scram.h"
 
 #include "child/login/passwords.h"
+#include "child/protocol/wire.h"
 #include "common/random.h"
+#include "common/words.h"
 
 #include <algorithm>
 #include <array>
 #include <charconv>
-#include <cstdio>
 #include <optional>
 #include <utility>
 
@@ -14,14 +15,12 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr std::string_view kProtocolViolation = "08P01";
+constexpr const char *kProtocolViolation = "08P01";
 
-AuthError malformed(std::string detail) {
-    return {std::string(kProtocolViolation), "malformed SCRAM message", std::move(detail), {}};
-}
+AuthError malformed(std::string detail) { return {kProtocolViolation, "malformed SCRAM message", std::move(detail)}; }
 
 Error malformed_from_server(const std::string &what) {
-    return {"malformed SCRAM message (" + what + ")", std::string(kProtocolViolation)};
+    return {fmt::format("malformed SCRAM message ({})", what), kProtocolViolation};
 }
 
 bool is_printable(std::string_view text) {
@@ -34,9 +33,7 @@ std::string shown(std::string_view rest) {
     if (c >= 0x21 && c <= 0x7E) {
         return {'\'', static_cast<char>(c), '\''};
     }
-    char out[5];
-    snprintf(out, sizeof out, "0x%02x", c);
-    return out;
+    return fmt::format("0x{:02x}", c);
 }
 
 // Shortens text and replaces unprintable characters, like PostgreSQL's sanitize_str().
@@ -47,32 +44,22 @@ std::string printable_part(std::string_view text) {
     return out;
 }
 
-bool at(std::string_view rest, char c) { return !rest.empty() && rest.front() == c; }
-
-// Removes and returns the value up to the next comma or the end. The comma is removed too.
-std::string_view take_value(std::string_view &rest) {
-    const size_t comma = rest.find(',');
-    const std::string_view value = rest.substr(0, comma);
-    rest.remove_prefix(comma == std::string_view::npos ? rest.size() : comma + 1);
-    return value;
-}
-
 // Reads attribute "=" value [","] from a client's message. If it is missing, sets `error` and returns an empty value.
 std::string_view take_attribute(std::string_view &rest, char attribute, std::optional<AuthError> &error) {
     if (error) {
         return {};
     }
-    if (!at(rest, attribute)) {
-        error = malformed(std::string("Expected attribute \"") + attribute + "\" but found \"" + shown(rest) + "\".");
+    if (!rest.starts_with(attribute)) {
+        error = malformed(fmt::format("Expected attribute \"{}\" but found \"{}\".", attribute, shown(rest)));
         return {};
     }
     rest.remove_prefix(1);
-    if (!at(rest, '=')) {
-        error = malformed(std::string("Expected character \"=\" for attribute \"") + attribute + "\".");
+    if (!rest.starts_with('=')) {
+        error = malformed(fmt::format("Expected character \"=\" for attribute \"{}\".", attribute));
         return {};
     }
     rest.remove_prefix(1);
-    return take_value(rest);
+    return take_until(rest, ',');
 }
 
 // Like take_attribute(), but accepts any attribute; `attribute` receives its letter.
@@ -87,7 +74,7 @@ std::string_view take_any(std::string_view &rest, char &attribute, std::optional
     }
     const char c = rest.front();
     if (!((c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z'))) {
-        error = malformed("Attribute expected, but found invalid character \"" + shown(rest) + "\".");
+        error = malformed(fmt::format("Attribute expected, but found invalid character \"{}\".", shown(rest)));
         return {};
     }
     attribute = c;
@@ -114,10 +101,8 @@ std::optional<AuthError> take_binding_type(std::string_view &rest) {
     std::optional<AuthError> error;
     const std::string_view type = take_attribute(rest, 'p', error);
     if (!error && type != kBindingType) {
-        error = AuthError{std::string(kProtocolViolation),
-                          "unsupported SCRAM channel-binding type \"" + printable_part(type) + "\"",
-                          {},
-                          {}};
+        error = AuthError{kProtocolViolation,
+                          fmt::format("unsupported SCRAM channel-binding type \"{}\"", printable_part(type))};
     }
     return error;
 }
@@ -131,15 +116,13 @@ std::optional<AuthError> take_no_binding(std::string_view &rest, ScramBinding bi
     }
     // The flag 'y' means that SCRAM-SHA-256-PLUS was removed from the list on its way to the client: a downgrade.
     if (binding == ScramBinding::offered && rest.front() == 'y') {
-        return AuthError{"28000",
-                         "SCRAM channel binding negotiation error",
+        return AuthError{"28000", "SCRAM channel binding negotiation error",
                          "The client supports SCRAM channel binding but thinks the server does not.  However, this "
-                         "server does support channel binding.",
-                         {}};
+                         "server does support channel binding."};
     }
     rest.remove_prefix(1);
-    if (!at(rest, ',')) {
-        return malformed("Comma expected, but found character \"" + shown(rest) + "\".");
+    if (!rest.starts_with(',')) {
+        return malformed(fmt::format("Comma expected, but found character \"{}\".", shown(rest)));
     }
     rest.remove_prefix(1);
     return std::nullopt;
@@ -153,16 +136,16 @@ std::optional<AuthError> take_gs2_header(std::string_view &rest, ScramBinding bi
                          "channel binding data.");
     }
     if (cbind_flag != 'n' && cbind_flag != 'y' && cbind_flag != 'p') {
-        return malformed("Unexpected channel-binding flag \"" + shown(rest) + "\".");
+        return malformed(fmt::format("Unexpected channel-binding flag \"{}\".", shown(rest)));
     }
     if (auto error = cbind_flag == 'p' ? take_binding_type(rest) : take_no_binding(rest, binding)) {
         return error;
     }
-    if (at(rest, 'a')) {
-        return AuthError{"0A000", "client uses authorization identity, but it is not supported", {}, {}};
+    if (rest.starts_with('a')) {
+        return AuthError{"0A000", "client uses authorization identity, but it is not supported"};
     }
-    if (!at(rest, ',')) {
-        return malformed("Unexpected attribute \"" + shown(rest) + "\" in client-first-message.");
+    if (!rest.starts_with(',')) {
+        return malformed(fmt::format("Unexpected attribute \"{}\" in client-first-message.", shown(rest)));
     }
     rest.remove_prefix(1);
     return std::nullopt;
@@ -173,13 +156,10 @@ std::optional<AuthError> check_binding(std::string_view binding, char cbind_flag
     if (cbind_flag == 'p') {
         const std::string expected = base64_encode("p=" + std::string(kBindingType) + ",," + std::string(end_point));
         return binding == expected ? std::nullopt
-                                   : std::optional(AuthError{"28000", "SCRAM channel binding check failed", {}, {}});
+                                   : std::optional(AuthError{"28000", "SCRAM channel binding check failed"});
     }
     if (binding != (cbind_flag == 'y' ? "eSws" : "biws")) {
-        return AuthError{std::string(kProtocolViolation),
-                         "unexpected SCRAM channel-binding attribute in client-final-message",
-                         {},
-                         {}};
+        return AuthError{kProtocolViolation, "unexpected SCRAM channel-binding attribute in client-final-message"};
     }
     return std::nullopt;
 }
@@ -190,7 +170,7 @@ std::optional<std::string_view> take_server_attribute(std::string_view &rest, ch
         return std::nullopt;
     }
     rest.remove_prefix(2);
-    return take_value(rest);
+    return take_until(rest, ',');
 }
 
 std::optional<Error> check_server_shape(std::string_view message) {
@@ -208,7 +188,7 @@ std::optional<Error> check_server_shape(std::string_view message) {
 
 } // namespace
 
-std::variant<ClientFirst, AuthError> parse_client_first(std::string_view message, ScramBinding binding) {
+Result<ClientFirst, AuthError> parse_client_first(std::string_view message, ScramBinding binding) {
     std::optional<AuthError> error = check_shape(message);
     ClientFirst first;
     std::string_view rest = message;
@@ -219,13 +199,13 @@ std::variant<ClientFirst, AuthError> parse_client_first(std::string_view message
         return *error;
     }
     first.bare = rest;
-    if (at(rest, 'm')) {
-        return AuthError{"0A000", "client requires an unsupported SCRAM extension", {}, {}};
+    if (rest.starts_with('m')) {
+        return AuthError{"0A000", "client requires an unsupported SCRAM extension"};
     }
     take_attribute(rest, 'n', error); // ignored: the user name comes from the startup packet; libpq sends none here
     first.nonce = take_attribute(rest, 'r', error);
     if (!error && !is_printable(first.nonce)) {
-        error = AuthError{std::string(kProtocolViolation), "non-printable characters in SCRAM nonce", {}, {}};
+        error = AuthError{kProtocolViolation, "non-printable characters in SCRAM nonce"};
     }
     while (!error && !rest.empty()) {
         char ignored;
@@ -237,8 +217,8 @@ std::variant<ClientFirst, AuthError> parse_client_first(std::string_view message
     return first;
 }
 
-std::variant<ClientFinal, AuthError> parse_client_final(std::string_view message, char cbind_flag,
-                                                        std::string_view end_point) {
+Result<ClientFinal, AuthError> parse_client_final(std::string_view message, char cbind_flag,
+                                                  std::string_view end_point) {
     std::optional<AuthError> error = check_shape(message);
     ClientFinal final;
     std::string_view rest = message;
@@ -274,15 +254,15 @@ Result<ServerFirst> parse_server_first(std::string_view message, std::string_vie
         return *error;
     }
     std::string_view rest = message;
-    if (at(rest, 'm')) {
-        return Error{"server requires an unsupported SCRAM extension", std::string(kProtocolViolation)};
+    if (rest.starts_with('m')) {
+        return Error{"server requires an unsupported SCRAM extension", kProtocolViolation};
     }
     const auto nonce = take_server_attribute(rest, 'r');
     if (!nonce) {
         return malformed_from_server("attribute \"r\" expected");
     }
     if (!nonce->starts_with(client_nonce) || nonce->size() == client_nonce.size() || !is_printable(*nonce)) {
-        return Error{"invalid SCRAM response (nonce mismatch)", std::string(kProtocolViolation)};
+        return Error{"invalid SCRAM response (nonce mismatch)", kProtocolViolation};
     }
     ServerFirst first;
     first.nonce = *nonce;
@@ -299,8 +279,8 @@ Result<ServerFirst> parse_server_first(std::string_view message, std::string_vie
     const char *end = iterations->data() + iterations->size();
     const auto [parsed, code] = std::from_chars(iterations->data(), end, first.iterations);
     if (code == std::errc::result_out_of_range || (code == std::errc() && first.iterations > kMaxScramIterations)) {
-        return Error{"server asks for more than " + std::to_string(kMaxScramIterations) + " SCRAM iterations",
-                     std::string(kProtocolViolation)};
+        return Error{fmt::format("server asks for more than {} SCRAM iterations", kMaxScramIterations),
+                     kProtocolViolation};
     }
     if (code != std::errc() || parsed != end || first.iterations < 1) {
         return malformed_from_server("invalid iteration count");
@@ -317,7 +297,7 @@ Result<Key> parse_server_final(std::string_view message) {
     }
     std::string_view rest = message;
     if (const auto refusal = take_server_attribute(rest, 'e')) {
-        return Error{"error received from server in SCRAM exchange: " + std::string(*refusal), "28P01"};
+        return Error{fmt::format("error received from server in SCRAM exchange: {}", *refusal), "28P01"};
     }
     const auto signature = take_server_attribute(rest, 'v');
     const auto key = signature ? base64_decode_key(*signature) : std::nullopt;
@@ -329,6 +309,8 @@ Result<Key> parse_server_final(std::string_view message) {
     }
     return *key;
 }
+
+// ---- The exchanges ----
 
 namespace {
 
@@ -346,8 +328,6 @@ Key signature(const Key &key, std::string_view client_first_bare, std::string_vi
               std::string_view client_final_without_proof) {
     return hmac_sha256(key.view(), {client_first_bare, ",", server_first, ",", client_final_without_proof});
 }
-
-AuthError scram_violation(std::string message) { return {"08P01", std::move(message), {}, {}}; }
 
 } // namespace
 
@@ -373,33 +353,30 @@ ScramServer::Reply ScramServer::refuse(AuthError error) {
 
 ScramServer::Reply ScramServer::on_initial_response(std::string_view body) {
     if (state_ != State::initial) {
-        return refuse(scram_violation("unexpected SASL initial response"));
+        return refuse({kProtocolViolation, "unexpected SASL initial response"});
     }
     // As in PostgreSQL, the body must be a string, a length and exactly that many bytes.
     const size_t end = body.find('\0');
     if (end == std::string_view::npos) {
-        return refuse(scram_violation("invalid string in message"));
+        return refuse({kProtocolViolation, "invalid string in message"});
     }
     if (binding_ == ScramBinding::offered && body.substr(0, end) == kScramPlusMechanism) {
         binding_ = ScramBinding::chosen;
     } else if (body.substr(0, end) != kScramMechanism) {
-        return refuse(scram_violation("client selected an invalid SASL authentication mechanism"));
+        return refuse({kProtocolViolation, "client selected an invalid SASL authentication mechanism"});
     }
     body.remove_prefix(end + 1);
     if (body.size() < 4) {
-        return refuse(scram_violation("insufficient data left in message"));
+        return refuse({kProtocolViolation, "insufficient data left in message"});
     }
-    uint32_t length = 0;
-    for (const char c : body.substr(0, 4)) {
-        length = length << 8 | static_cast<unsigned char>(c);
-    }
+    const uint32_t length = read_u32(body.data());
     body.remove_prefix(4);
     const bool no_response = length == UINT32_MAX; // -1: the client waits for an empty challenge
     if (!no_response && length > body.size()) {
-        return refuse(scram_violation("insufficient data left in message"));
+        return refuse({kProtocolViolation, "insufficient data left in message"});
     }
     if (body.size() != (no_response ? 0 : length)) {
-        return refuse(scram_violation("invalid message format"));
+        return refuse({kProtocolViolation, "invalid message format"});
     }
     if (no_response) {
         state_ = State::awaiting_first;
@@ -415,15 +392,15 @@ ScramServer::Reply ScramServer::on_response(std::string_view body) {
     case State::initial:
     case State::done: break;
     }
-    return refuse(scram_violation("unexpected SASL response"));
+    return refuse({kProtocolViolation, "unexpected SASL response"});
 }
 
 ScramServer::Reply ScramServer::on_client_first(std::string_view message) {
     auto parsed = parse_client_first(message, binding_);
-    if (auto *error = std::get_if<AuthError>(&parsed)) {
-        return refuse(std::move(*error));
+    if (!parsed) {
+        return refuse(parsed.error());
     }
-    const auto &first = std::get<ClientFirst>(parsed);
+    const auto &first = *parsed;
     cbind_flag_ = first.cbind_flag;
     client_first_bare_ = first.bare;
     nonce_ = std::string(first.nonce) + fresh_nonce();
@@ -435,12 +412,12 @@ ScramServer::Reply ScramServer::on_client_first(std::string_view message) {
 
 ScramServer::Reply ScramServer::on_client_final(std::string_view message) {
     auto parsed = parse_client_final(message, cbind_flag_, end_point_);
-    if (auto *error = std::get_if<AuthError>(&parsed)) {
-        return refuse(std::move(*error));
+    if (!parsed) {
+        return refuse(parsed.error());
     }
-    const auto &final = std::get<ClientFinal>(parsed);
+    const auto &final = *parsed;
     if (final.nonce != nonce_) {
-        return refuse({"08P01", "invalid SCRAM response", "Nonce does not match.", {}});
+        return refuse({kProtocolViolation, "invalid SCRAM response", "Nonce does not match."});
     }
     const Key client_signature =
         signature(verifier_.stored_key, client_first_bare_, server_first_, final.without_proof);
@@ -448,7 +425,7 @@ ScramServer::Reply ScramServer::on_client_final(std::string_view message) {
     const bool proven = same_bytes(sha256(client_key.view()), verifier_.stored_key);
     if (!proven || !doomed_.empty()) {
         return refuse(password_authentication_failed(
-            user_, doomed_.empty() ? "Password does not match for user \"" + user_ + "\"." : doomed_));
+            user_, doomed_.empty() ? fmt::format("Password does not match for user \"{}\".", user_) : doomed_));
     }
     if (is_verifier_) {
         cache_.remember_client_key(verifier_, client_key);
@@ -468,7 +445,7 @@ Error ScramClient::fail(Error error) {
 
 Result<std::string> ScramClient::on_mechanisms(std::string_view list) {
     if (state_ != State::initial) {
-        return fail({"unexpected SASL authentication request", "08P01"});
+        return fail({"unexpected SASL authentication request", kProtocolViolation});
     }
     bool offered = false;
     while (!list.empty() && list.front() != '\0' && !offered) {
@@ -492,10 +469,10 @@ Result<std::string> ScramClient::on_mechanisms(std::string_view list) {
 Result<ScramKeys> ScramClient::keys_for(std::string_view salt, int iterations) {
     if (const auto *plain = std::get_if<PlainSecret>(&secret_)) {
         if (iterations < kMinIterationsForPassword) {
-            return Error{"the server asks for " + std::to_string(iterations) + " SCRAM iterations, but at least " +
-                             std::to_string(kMinIterationsForPassword) +
-                             " are required unless pool_passwd has the server's verifier",
-                         "08P01"};
+            return Error{fmt::format("the server asks for {} SCRAM iterations, but at least {} are required unless "
+                                     "pool_passwd has the server's verifier",
+                                     iterations, kMinIterationsForPassword),
+                         kProtocolViolation};
         }
         return cache_.keys(plain->password.view(), salt, iterations);
     }
@@ -516,7 +493,7 @@ Result<ScramKeys> ScramClient::keys_for(std::string_view salt, int iterations) {
 
 Result<std::string> ScramClient::on_continue(std::string_view data) {
     if (state_ != State::awaiting_continue) {
-        return fail({"unexpected SASL challenge", "08P01"});
+        return fail({"unexpected SASL challenge", kProtocolViolation});
     }
     const Result<ServerFirst> first = parse_server_first(data, nonce_);
     if (!first) {
@@ -535,7 +512,7 @@ Result<std::string> ScramClient::on_continue(std::string_view data) {
 
 Status ScramClient::on_final(std::string_view data) {
     if (state_ != State::awaiting_final) {
-        return fail({"unexpected SASL outcome", "08P01"});
+        return fail({"unexpected SASL outcome", kProtocolViolation});
     }
     const Result<Key> received = parse_server_final(data);
     if (!received) {

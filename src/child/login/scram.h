@@ -1,7 +1,9 @@
-// scram.h: the grammar of SCRAM messages, RFC 5802 section 7. Pure; worker process.
+// scram.h: SCRAM-SHA-256 (RFC 5802, RFC 7677): the grammar of its messages, and two state machines, one towards clients
+// and one towards servers.
 //
-// Returned views point into the given message. A client's message is checked in PostgreSQL's order and with its error
-// texts, and a server's message as in libpq. Both are untrusted input: every value is bounded and every byte checked.
+// Pure: takes and returns message bodies, without the type byte and length word. There is one state machine per login,
+// owned by the session or the server connection. Runs single-threaded in the worker. Clients with TLS may use channel
+// binding; logins to servers do not. A message may hold at most kMaxSaslMessageBytes.
 #pragma once
 
 #include "child/login/passwords.h"
@@ -12,9 +14,13 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <variant>
 
 namespace pgbalancer {
+
+// ---- Messages (RFC 5802, section 7) ----
+
+// Returned views point into the given message. A client's message is checked in PostgreSQL's order and with its error
+// texts, and a server's message as in libpq. Both are untrusted input: every value is bounded and every byte checked.
 
 // Whether channel binding (SCRAM-SHA-256-PLUS, tls-server-end-point, RFC 5929) was offered, and whether the client has
 // chosen it.
@@ -26,8 +32,7 @@ struct ClientFirst {
     std::string_view bare;
     std::string_view nonce;
 };
-std::variant<ClientFirst, AuthError> parse_client_first(std::string_view message,
-                                                        ScramBinding binding = ScramBinding::none);
+Result<ClientFirst, AuthError> parse_client_first(std::string_view message, ScramBinding binding = ScramBinding::none);
 
 // client-final-message. `cbind_flag` comes from the first message; if it is 'p', the message must contain `end_point`.
 struct ClientFinal {
@@ -35,8 +40,8 @@ struct ClientFinal {
     std::string_view without_proof;
     Key proof;
 };
-std::variant<ClientFinal, AuthError> parse_client_final(std::string_view message, char cbind_flag,
-                                                        std::string_view end_point = {});
+Result<ClientFinal, AuthError> parse_client_final(std::string_view message, char cbind_flag,
+                                                  std::string_view end_point = {});
 
 struct ServerFirst {
     std::string_view nonce; // begins with the client's and is longer
@@ -47,12 +52,7 @@ Result<ServerFirst> parse_server_first(std::string_view message, std::string_vie
 
 Result<Key> parse_server_final(std::string_view message); // returns the server's signature
 
-// PART
-// SCRAM-SHA-256 (RFC 5802, RFC 7677) as two state machines, towards clients and towards servers.
-//
-// Pure: takes and returns message bodies, without the type byte and length word, and trusts nothing in them. There is
-// one object per login, owned by the session or the server connection. Runs single-threaded in the worker. Clients with
-// TLS may use channel binding; logins to servers do not. A message may hold at most kMaxSaslMessageBytes.
+// ---- The exchanges ----
 
 inline constexpr std::string_view kScramMechanism = "SCRAM-SHA-256";
 inline constexpr std::string_view kScramPlusMechanism = "SCRAM-SHA-256-PLUS";
@@ -78,10 +78,8 @@ class ScramServer {
 
     // Handles the body of SASLInitialResponse: mechanism, length, client-first-message.
     Reply on_initial_response(std::string_view body);
-    // Handles the body of SASLResponse.
+    // Handles the body of SASLResponse. After `accepted` with a verifier, KeyCache::client_key() has the ClientKey.
     Reply on_response(std::string_view body);
-
-    // After `accepted` the recovered ClientKey is in the cache (KeyCache::client_key) when the secret is a verifier.
 
   private:
     enum class State : uint8_t { initial, awaiting_first, awaiting_final, done };

@@ -1,6 +1,5 @@
-// batched_io.h: sends or receives on many sockets in one system call, with io_uring. No other file uses liburing.
-//
-// Each worker creates its own ring after the fork. No operation is still pending when a call returns.
+// batched_io.h: reads all sockets that are ready in one turn of the event loop with one system call, and sends the
+// output of the turn with another. With many clients, entering the kernel costs more than the work done there.
 #pragma once
 
 #include "common/result.h"
@@ -18,6 +17,10 @@ struct io_uring;
 
 namespace pgbalancer {
 
+class Endpoint;
+
+// Sends or receives on many sockets in one system call, with io_uring. No other class uses liburing. Each worker
+// creates its own ring after the fork. No operation is still pending when a call returns.
 class SocketRing {
   public:
     struct Transfer {
@@ -50,15 +53,11 @@ class SocketRing {
     std::unique_ptr<io_uring> ring_; // null after discard()
 };
 
-// PART
-// reads all sockets that are readable in one turn of the event loop with one system call.
+// Reads all sockets that are readable in one turn of the event loop with one system call.
 //
 // The input is handed to the endpoints one after another, as if each had read its own socket. Long input is better read
 // separately into a larger buffer. So an endpoint that fills its buffer here reads the rest by itself at once, and also
 // reads by itself the next time. One per worker, for clients and servers.
-
-class Endpoint;
-
 class TurnReceives {
   public:
     TurnReceives() : room_(new char[kPlaceBytes * kMost + kOpenedBytes]) {}
@@ -97,14 +96,10 @@ class TurnReceives {
     SocketRing::Transfers receives_ = SocketRing::make_transfers();
 };
 
-// PART
-// collects the output of one turn of the event loop, and sends it to all sockets with one system call.
+// Collects the output of one turn of the event loop, and sends it to all sockets with one system call.
 //
 // A batch has only one send per socket, because a second send could overtake the rest of a partial send. Outgoing sends
 // long output directly, so little is copied. One per worker, for clients and servers.
-
-class Endpoint;
-
 class TurnSends {
   public:
     TurnSends() : arena_(new char[kArenaBytes]) {}

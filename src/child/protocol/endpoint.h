@@ -1,7 +1,11 @@
-// endpoint.h: bytes that could not be processed or written at once.
+// endpoint.h: Endpoint is one socket of a worker, together with the bytes that wait to be written to it.
 //
-// A Buffer allocates memory only while it holds bytes, so idle sessions and server connections cost none. The bytes are
-// contiguous, so that a message can be viewed as one span. Single-threaded.
+// Base class of Session and ServerConnection. The level-triggered read event stays armed. The write event is armed only
+// after EAGAIN, so normal traffic needs no event_add or event_del. Output is gathered in the worker's Outgoing. It is
+// sent with one system call per event, or together with other sockets at the end of the turn (TurnSends). Readable
+// sockets are likewise read together (TurnReceives). Only bytes that the kernel refuses are copied to `pending_`.
+// An endpoint with pending bytes is *blocked*, and the worker stops reading the source of those bytes. With TLS, bytes
+// pass through an EncryptedStream; in sealing mode they are encrypted before they are batched or become pending.
 #pragma once
 
 #include "child/protocol/batched_io.h"
@@ -24,6 +28,8 @@
 
 namespace pgbalancer {
 
+// Bytes that could not be processed or written at once. A Buffer allocates memory only while it holds bytes, so idle
+// sessions and server connections cost none. The bytes are contiguous, so that a message can be viewed as one span.
 class Buffer {
   public:
     Buffer() = default;
@@ -51,14 +57,6 @@ class Buffer {
     uint32_t capacity_ = 0;
 };
 
-// PART
-// the interface through which an Endpoint reads and writes an encrypted connection.
-//
-// OpenSSL (tls_stream.h) or the kernel (kernel_tls.h) does the encryption. read() and write() behave like recv() and
-// send(): they return -1 and set errno, and EAGAIN means to wait for the socket. In "sealing" mode the stream only
-// converts between bytes and TLS records, and the endpoint does the socket I/O. The Endpoint owns the stream and
-// destroys it before the descriptor, which the stream does not close.
-
 // "protocol=TLSv1.3, cipher=…, bits=256", as PostgreSQL logs it. Large enough for OpenSSL's longest cipher name.
 using EncryptionTerms = FixedText<72>;
 
@@ -66,6 +64,12 @@ using EncryptionTerms = FixedText<72>;
 // rest of a longer record inside OpenSSL, and an asynchronous client then waits on its socket forever.
 inline constexpr size_t kTlsRecordBytes = 8192;
 
+// The interface through which an Endpoint reads and writes an encrypted connection.
+//
+// OpenSSL or the kernel does the encryption (tls_stream.h). read() and write() behave like recv() and
+// send(): they return -1 and set errno, and EAGAIN means to wait for the socket. In "sealing" mode the stream only
+// converts between bytes and TLS records, and the endpoint does the socket I/O. The Endpoint owns the stream and
+// destroys it before the descriptor, which the stream does not close.
 class EncryptedStream {
   public:
     EncryptedStream() = default;
@@ -100,16 +104,6 @@ class EncryptedStream {
   protected:
     bool unread_ = false;
 };
-
-// PART
-// Endpoint is one socket of a worker, together with the bytes that wait to be written to it.
-//
-// Base class of Session and ServerConnection. The level-triggered read event stays armed. The write event is armed only
-// after EAGAIN, so normal traffic needs no event_add or event_del. Output is gathered in the worker's Outgoing. It is
-// sent with one system call per event, or together with other sockets at the end of the turn (TurnSends). Readable
-// sockets are likewise read together (TurnReceives). Only bytes that the kernel refuses are copied to `pending_`.
-// An endpoint with pending bytes is *blocked*, and the worker stops reading the source of those bytes. With TLS, bytes
-// pass through an EncryptedStream; in sealing mode they are encrypted before they are batched or become pending.
 
 class Endpoint {
   public:

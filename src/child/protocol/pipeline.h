@@ -1,8 +1,5 @@
-// pipeline.h: which replies a server connection still owes, in order.
-//
-// One entry per message sent that will be answered, plus entries for replies that pgbalancer gives itself at that place
-// in the order. After an error in the extended protocol the server skips everything up to the next Sync (manual:
-// Extended Query, "the backend … reads and discards messages until a Sync is reached"), and so does the queue.
+// pipeline.h: bookkeeping for clients that send several messages without waiting: the replies that a server connection
+// still owes, a look ahead at a batch, and the effect of a batch that was refused. Pure.
 #pragma once
 
 #include "child/protocol/wire.h"
@@ -18,6 +15,11 @@
 
 namespace pgbalancer {
 
+// ---- The replies that a server connection still owes, in order ----
+
+// One entry per message sent that will be answered, plus entries for replies that pgbalancer gives itself at that place
+// in the order. After an error in the extended protocol the server skips everything up to the next Sync (manual:
+// Extended Query, "the backend … reads and discards messages until a Sync is reached"), and so does the queue.
 enum class Reply : uint8_t {
     query,              // Query: … ReadyForQuery
     function_call,      // FunctionCall: … ReadyForQuery
@@ -137,12 +139,11 @@ class ExpectationQueue : public Ring<Expectation> {
     bool ends_with_ready() const { return pgbalancer::ends_with_ready(back().reply); }
 };
 
-// PART
-// looks ahead at the messages of an extended-protocol batch, before any of them is handled.
-//
-// Pure: reads a view of the client's input that starts at a message boundary, and consumes nothing. A batch ends with
-// Sync. At most kMaxBytes are examined, because a read that may be retried must be kept whole (read_guard.h).
+// ---- Extended-protocol batches ----
 
+// Looks ahead at the messages of a batch, before any of them is handled. It reads a view of the client's input that
+// starts at a message boundary, and consumes nothing. A batch ends with Sync. At most kMaxBytes are examined, because a
+// read that may be retried on the primary must be kept whole.
 class BatchReader {
   public:
     static constexpr size_t kMaxBytes = 65536;
@@ -168,11 +169,26 @@ class BatchReader {
     char type_ = 0;
 };
 
-// PART
-// works out whether a batch that pgbalancer refused to send would have left a transaction open. Pure.
-//
-// If so, the client's later messages were meant for that transaction, so the session treats it as a failed transaction.
+inline BatchReader::Step BatchReader::next() {
+    const std::string_view rest = data_.substr(pos_);
+    if (rest.size() < kHeaderBytes) {
+        return pos_ + kHeaderBytes > kMaxBytes ? Step::unfit : Step::incomplete;
+    }
+    const MessageHeader header = read_header(rest.data());
+    if (check_frontend_header(header) != FrontendCheck::ok || header.total() > kMaxBytes - pos_) {
+        return Step::unfit;
+    }
+    if (rest.size() < header.total()) {
+        return Step::incomplete;
+    }
+    type_ = header.type;
+    body_ = rest.substr(kHeaderBytes, header.body());
+    pos_ += header.total();
+    return Step::message;
+}
 
+// Works out whether a batch that pgbalancer refused to send would have left a transaction open. If so, the client's
+// later messages were meant for that transaction, so the session treats it as a failed transaction.
 class RefusedBatch {
   public:
     enum class Does : uint8_t { nothing, opens, ends };
@@ -220,23 +236,5 @@ class RefusedBatch {
     Named bound_;
     bool open_ = false;
 };
-
-inline BatchReader::Step BatchReader::next() {
-    const std::string_view rest = data_.substr(pos_);
-    if (rest.size() < kHeaderBytes) {
-        return pos_ + kHeaderBytes > kMaxBytes ? Step::unfit : Step::incomplete;
-    }
-    const MessageHeader header = read_header(rest.data());
-    if (check_frontend_header(header) != FrontendCheck::ok || header.total() > kMaxBytes - pos_) {
-        return Step::unfit;
-    }
-    if (rest.size() < header.total()) {
-        return Step::incomplete;
-    }
-    type_ = header.type;
-    body_ = rest.substr(kHeaderBytes, header.body());
-    pos_ += header.total();
-    return Step::message;
-}
 
 } // namespace pgbalancer

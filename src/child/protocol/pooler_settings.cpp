@@ -16,7 +16,7 @@ namespace {
 
 Error refused(std::string_view text, std::string why) {
     constexpr size_t kMostShown = 64;
-    return {"invalid ticket \"" + shortened(visible(text), kMostShown) + "\": " + std::move(why), "22023"};
+    return {fmt::format("invalid ticket \"{}\": {}", shortened(visible(text), kMostShown), std::move(why)), "22023"};
 }
 
 template <class Number> Number take_field(std::string_view &text) {
@@ -49,9 +49,8 @@ Result<LogTicket> read_ticket(std::string_view text, uint64_t system_identifier)
         return refused(text, "not a value returned by SHOW POOL_TICKET");
     }
     if (system_identifier != 0 && ticket.system_identifier != system_identifier) {
-        return refused(text, "issued by another cluster, with system identifier " +
-                                 std::to_string(ticket.system_identifier) + " instead of " +
-                                 std::to_string(system_identifier));
+        return refused(text, fmt::format("issued by another cluster, with system identifier {} instead of {}",
+                                         ticket.system_identifier, system_identifier));
     }
     return ticket;
 }
@@ -71,6 +70,8 @@ uint64_t lsn_to_show(const LogTicket &ticket, uint32_t present, const TimelineHi
     }
     return std::min(ticket.lsn, end);
 }
+
+// ---- The settings ----
 
 namespace {
 
@@ -94,8 +95,7 @@ const Field *find_field(std::string_view name) {
 template <class Value>
 Status take(std::optional<Value> read, Value &wish, std::string_view name, std::string_view text) {
     if (!read) {
-        return Error{"invalid value for parameter \"" + std::string(name) + "\": \"" + std::string(text) + "\"",
-                     "22023"};
+        return Error{fmt::format("invalid value for parameter \"{}\": \"{}\"", name, text), "22023"};
     }
     wish = *read;
     return Ok{};

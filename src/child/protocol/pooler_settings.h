@@ -1,7 +1,6 @@
-// pooler_settings.h: a ticket is a WAL position that a read must see, written as text that applications pass on. Pure.
+// pooler_settings.h: pgbalancer's own session settings, pgbalancer.*, which are never sent to a server. Pure.
 //
-// SYSTEM-TIMELINE-POSITION, in hexadecimal: the identifier that initdb gave the cluster, the timeline on which the
-// position was written, and the position. No character in it needs quoting in SQL, a URL or a cookie.
+// A client sets them in its startup packet, or with SET and RESET as it would PostgreSQL's.
 #pragma once
 
 #include "common/result.h"
@@ -14,6 +13,11 @@
 
 namespace pgbalancer {
 
+// ---- Tickets, the values of pgbalancer.ticket ----
+
+// A ticket is a WAL position that a read must see, written as text that applications pass on. The form is
+// SYSTEM-TIMELINE-POSITION, in hexadecimal: the identifier that initdb gave the cluster, the timeline on which the
+// position was written, and the position. No character in it needs quoting in SQL, a URL or a cookie.
 struct LogTicket {
     uint64_t system_identifier = 0;
     uint64_t lsn = 0; // 0 means no ticket: the read need not see any position
@@ -40,10 +44,7 @@ inline constexpr uint64_t kNoLsn = UINT64_MAX;
 // it describes another timeline than `present`.
 uint64_t lsn_to_show(const LogTicket &ticket, uint32_t present, const TimelineHistory &history);
 
-// PART
-// pgbalancer's own session settings, pgbalancer.*, which are never sent to a server. Pure.
-//
-// A client sets them in its startup packet, or with SET and RESET as it would PostgreSQL's (session_settings.cpp).
+// ---- The settings ----
 
 inline constexpr std::string_view kPoolerSettingPrefix = "pgbalancer.";
 
@@ -64,7 +65,7 @@ std::optional<bool> read_bool(std::string_view value);
 // True if `name` is one of the pgbalancer.* settings, ignoring case.
 bool is_pooler_setting(std::string_view name);
 // The next three functions require is_pooler_setting(name). On failure, set_wish() returns an error with a SQLSTATE and
-// leaves `wishes` unchanged. For `system_identifier`, see read_ticket().
+// leaves `client_options` unchanged. For `system_identifier`, see read_ticket().
 Status set_wish(ClientWishes &wishes, std::string_view name, std::string_view value, uint64_t system_identifier);
 void copy_wish(ClientWishes &to, const ClientWishes &from, std::string_view name);
 // Returns the value as SHOW prints it and set_wish() accepts it, or an empty string if no limit or ticket is set.

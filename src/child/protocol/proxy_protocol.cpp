@@ -18,7 +18,7 @@ constexpr size_t kMaxTextBytes = 107;
 constexpr std::string_view kBinaryBegin = "\r\n\r\n\0\r\nQUIT\n"sv;
 constexpr size_t kBinaryBytes = 16; // size of the fixed part before the addresses
 
-Error invalid(std::string_view why) { return {"invalid PROXY protocol header: " + std::string(why), "08P01"}; }
+Error invalid(std::string_view why) { return {fmt::format("invalid PROXY protocol header: {}", why), "08P01"}; }
 
 // -- Version 1: "PROXY TCP4 192.0.2.1 192.0.2.9 56324 5432\r\n"
 
@@ -106,7 +106,7 @@ Result<ProxyHeader> read_binary(std::string_view bytes) {
         return invalid("unknown protocol or address family");
     }
     if (size > kMaxProxyHeaderBytes) {
-        return invalid("longer than " + std::to_string(kMaxProxyHeaderBytes) + " bytes");
+        return invalid(fmt::format("longer than {} bytes", kMaxProxyHeaderBytes));
     }
     if (bytes.size() < size) {
         return ProxyHeader{};
@@ -162,7 +162,7 @@ void ProxiedClients::complain(const PeerAddress &address, const std::string &why
     if (complaints_.allow()) {
         const uint64_t others = complaints_.suppressed();
         log_at(LogLevel::warning, "client {} (listed in proxy_protocol_networks): {}{}", address.text(), why,
-               others == 0 ? "" : (" (" + std::to_string(others) + " earlier errors were not logged)").c_str());
+               others == 0 ? "" : fmt::format(" ({} earlier errors were not logged)", others));
     }
 }
 

@@ -1,7 +1,7 @@
-// proxy_protocol.h: parses the PROXY protocol header, in which a proxy gives the client's address (HAProxy's
-// proxy-protocol.txt, versions 1 and 2). Pure.
+// proxy_protocol.h: clients that connect through a trusted proxy, which gives their address in a PROXY protocol header
+// (HAProxy's proxy-protocol.txt, versions 1 and 2).
 //
-// The header comes before the client's first byte. The extra fields of version 2 (TLVs) are skipped.
+// The header comes before the client's first byte. The extra fields of version 2 (TLVs) are skipped. Parsing is pure.
 #pragma once
 
 #include "common/auth_address.h"
@@ -34,12 +34,10 @@ Result<ProxyHeader> read_proxy_header(std::string_view bytes);
 // ignored, because it means the proxy's machine and must not be mistaken for this one.
 const PeerSocket *client_behind(const PeerAddress &proxy, const ProxyHeader &header);
 
-// PART
-// the real addresses of clients that connect through a trusted proxy.
+// The real addresses of clients that connect through a trusted proxy.
 //
 // The kernel knows only the proxy's address. The address from the PROXY header is kept here and not in the session,
 // because most sessions have no proxy. One per worker.
-
 class ProxiedClients {
   public:
     // Sets the trusted networks (proxy_protocol_networks). Connected clients keep their addresses.

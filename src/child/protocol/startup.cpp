@@ -12,7 +12,6 @@ namespace {
 constexpr uint32_t kGssRequestCode = 80877104;
 constexpr size_t kMaxNameBytes = 63; // NAMEDATALEN - 1: PostgreSQL truncates longer names
 
-Error protocol_violation(std::string text) { return {std::move(text), "08P01"}; }
 Error invalid_length() { return {"invalid length of startup packet", ""}; }
 
 Status take_parameter(StartupMessage &out, std::string_view name, std::string_view value) {
@@ -25,7 +24,7 @@ Status take_parameter(StartupMessage &out, std::string_view name, std::string_vi
     } else if (name == "replication") {
         const auto on = value == "database" ? true : read_bool(value);
         if (!on) {
-            return Error{"invalid value for parameter \"replication\": \"" + std::string(value) + "\"", "22023"};
+            return Error{fmt::format("invalid value for parameter \"replication\": \"{}\"", value), "22023"};
         }
         out.replication = *on;
         out.replication_value = value;
@@ -37,7 +36,8 @@ Status take_parameter(StartupMessage &out, std::string_view name, std::string_vi
     return Ok{};
 }
 
-// Moves the pgbalancer.* settings from `settings` to `wishes`. A ticket's cluster is not checked: it is unknown here.
+// Moves the pgbalancer.* settings from `settings` to `client_options`. A ticket's cluster is not checked: it is unknown
+// here.
 Status read_wishes(StartupMessage &message) {
     for (const auto &[name, value] : message.settings) {
         if (is_pooler_setting(name)) {
@@ -49,8 +49,6 @@ Status read_wishes(StartupMessage &message) {
     std::erase_if(message.settings, [](const auto &setting) { return is_pooler_setting(setting.first); });
     return Ok{};
 }
-
-void normalise_setting_name(std::string &name) { std::replace(name.begin(), name.end(), '-', '_'); }
 
 // The command-line switches of postgres(1) that stand for a session setting.
 struct Switch {
@@ -109,7 +107,7 @@ Result<StartupMessage> read_startup_message(uint32_t version, std::string_view b
         }
     }
     if (!fields.ok() || !fields.rest().empty()) {
-        return protocol_violation("invalid startup packet layout: expected terminator as last byte");
+        return Error{"invalid startup packet layout: expected terminator as last byte", "08P01"};
     }
     if (out.user.empty()) {
         return Error{"no PostgreSQL user name specified in startup packet", "28000"};
@@ -138,9 +136,9 @@ Result<StartupMessage> read_startup_message(uint32_t version, std::string_view b
 bool EncryptionRequest::of_ssl() const { return code == kSslRequestCode; }
 
 Error unsupported_protocol(uint32_t version) {
-    return {"unsupported frontend protocol " + std::to_string(version >> 16) + "." + std::to_string(version & 0xffff) +
-                ": server supports 3.0 to 3.0",
-            "0A000"};
+    return {
+        fmt::format("unsupported frontend protocol {}.{}: server supports 3.0 to 3.0", version >> 16, version & 0xffff),
+        "0A000"};
 }
 
 Result<uint32_t> startup_length(std::string_view bytes) {
@@ -207,17 +205,18 @@ Result<std::vector<std::pair<std::string, std::string>>> read_options(std::strin
             const std::string word = words[w];
             auto given = setting_of_switch(words, w);
             if (given.first.empty()) {
-                return Error{"unsupported command-line option in startup parameter \"options\": " + word, "0A000"};
+                return Error{fmt::format("unsupported command-line option in startup parameter \"options\": {}", word),
+                             "0A000"};
             }
             out.push_back(std::move(given));
             continue;
         }
         const size_t equals = setting.find('=');
         if (equals == std::string_view::npos || equals == 0) {
-            return Error{"-c " + std::string(setting) + " requires a value", "42601"};
+            return Error{fmt::format("-c {} requires a value", setting), "42601"};
         }
         std::string name(setting.substr(0, equals));
-        normalise_setting_name(name);
+        std::ranges::replace(name, '-', '_');
         out.emplace_back(std::move(name), std::string(setting.substr(equals + 1)));
     }
     return out;

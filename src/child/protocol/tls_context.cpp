@@ -17,6 +17,8 @@
 
 namespace pgbalancer {
 
+// ---- Connections from clients ----
+
 namespace {
 
 constexpr unsigned char kAlpnProtocols[] = "\x0apostgresql";
@@ -34,7 +36,7 @@ std::string set_list(SSL_CTX *context, SetList set, const char *name, const std:
     const auto trial = make_tls_context();
     const bool usable = list.empty() || (trial && set(trial->get(), list.c_str()) == 1);
     if (!usable) {
-        errors.push_back(std::string(name) + ": \"" + list + "\" is not a valid value (" + tls_problem() + ")");
+        errors.push_back(fmt::format("{}: \"{}\" is not a valid value ({})", name, list, tls_problem()));
     }
     const std::string &chosen = usable ? list : former;
     if (!chosen.empty()) {
@@ -46,14 +48,14 @@ std::string set_list(SSL_CTX *context, SetList set, const char *name, const std:
 Result<CHandle<EVP_PKEY, EVP_PKEY_free>> read_dh_parameters(const std::string &path) {
     const auto file = read_edited_file(path, kMostDhFileBytes);
     if (!file) {
-        return Error{path + ": " + file.error().message};
+        return make_error("{}: {}", path, file.error().message);
     }
     const std::string_view text = file->text.view();
     ERR_clear_error();
     const CHandle<BIO, BIO_free_all> reader(BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
     CHandle<EVP_PKEY, EVP_PKEY_free> parameters(PEM_read_bio_Parameters(reader.get(), nullptr));
     if (!parameters) {
-        return Error{path + ": could not load DH parameters (" + tls_problem() + ")"};
+        return make_error("{}: could not load DH parameters ({})", path, tls_problem());
     }
     return parameters;
 }
@@ -138,15 +140,6 @@ TlsContext context_with_certificate(const Config &config, const TlsAcceptor &for
 
 } // namespace
 
-Result<TlsAcceptorRef> TlsAcceptor::load(const Config &config, std::vector<std::string> &warnings) {
-    std::vector<std::string> errors;
-    TlsAcceptorRef made = reload(config, nullptr, warnings, errors);
-    if (!errors.empty()) {
-        return Error{std::move(errors.front())};
-    }
-    return made;
-}
-
 TlsAcceptorRef TlsAcceptor::reload(const Config &config, const TlsAcceptorRef &former,
                                    std::vector<std::string> &warnings, std::vector<std::string> &errors) {
     if (config.ssl == ClientEncryption::off) {
@@ -225,7 +218,8 @@ void TlsAcceptor::set_dh_parameters(const std::string &path, const TlsAcceptor &
         dh_parameters_ = std::move(*read);
         return;
     }
-    errors.push_back(read ? path + ": could not load DH parameters (" + tls_problem() + ")" : read.error().message);
+    errors.push_back(read ? fmt::format("{}: could not load DH parameters ({})", path, tls_problem())
+                          : read.error().message);
     if (former.dh_parameters_ && use_dh_parameters(context_.get(), former.dh_parameters_.get())) {
         dh_parameters_.reset(EVP_PKEY_dup(former.dh_parameters_.get()));
     }
@@ -238,17 +232,19 @@ void TlsAcceptor::judge_certificate(const std::string &path, std::vector<std::st
     expires_s_ = seconds_of(X509_get0_notAfter(certificate));
     const int64_t now_s = time(nullptr);
     if (expires_s_ <= now_s) {
-        warnings.push_back(path + ": the certificate expired on " + utc_time(expires_s_ * 1000000));
+        warnings.push_back(fmt::format("{}: the certificate expired on {}", path, utc_time(expires_s_ * 1000000)));
     } else if (begins_s_ > now_s) {
         warnings.push_back(path + ": the certificate is not valid yet");
     }
     const EVP_PKEY *key = SSL_CTX_get0_privatekey(context_.get());
     if (EVP_PKEY_is_a(key, "RSA") == 1 && EVP_PKEY_get_bits(key) > kSlowRsaBits) {
-        warnings.push_back(
-            path + ": an RSA key of " + std::to_string(EVP_PKEY_get_bits(key)) +
-            " bits costs milliseconds of CPU time per login; an ECDSA P-256 key is about 20 times faster");
+        warnings.push_back(fmt::format("{}: an RSA key of {} bits costs milliseconds of CPU time per login; an ECDSA "
+                                       "P-256 key is about 20 times faster",
+                                       path, EVP_PKEY_get_bits(key)));
     }
 }
+
+// ---- Connections to servers ----
 
 namespace {
 
@@ -323,15 +319,6 @@ int verify_chain_and_name(X509_STORE_CTX *chain, void *host) noexcept {
 }
 
 } // namespace
-
-Result<TlsConnectorRef> TlsConnector::load(const ServerTls &how, const std::string &host) {
-    std::vector<std::string> errors;
-    TlsConnectorRef made = reload(how, host, nullptr, errors);
-    if (!errors.empty()) {
-        return Error{std::move(errors.front())};
-    }
-    return made;
-}
 
 TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
                                      std::vector<std::string> &errors) {

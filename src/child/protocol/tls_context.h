@@ -1,6 +1,7 @@
-// tls_context.h: the TLS configuration for client connections: certificate, key and handshake options.
+// tls_context.h: the TLS configuration: certificates, keys, trusted authorities and handshake options. A TlsAcceptor is
+// for client connections, and a TlsConnector for the connections to one server.
 //
-// Immutable. A reload creates a new acceptor, while open connections share and keep the old one. Loading reads files.
+// A reload creates new objects, while open connections share and keep the old ones. Loading reads files.
 #pragma once
 
 #include "common/result.h"
@@ -19,13 +20,13 @@ namespace pgbalancer {
 class TlsAcceptor;
 using TlsAcceptorRef = std::shared_ptr<const TlsAcceptor>;
 
+// Immutable.
 class TlsAcceptor {
   public:
-    // Returns null if ssl is off. `warnings` receives problems that are likely to lock clients out or slow them down.
-    static Result<TlsAcceptorRef> load(const Config &config, std::vector<std::string> &warnings);
     // Builds a new acceptor. A file or value that cannot be used is reported in `errors` and keeps its value from
     // `former`, which may be null. An expired certificate does not replace a valid one. Returns null if ssl is off or
-    // there is no certificate at all.
+    // there is no certificate at all. `warnings` receives problems that are likely to lock clients out or slow them
+    // down.
     static TlsAcceptorRef reload(const Config &config, const TlsAcceptorRef &former, std::vector<std::string> &warnings,
                                  std::vector<std::string> &errors);
 
@@ -57,30 +58,19 @@ class TlsAcceptor {
     int64_t expires_s_ = 0;
 };
 
-// PART
-// does a server's certificate name the host that was connected to? For sslmode verify-full.
-//
+// Returns true if a server's certificate names `host`, which is a host name or an IP address. For sslmode verify-full.
 // The rules are libpq's (PostgreSQL manual, "Client Verification of Server Certificates"). Health checks connect by
-// libpq and sessions do not; with other rules a server could be up while no session can use it. Pure.
-
-// `host` is a host name or an IP address.
+// libpq and sessions do not; with other rules a server could be up while no session can use it.
 bool certificate_names_host(const X509 &certificate, const std::string &host);
-
-// PART
-// the TLS configuration for connections to one server: trusted authorities and client certificate.
-//
-// A reload creates a new connector, while open connections share and keep the old one. Only the flag that
-// note_encrypted() sets ever changes. load() reads files.
 
 class TlsConnector;
 using TlsConnectorRef = std::shared_ptr<const TlsConnector>;
 
+// Immutable, except for the flag that note_encrypted() sets.
 class TlsConnector {
   public:
-    // With sslmode verify-full, the server's certificate must name `host`.
-    static Result<TlsConnectorRef> load(const ServerTls &how, const std::string &host);
     // Builds a new connector. A file that cannot be used is reported in `errors` and keeps its contents from `former`,
-    // which may be null.
+    // which may be null. With sslmode verify-full, the server's certificate must name `host`.
     static TlsConnectorRef reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
                                   std::vector<std::string> &errors);
 

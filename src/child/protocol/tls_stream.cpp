@@ -24,6 +24,8 @@
 
 namespace pgbalancer {
 
+// ---- TLS records in memory ----
+
 struct TlsRecords::Callbacks {
     static TlsRecords &of(BIO *bio) { return *static_cast<TlsRecords *>(BIO_get_data(bio)); }
 
@@ -104,6 +106,8 @@ void TlsRecords::send_rest() {
     }
 }
 
+// ---- TLS by OpenSSL ----
+
 namespace {
 
 std::string common_name(const X509_NAME *name) {
@@ -126,7 +130,7 @@ std::string distinguished_name(const X509_NAME *name) {
 
 } // namespace
 
-void TlsStream::Free::operator()(ssl_st *ssl) const { SSL_free(ssl); }
+void TlsStream::Free::operator()(SSL *ssl) const { SSL_free(ssl); }
 
 TlsStream::TlsStream(TlsAcceptorRef acceptor, int fd) : acceptor_(std::move(acceptor)) {
     ssl_.reset(SSL_new(acceptor_->context()));
@@ -167,7 +171,7 @@ TlsStream::Progress TlsStream::shake_hands() {
     }
     problem_ = tls_problem();
     if (const long verdict = SSL_get_verify_result(ssl_.get()); verdict != X509_V_OK) {
-        problem_ += std::string(": ") + X509_verify_cert_error_string(verdict);
+        problem_ += fmt::format(": {}", X509_verify_cert_error_string(verdict));
     }
     return Progress::failed;
 }
@@ -313,8 +317,8 @@ bool TlsStream::agreed_on_protocol() const {
 
 std::string TlsStream::description() const {
     const SSL_CIPHER *cipher = SSL_get_current_cipher(ssl_.get());
-    return std::string("protocol=") + SSL_get_version(ssl_.get()) + ", cipher=" + SSL_CIPHER_get_name(cipher) +
-           ", bits=" + std::to_string(SSL_CIPHER_get_bits(cipher, nullptr));
+    return fmt::format("protocol={}, cipher={}, bits={}", SSL_get_version(ssl_.get()), SSL_CIPHER_get_name(cipher),
+                       SSL_CIPHER_get_bits(cipher, nullptr));
 }
 
 std::unique_ptr<EncryptedClient> TlsStream::client() {
@@ -337,6 +341,8 @@ std::unique_ptr<EncryptedClient> TlsStream::client() {
     return client;
 }
 
+// ---- Negotiation with a server ----
+
 TlsOpening::Step TlsOpening::go_on() {
     if (stream_ != nullptr) {
         return shake_hands();
@@ -355,7 +361,7 @@ TlsOpening::Step TlsOpening::ask() {
     w.begin_untyped().u32(kSslRequestCode).end();
     // An empty socket buffer takes these eight bytes unless the socket is broken.
     if (send(fd_, request.data(), request.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(request.size())) {
-        return fail(std::string("could not send SSL negotiation packet: ") + strerror(errno), Step::lost);
+        return fail(fmt::format("could not send SSL negotiation packet: {}", strerror(errno)), Step::lost);
     }
     asked_ = true;
     return Step::wants_to_read;
@@ -391,6 +397,8 @@ TlsOpening::Step TlsOpening::shake_hands() {
     return why.empty() ? fail("server closed the connection during the SSL handshake", Step::lost)
                        : fail("SSL error: " + why);
 }
+
+// ---- TLS by the kernel ----
 
 namespace {
 
@@ -433,14 +441,14 @@ TlsRecord judge_record(uint8_t type, std::string_view content) {
 
 std::string describe_refused(uint8_t type, uint8_t said) {
     if (type == kAlert) {
-        return std::string("TLS alert ") + SSL_alert_desc_string_long(said);
+        return fmt::format("TLS alert {}", SSL_alert_desc_string_long(said));
     }
     if (type == kData) {
         return "could not decrypt a TLS record";
     }
     return type == kHandshake && said == kKeyUpdate
                ? "a TLS key update requires ssl_ktls = off"
-               : "a TLS record of type " + std::to_string(type) + " requires ssl_ktls = off";
+               : fmt::format("a TLS record of type {} requires ssl_ktls = off", type);
 }
 
 ssize_t KernelTls::read(std::span<char> room) {
@@ -515,18 +523,18 @@ void KernelTls::say_goodbye() {
     (void)sendmsg(fd_, &message, MSG_NOSIGNAL);
 }
 
-std::string KernelTls::description() const { return std::string(terms_.view()) + ", ktls"; }
+std::string KernelTls::description() const { return fmt::format("{}, ktls", terms_.view()); }
 
 std::string missing_for_kernel_tls(unsigned long openssl, int refusal) {
     if (openssl < kOpenSslNeeded) {
-        return std::string("OpenSSL 3.5.7 or later is required, but pgbalancer uses ") +
-               OpenSSL_version(OPENSSL_VERSION_STRING);
+        return fmt::format("OpenSSL 3.5.7 or later is required, but pgbalancer uses {}",
+                           OpenSSL_version(OPENSSL_VERSION_STRING));
     }
     if (refusal == ENOENT) {
         return "the kernel module tls is not loaded; run \"modprobe tls\" and add the line \"tls\" to "
                "/etc/modules-load.d/tls.conf";
     }
-    return refusal == ENOTCONN ? std::string() : std::string("could not enable kernel TLS: ") + strerror(refusal);
+    return refusal == ENOTCONN ? std::string() : fmt::format("could not enable kernel TLS: {}", strerror(refusal));
 }
 
 std::string kernel_tls_obstacle(const Config &config) {

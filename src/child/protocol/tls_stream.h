@@ -1,8 +1,5 @@
-// tls_stream.h: an OpenSSL BIO that exchanges TLS records through memory, so that the worker can batch the socket I/O.
-//
-// Records that OpenSSL writes by itself, for example to refuse a renegotiation, are kept here. Records must stay in
-// order, and only the endpoint knows what is queued before them. The endpoint normally fetches them after a read. At
-// the latest, they are sent with the next record or when the connection closes.
+// tls_stream.h: TLS on one socket, done by OpenSSL (TlsStream) or by the kernel (KernelTls), and its negotiation with a
+// server. The certificates and options are in tls_context.h.
 #pragma once
 
 #include "child/protocol/endpoint.h"
@@ -15,10 +12,13 @@
 #include <string_view>
 #include <utility>
 
-using BIO = struct bio_st;
-
 namespace pgbalancer {
 
+// An OpenSSL BIO that exchanges TLS records through memory, so that the worker can batch the socket I/O.
+//
+// Records that OpenSSL writes by itself, for example to refuse a renegotiation, are kept here. Records must stay in
+// order, and only the endpoint knows what is queued before them. The endpoint normally fetches them after a read. At
+// the latest, they are sent with the next record or when the connection closes.
 class TlsRecords {
   public:
     explicit TlsRecords(int fd) : fd_(fd) {}
@@ -46,21 +46,6 @@ class TlsRecords {
     std::string rest_;
 };
 
-} // namespace pgbalancer
-
-// PART
-// TLS on one socket, by OpenSSL.
-//
-// The event loop does not see bytes that OpenSSL has read ahead, so callers must check has_unread(). A TlsStream cannot
-// move to another process, but the kernel may take over after the handshake.
-
-struct ssl_st;
-
-namespace pgbalancer {
-
-class TlsAcceptor;
-class TlsConnector;
-
 // The results of a client's TLS handshake that the login needs.
 struct EncryptedClient {
     std::string end_point;             // see TlsAcceptor; empty if SCRAM-SHA-256-PLUS is not available
@@ -69,6 +54,10 @@ struct EncryptedClient {
     std::string certificate_dn; // in RFC 2253 format
 };
 
+// TLS on one socket, by OpenSSL.
+//
+// The event loop does not see bytes that OpenSSL has read ahead, so callers must check has_unread(). A TlsStream cannot
+// move to another process, but the kernel may take over after the handshake.
 class TlsStream final : public EncryptedStream {
   public:
     enum class Progress : uint8_t { done, wants_to_read, wants_to_write, failed };
@@ -101,23 +90,22 @@ class TlsStream final : public EncryptedStream {
 
   private:
     struct Free {
-        void operator()(ssl_st *ssl) const;
+        void operator()(SSL *ssl) const;
     };
     ssize_t outcome(int result);
     bool write_record(const char *bytes, size_t size, size_t &written);
 
     std::shared_ptr<const TlsAcceptor> acceptor_; // kept across reloads; null for a server connection
     std::unique_ptr<TlsRecords> records_;         // null unless the stream is in sealing mode
-    std::unique_ptr<ssl_st, Free> ssl_;
+    std::unique_ptr<SSL, Free> ssl_;
     std::string problem_;
 };
 
-// PART
-// negotiates TLS on a new server connection: the SSLRequest, the server's answer and the handshake
+// Negotiates TLS on a new server connection: the SSLRequest, the server's answer and the handshake
 // (manual: Message Flow, SSL Session Encryption).
 //
-// Call go_on() whenever the socket is ready. It never blocks and has no timeout. The connector must outlive the object.
-
+// Call resume() whenever the socket is ready. It never blocks and has no timeout. The connector must outlive the
+// object.
 class TlsOpening {
   public:
     // `fd` must be connected, and nothing may have been sent on it yet.
@@ -148,14 +136,12 @@ class TlsOpening {
     std::string problem_;
 };
 
-// PART
 // TLS on one socket, done by the kernel after the handshake (Linux documentation: Kernel TLS).
 //
 // OpenSSL has given the keys to the socket and has been freed (TlsStream::give_to_kernel()). The worker then sends and
 // receives plain bytes. So the client costs little more than one without TLS, and its socket can move to another
 // process. Control records arrive with their type, but cannot be answered: a client that updates its keys is
 // disconnected.
-
 class KernelTls final : public EncryptedStream {
   public:
     KernelTls(int fd, const EncryptionTerms &terms) : fd_(fd), terms_(terms) {}

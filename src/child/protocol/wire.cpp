@@ -103,19 +103,16 @@ void append_ready(std::string &out, char transaction_status) {
 }
 
 void append_command_complete(std::string &out, std::string_view tag) {
-    MessageWriter w(out);
-    w.begin('C').string(tag).end();
+    MessageWriter(out).begin('C').string(tag).end();
 }
 
 void append_parameter_status(std::string &out, std::string_view name, std::string_view value) {
-    MessageWriter w(out);
-    w.begin('S').string(name).string(value).end();
+    MessageWriter(out).begin('S').string(name).string(value).end();
 }
 
-void append_query(std::string &out, std::string_view text) {
-    MessageWriter w(out);
-    w.begin('Q').string(text).end();
-}
+void append_query(std::string &out, std::string_view text) { MessageWriter(out).begin('Q').string(text).end(); }
+
+// ---- Text in the client's encoding ----
 
 namespace {
 

@@ -193,8 +193,7 @@ void append_command_complete(std::string &out, std::string_view tag);
 void append_parameter_status(std::string &out, std::string_view name, std::string_view value);
 void append_query(std::string &out, std::string_view text);
 
-// PART
-// converts pgbalancer's own text to the client's encoding (manual: Character Set Support).
+// ---- Text in the client's encoding (manual: Character Set Support) ----
 
 inline bool is_ascii(char c) { return static_cast<unsigned char>(c) < 0x80; }
 

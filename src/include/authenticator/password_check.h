@@ -1,8 +1,8 @@
-// password_check.h: a request to check a password with LDAP or PAM (a "question"), and its answer.
+// password_check.h: a request to check a password with LDAP or PAM, its result, and the process that does the check.
 //
-// A question contains its whole authentication rule, so that a reload cannot change the rule during the check. The
-// client's worker sends it as one packet to the process that does the check (main/authenticator.h). Plain values,
-// usable in any process. Secrets are wiped from memory.
+// A request contains its whole authentication rule, so that a reload cannot change the rule during the check. The
+// client's worker sends it as one packet to a process that the authenticator forks. Requests and results are plain
+// values, usable in any process. Secrets are wiped from memory.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -67,31 +67,23 @@ std::optional<LoginQuestion> read_question(std::string_view packet);
 std::string write_answer(const LoginAnswer &answer);
 LoginAnswer read_answer(std::string_view packet);
 
-// PART
-// the main function of a short-lived process that checks one password (see login_question.h).
+// ---- The short-lived process that checks one password ----
 
 // Reads a LoginQuestion from the socket (SOCK_SEQPACKET), asks LDAP or PAM, and sends the answer back. Returns the
-// process's exit code. The call blocks; SIGALRM ends the process shortly after the question's `patience` has passed.
+// process's exit code. The call blocks; SIGALRM ends the process shortly after the request's timeout has passed.
 int answer_login(int socket);
-
-// PART
-// checks a user's password against LDAP servers, like PostgreSQL's authentication method ldap.
-//
-// The check blocks until a server answers, for up to the question's `patience`. The settings of ldap.conf(5) and its
-// environment variables apply: certificates, referrals, timeouts.
 
 // Copies the parts of an RFC 4516 URL into `rule`. Error messages match PostgreSQL's. Does not block.
 Status read_ldap_url(const std::string &url, LdapRule &rule);
 // Returns LDAP_SCOPE_SUBTREE, the search scope that applies unless a URL sets another.
 int whole_subtree();
 
+// Works like PostgreSQL's method ldap. Blocks until a server answers, for up to the request's timeout. The settings of
+// ldap.conf(5) and its environment variables apply: certificates, referrals, timeouts.
 LoginAnswer ask_ldap(const LdapRule &rule, const LoginQuestion &question);
 
-// PART
-// checks a user's password with a PAM service, like PostgreSQL's authentication method pam.
-//
-// The check blocks for as long as a PAM module takes. Any state that the modules create stays in the process.
-
+// Works like PostgreSQL's method pam. Blocks for as long as a PAM module takes. Any state that the modules create stays
+// in the process.
 LoginAnswer ask_pam(const PamRule &rule, const LoginQuestion &question);
 
 } // namespace pgbalancer

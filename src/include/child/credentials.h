@@ -1,5 +1,5 @@
-// credentials.h: validates the files that control logins. For `pgbalancer -f FILE check`, which runs before any worker
-// exists. Reads pool_passwd, pool_hba_file, the certificate and its key from disk, as a worker does.
+// credentials.h: what the supervisor and the command-line tools need to know about the files that control logins:
+// pool_passwd, pool_hba_file, the certificate and its key. The files are read from disk, as a worker reads them.
 #pragma once
 
 #include "common/auth_address.h"
@@ -14,6 +14,8 @@
 
 namespace pgbalancer {
 
+// ---- At startup, at reload, and for `pgbalancer check` ----
+
 // Each message has the form "path:line: what is wrong". A worker starts only if there are no errors.
 struct CredentialProblems {
     std::vector<std::string> errors;
@@ -25,15 +27,10 @@ CredentialProblems check_credentials(const Config &config);
 // Whether a pool_hba rule has an external service check the password (method ldap or pam).
 bool has_rules_for_others(const Config &config);
 
-// PART
-// whether the kernel can encrypt client connections (ssl_ktls). Used at startup and by `check`.
-
-// Returns why kernel TLS cannot be used, or "" if it can, or if the configuration does not ask for it.
+// Returns why kernel TLS (ssl_ktls) cannot be used, or "" if it can, or if the configuration does not ask for it.
 std::string kernel_tls_obstacle(const Config &config);
 
-// PART
-// which line of pool_hba would match a hypothetical client. For `pgbalancer hba-test`; reads the files
-// as a worker does.
+// ---- For `pgbalancer hba-test` ----
 
 struct ImaginedClient {
     std::string user;
@@ -54,9 +51,7 @@ struct HbaVerdict {
 // for role members. An error has one line for each problem.
 Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &client);
 
-// PART
-// makes a pool_passwd line from a password, and puts it into the text of that file. Pure, except for
-// the random salt. A key derivation takes a millisecond.
+// ---- For `pgbalancer passwd`. Pure, except for the random salt; a key derivation takes a millisecond ----
 
 enum class PasswordNotation : uint8_t { scram_sha_256, md5, plain };
 

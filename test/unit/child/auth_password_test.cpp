@@ -14,10 +14,7 @@ constexpr Md5Salt kSalt{0, 1, 0xFE, 0xFF};
 
 std::string packet(std::string_view body) {
     const auto read = read_password_message(body);
-    if (const auto *error = std::get_if<AuthError>(&read)) {
-        return error->sqlstate + " " + error->message;
-    }
-    return "<" + std::string(std::get<std::string_view>(read)) + ">";
+    return read ? "<" + std::string(*read) + ">" : read.error().sqlstate + " " + read.error().message;
 }
 
 TEST(a_password_message_is_one_string) {

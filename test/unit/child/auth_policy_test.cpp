@@ -10,12 +10,12 @@
 using namespace pgbalancer;
 using Method = ClientAuthMethod;
 
-const char *name_of(ClientAuthDecision::Exchange exchange) {
+const char *name_of(AuthExchange exchange) {
     switch (exchange) {
-    case ClientAuthDecision::Exchange::none: return "none";
-    case ClientAuthDecision::Exchange::cleartext_password: return "cleartext";
-    case ClientAuthDecision::Exchange::md5_password: return "md5";
-    case ClientAuthDecision::Exchange::sasl_scram: return "scram";
+    case AuthExchange::none: return "none";
+    case AuthExchange::cleartext_password: return "cleartext";
+    case AuthExchange::md5_password: return "md5";
+    case AuthExchange::sasl_scram: return "scram";
     }
     return "?";
 }

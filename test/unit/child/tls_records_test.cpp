@@ -78,8 +78,8 @@ class EncryptedPeer final : public Peer {
 };
 
 TlsConnectorRef connector() {
-    auto made = TlsConnector::load({.mode = SslMode::require}, "db");
-    return made ? *made : nullptr;
+    std::vector<std::string> errors;
+    return TlsConnector::reload({.mode = SslMode::require}, "db", nullptr, errors);
 }
 
 TEST(it_speaks_as_openssl_does) {
