@@ -2,12 +2,10 @@
 
 #include "common/clock.h"
 #include "common/event_loop.h"
-#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/words.h"
 #include "config/config_loader.h"
 #include "config/config_text.h"
-#include "config/log_options.h"
 #include "health/condition_watch.h"
 #include "health/defaults_watch.h"
 #include "health/discovery.h"
@@ -15,8 +13,7 @@
 #include "health/login_checker.h"
 #include "health/node_checker.h"
 #include "health/position_sampler.h"
-#include "ipc/control_channel.h"
-#include "ipc/handed_configuration.h"
+#include "ipc/control_loop.h"
 #include "pgclient/connection.h"
 
 #include <algorithm>
@@ -38,25 +35,23 @@ constexpr auto kReloadLook = 5ms;
 constexpr size_t kMostReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
 
 class Health final : public NodeChecker::Owner,
+                     private ControlLoop,
                      private AddressBook::Owner,
                      private PositionSampler::Owner,
                      private Discovery::Owner {
   public:
     explicit Health(HealthContext context)
-        : config_(std::move(context.config)), shared_(*context.shared), control_(std::move(context.control)) {}
+        : ControlLoop(context.config.source_path), config_(std::move(context.config)), shared_(*context.shared),
+          control_(std::move(context.control)) {}
 
     int run() {
         forget_libpq_environment();
-        control_event_.arm<&Health::on_control>(loop_, control_.fd(), EV_READ, this);
         first_look_.arm<&Health::say_ready>(loop_, kFirstLook, this);
         check_nodes();
         sample_positions();
         defaults_.emplace(loop_, shared_, addresses_, config_);
         discovery_.configure(config_);
-        HeartbeatTimer heart(loop_);
-        while (!exit_code_ && loop_.turn()) {
-        }
-        return exit_code_.value_or(1);
+        return run_loop(loop_, control_);
     }
 
   private:
@@ -87,45 +82,18 @@ class Health final : public NodeChecker::Owner,
         }
     }
 
-    void on_control(short) {
-        while (!exit_code_) {
-            auto received = control_.receive();
-            if (!received) {
-                log_at(LogLevel::info, "{}: the supervisor has exited", received.error().message);
-                exit_code_ = 1;
-            } else if (!*received) {
-                return;
-            } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type {}", static_cast<int>((*received)->type));
-                exit_code_ = 1;
-            }
+    bool on_message(const ControlMessage &message) override {
+        const auto body = message.body_as<NodeBody>();
+        if (message.type != ControlType::node_suspect || !body || body->node < 0 ||
+            body->node >= shared_.node_count()) {
+            return false;
         }
-    }
-
-    bool handle(const ControlMessage &message) {
-        switch (message.type) {
-        case ControlType::shut_down: exit_code_ = 0; return message.body_as<ShutDownBody>().has_value();
-        case ControlType::reload: reload(message.fd); return message.body.empty();
-        case ControlType::reopen_logs:
-            if (!log_reopen()) {
-                log_at(LogLevel::error, "could not reopen the log file");
-            }
-            return message.body.empty();
-        case ControlType::node_suspect: {
-            const auto body = message.body_as<NodeBody>();
-            if (!body || body->node < 0 || body->node >= shared_.node_count()) {
-                return false;
-            }
-            // Ignore a node without a checker. It was removed, or it is new and gets checked after this process
-            // reloads.
-            const auto node = static_cast<size_t>(body->node);
-            if (node < checkers_.size() && checkers_[node]) {
-                checkers_[node]->suspect();
-            }
-            return true;
+        // Ignore a node without a checker. It was removed, or it is new and gets checked after this process reloads.
+        const auto node = static_cast<size_t>(body->node);
+        if (node < checkers_.size() && checkers_[node]) {
+            checkers_[node]->suspect();
         }
-        default: return false;
-        }
+        return true;
     }
 
     void sample_positions() {
@@ -180,16 +148,10 @@ class Health final : public NodeChecker::Owner,
         }
     }
 
-    void reload(const UniqueFd &fd) {
-        auto load = receive_configuration(fd, config_.source_path, control_);
-        if (!load) {
-            return;
-        }
+    void on_reload(ConfigLoad load) override {
         const std::vector<int> places = places_of(config_);
-        config_ = reloadable_part(config_, *load->config);
-        if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: could not open the log file");
-        }
+        config_ = reloadable_part(config_, *load.config);
+        reconfigure_log(config_);
         discovery_.configure(config_);
         check_nodes();
         for (const auto &checker : checkers_) {
@@ -242,7 +204,6 @@ class Health final : public NodeChecker::Owner,
     SharedState &shared_;
     EventLoop loop_;
     ControlChannel control_;
-    IoEvent control_event_;
     TimerEvent first_look_;
     AddressBook addresses_{loop_, *this};
     std::vector<std::unique_ptr<NodeChecker>> checkers_;      // by node index; null for a removed node
@@ -256,7 +217,6 @@ class Health final : public NodeChecker::Owner,
     std::chrono::nanoseconds reloaded_at_{0};
     TimerEvent reload_look_;
     bool ready_said_ = false;
-    std::optional<int> exit_code_;
 };
 
 } // namespace

@@ -1,14 +1,17 @@
 // supervisor_roles.cpp: the body of each kind of child, and the descriptors that it keeps. The bodies run in the child.
+#include "authenticator/answering.h"
+#include "authenticator/authenticator.h"
 #include "child/worker.h"
 #include "config.h"
 #include "health/health.h"
-#include "main/authenticator.h"
 #include "main/supervisor.h"
 #include "restapi/restapi.h"
 #include "watchdog/watchdog.h"
 
 #include <algorithm>
+#include <csignal>
 #include <iterator>
+#include <sys/wait.h>
 
 namespace pgbalancer {
 
@@ -98,10 +101,19 @@ ChildSpec Supervisor::authenticator_role(UniqueFd &control) {
     const int questions = questions_.child_end.get();
     keep(spec, {questions});
     spec.body = [this, &control, questions] {
+        const auto fork_check = [this](int socket) {
+            ChildSpec check;
+            check.role = "authentication";
+            check.keep.push_back(socket);
+            check.body = [socket] { return answer_login(socket); };
+            return fork_child(parts_.title, check);
+        };
         return run_authenticator({.config = config_,
                                   .control = ControlChannel(std::move(control)),
-                                  .questions = questions,
-                                  .title = parts_.title});
+                                  .requests = questions,
+                                  .fork_check = fork_check,
+                                  .kill_check = [](pid_t pid) { kill(pid, SIGKILL); },
+                                  .reap_check = [] { return waitpid(-1, nullptr, WNOHANG); }});
     };
     return spec;
 }

@@ -2,12 +2,9 @@
 
 #include "common/clock.h"
 #include "common/event_loop.h"
-#include "common/heartbeat.h"
 #include "common/log.h"
 #include "config/config_loader.h"
-#include "config/log_options.h"
-#include "ipc/control_channel.h"
-#include "ipc/handed_configuration.h"
+#include "ipc/control_loop.h"
 #include "pgclient/environment.h"
 #include "restapi/core/api.h"
 #include "restapi/core/face_ports.h"
@@ -18,25 +15,22 @@
 #include <algorithm>
 #include <csignal>
 #include <iterator>
-#include <optional>
 #include <span>
 
 namespace pgbalancer {
 
 namespace {
 
-constexpr int kExitOrdered = 0;
-constexpr int kExitRestart = 1;
 constexpr std::chrono::milliseconds kLastAnswers{1000};
 constexpr std::chrono::milliseconds kPortsPeriod{1000};
 constexpr std::chrono::milliseconds kFirstRetry{1000};
 constexpr std::chrono::milliseconds kLongestRetry{60000};
 
-class RestApi {
+class RestApi final : private ControlLoop {
   public:
     explicit RestApi(RestApiContext context)
-        : config_(std::move(context.config)), control_(std::move(context.control)),
-          api_(loop_, *context.shared, control_, config_, native_face()) {
+        : ControlLoop(context.config.source_path), config_(std::move(context.config)),
+          control_(std::move(context.control)), api_(loop_, *context.shared, control_, config_, native_face()) {
         for (const int listener : context.listeners) {
             api_.listen(listener);
         }
@@ -48,18 +42,13 @@ class RestApi {
     int run() {
         configure();
         ports_timer_.arm<&RestApi::open_ports>(loop_, kPortsPeriod, this, true);
-        control_event_.arm<&RestApi::on_control>(loop_, control_.fd(), EV_READ, this);
         if (!control_.send(ControlType::ready)) {
             return kExitRestart;
         }
-        HeartbeatTimer heart(loop_);
-        while (!exit_code_ && loop_.turn()) {
-            api_.server().reap();
-        }
-        if (exit_code_ == kExitOrdered) {
+        if (run_loop(loop_, control_) == kExitNormal) {
             send_last_answers();
         }
-        return exit_code_.value_or(kExitRestart);
+        return exit_code();
     }
 
   private:
@@ -97,46 +86,20 @@ class RestApi {
         }
     }
 
-    void on_control(short) {
-        while (!exit_code_) {
-            auto received = control_.receive();
-            if (!received) {
-                log_at(LogLevel::info, "{}: the supervisor has exited", received.error().message);
-                exit_code_ = kExitRestart;
-            } else if (!*received) {
-                return;
-            } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type {} from the supervisor",
-                       static_cast<int>((*received)->type));
-                exit_code_ = kExitRestart;
-            }
-        }
+    void after_turn() override { api_.server().reap(); }
+
+    bool on_message(const ControlMessage &message) override {
+        return message.type == ControlType::answer && api_.requests().on_answer(message);
     }
 
-    bool handle(const ControlMessage &message) {
-        switch (message.type) {
-        case ControlType::shut_down: exit_code_ = kExitOrdered; return message.body_as<ShutDownBody>().has_value();
-        case ControlType::reload: reload(message.fd); return message.body.empty();
-        case ControlType::answer: return api_.requests().on_answer(message);
-        case ControlType::reopen_logs:
-            if (!log_reopen()) {
-                log_at(LogLevel::error, "could not reopen the log file");
-            }
-            return message.body.empty();
-        default: return false;
-        }
+    void log_invalid_message(ControlType type) const override {
+        log_at(LogLevel::error, "unexpected control message of type {} from the supervisor", static_cast<int>(type));
     }
 
-    void reload(const UniqueFd &fd) {
-        auto load = receive_configuration(fd, config_.source_path, control_);
-        if (!load) {
-            return;
-        }
-        config_ = reloadable_part(config_, *load->config);
-        api_.set_config_file(std::move(*load));
-        if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: could not open the log file");
-        }
+    void on_reload(ConfigLoad load) override {
+        config_ = reloadable_part(config_, *load.config);
+        api_.set_config_file(std::move(load));
+        reconfigure_log(config_);
         retry_delay_ = kFirstRetry;
         configure();
         if (!control_.send(ControlType::reload_done, std::as_bytes(std::span(api_.gap())))) {
@@ -147,13 +110,11 @@ class RestApi {
     Config config_;
     EventLoop loop_;
     ControlChannel control_;
-    IoEvent control_event_;
     Api api_;
     FacePorts ports_{api_};
     TimerEvent ports_timer_;
     TimerEvent retry_timer_;
     std::chrono::milliseconds retry_delay_ = kFirstRetry;
-    std::optional<int> exit_code_;
 };
 
 } // namespace

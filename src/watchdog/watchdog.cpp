@@ -8,9 +8,7 @@
 #include "common/system_error.h"
 #include "config/config_loader.h"
 #include "config/config_text.h"
-#include "config/log_options.h"
-#include "ipc/control_channel.h"
-#include "ipc/handed_configuration.h"
+#include "ipc/control_loop.h"
 #include "watchdog/engine/raft_engine.h"
 #include "watchdog/participant.h"
 
@@ -22,17 +20,15 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int kExitOrdered = 0;
-constexpr int kExitAnew = 1;
-constexpr int kExitUseless = 2; // a successor would fail the same way
 constexpr std::chrono::milliseconds kLongestEnd{1000};
 
-class WatchdogProcess final : private Surroundings {
+class WatchdogProcess final : private ControlLoop, private Surroundings {
   public:
     explicit WatchdogProcess(WatchdogContext context)
-        : config_(std::move(context.config)), directory_(config_.work_dir + "/watchdog"),
-          control_(std::move(context.control)), listeners_(std::move(context.listeners)), shared_(*context.shared),
-          bell_(context.bell), worker_bells_(std::move(context.worker_bells)) {
+        : ControlLoop(context.config.source_path), config_(std::move(context.config)),
+          directory_(config_.work_dir + "/watchdog"), control_(std::move(context.control)),
+          listeners_(std::move(context.listeners)), shared_(*context.shared), bell_(context.bell),
+          worker_bells_(std::move(context.worker_bells)) {
         if (uv_loop_init(&loop_) != 0) {
             abort();
         }
@@ -44,23 +40,23 @@ class WatchdogProcess final : private Surroundings {
         std::filesystem::permissions(directory_, std::filesystem::perms::owner_all, failure);
         if (failure) {
             log_at(LogLevel::error, "could not use directory \"{}\": {}", directory_, failure.message());
-            return kExitUseless;
+            return kExitDoNotRestart;
         }
         participant_.emplace(Participant::Start{.config = config_, .record = recall(), .agreed = read("agreed")},
                              shared_, static_cast<Surroundings &>(*this));
         auto network = PeerNetwork::create(&loop_, config_, listeners_, *participant_);
         if (!network) {
             log_at(LogLevel::error, "{}", network.error().message);
-            return kExitUseless;
+            return kExitDoNotRestart;
         }
         network_ = std::move(*network);
         participant_->use(*network_);
         watch();
         if (!control_.send(ControlType::ready)) {
-            return kExitAnew;
+            return kExitRestart;
         }
         uv_run(&loop_, UV_RUN_DEFAULT);
-        return exit_code_.value_or(kExitAnew);
+        return exit_code();
     }
 
   private:
@@ -115,62 +111,33 @@ class WatchdogProcess final : private Surroundings {
     }
 
     void turn() {
-        if (!exit_code_) {
+        if (!exiting()) {
             participant_->turn();
         }
     }
 
     // ---- The supervisor ----
 
-    void on_control() {
-        while (!exit_code_) {
-            auto received = control_.receive();
-            if (!received) {
-                log_at(LogLevel::info, "{}: the supervisor has exited", received.error().message);
-                finish(kExitAnew);
-            } else if (!*received) {
-                return;
-            } else if (!handle(**received)) {
-                log_at(LogLevel::error, "unexpected control message of type {}", static_cast<int>((*received)->type));
-                finish(kExitAnew);
-            }
-        }
-    }
+    void on_control() { read_control(control_); }
 
-    template <class Body, class Take> static bool take(const ControlMessage &message, Take take) {
-        const auto body = message.body_as<Body>();
-        if (body) {
-            take(*body);
-        }
-        return body.has_value();
-    }
-
-    bool handle(const ControlMessage &message) {
+    bool on_message(const ControlMessage &message) override {
         Participant &participant = *participant_;
-        const std::string text =
-            message.fd && message.type != ControlType::reload ? text_of(message.fd) : std::string();
+        const std::string text = message.fd ? text_of(message.fd) : std::string();
         switch (message.type) {
-        case ControlType::shut_down: finish(kExitOrdered); return message.body_as<ShutDownBody>().has_value();
-        case ControlType::reload: reload(message.fd); return message.body.empty();
-        case ControlType::reopen_logs:
-            if (!log_reopen()) {
-                log_at(LogLevel::error, "could not reopen the log file");
-            }
-            return message.body.empty();
         case ControlType::leave: participant.on_leave(); return message.body.empty();
         case ControlType::in_force:
-            return take<InForceBody>(message, [&](const InForceBody &body) { participant.on_in_force(body); });
+            return message.with_body<InForceBody>([&](const InForceBody &body) { participant.on_in_force(body); });
         case ControlType::propose:
-            return take<TagBody>(message, [&](const TagBody &body) { participant.on_proposal(body.tag, text); });
+            return message.with_body<TagBody>([&](const TagBody &body) { participant.on_proposal(body.tag, text); });
         case ControlType::ask_leader:
-            return take<PeerRequestBody>(message,
-                                         [&](const PeerRequestBody &body) { participant.on_question(body, text); });
+            return message.with_body<PeerRequestBody>(
+                [&](const PeerRequestBody &body) { participant.on_question(body, text); });
         case ControlType::leader_answer:
-            return take<PeerAnswerBody>(message,
-                                        [&](const PeerAnswerBody &body) { participant.on_answer(body, text); });
+            return message.with_body<PeerAnswerBody>(
+                [&](const PeerAnswerBody &body) { participant.on_answer(body, text); });
         case ControlType::distant_cancel:
-            return take<DistantCancelBody>(message,
-                                           [&](const DistantCancelBody &body) { participant.on_cancel(body); });
+            return message.with_body<DistantCancelBody>(
+                [&](const DistantCancelBody &body) { participant.on_cancel(body); });
         default: return false;
         }
     }
@@ -183,12 +150,8 @@ class WatchdogProcess final : private Surroundings {
         return text ? std::move(*text) : std::string();
     }
 
-    void reload(const UniqueFd &fd) {
-        auto load = receive_configuration(fd, config_.source_path, control_);
-        if (!load) {
-            return;
-        }
-        const Config config = reloadable_part(config_, *load->config);
+    void on_reload(ConfigLoad load) override {
+        const Config config = reloadable_part(config_, *load.config);
         if (Status taken = network_->configure(config); !taken) {
             log_at(LogLevel::error, "reload: {}", taken.error().message);
             (void)control_.send(ControlType::reload_refused);
@@ -196,9 +159,7 @@ class WatchdogProcess final : private Surroundings {
         }
         config_ = config;
         participant_->configure(config_);
-        if (!log_configure(log_options(config_))) {
-            log_at(LogLevel::error, "reload: could not open the log file");
-        }
+        reconfigure_log(config_);
         if (!control_.send(ControlType::reload_done)) {
             log_at(LogLevel::warning, "reload: finished, but could not notify the supervisor");
         }
@@ -245,7 +206,7 @@ class WatchdogProcess final : private Surroundings {
 
     void end(End how) override {
         forgets_ = how == End::forget;
-        finish(how == End::ordered ? kExitOrdered : kExitAnew);
+        finish(how == End::ordered ? kExitNormal : kExitRestart);
     }
 
     // ---- The disk ----
@@ -283,11 +244,11 @@ class WatchdogProcess final : private Surroundings {
 
     // ---- Shutdown ----
 
-    void finish(int exit_code) {
-        if (exit_code_) {
+    void finish(int code) override {
+        if (exiting()) {
             return;
         }
-        exit_code_ = exit_code;
+        ControlLoop::finish(code);
         shared_.watchdog().leads_until_us = 0;
         tick_.arm<&WatchdogProcess::stop>(&loop_, kLongestEnd, this);
         if (Consensus *engine = participant_->engine(); engine != nullptr) {
@@ -323,7 +284,6 @@ class WatchdogProcess final : private Surroundings {
     UvHandle<uv_prepare_t> before_waiting_;
     UvTimer tick_;
     bool forgets_ = false;
-    std::optional<int> exit_code_;
 };
 
 } // namespace

@@ -6,7 +6,6 @@
 #include "common/log.h"
 #include "config/config_loader.h"
 #include "config/log_options.h"
-#include "ipc/handed_configuration.h"
 #include "pgclient/environment.h"
 
 #include <csignal>
@@ -16,10 +15,6 @@
 namespace pgbalancer {
 
 namespace {
-
-constexpr int kExitOrdered = 0;
-constexpr int kExitRestart = 1;
-constexpr int kExitHopeless = 2;
 
 constexpr std::chrono::milliseconds kTick{100};
 // How long an exiting worker tries to cancel the statements that its clients left running.
@@ -37,7 +32,8 @@ int run_worker(WorkerContext context) {
 }
 
 WorkerProcess::WorkerProcess(WorkerContext given)
-    : ServingWorker(std::move(given)), descriptors_(shared().worker(index()).workload),
+    : ServingWorker(std::move(given)), ControlLoop(config().source_path),
+      descriptors_(shared().worker(index()).workload),
       handover_(*this, descriptors_, context().inbox, context().outboxes),
       acceptor_(*this, handover_, descriptors_, context().listeners) {}
 
@@ -45,12 +41,12 @@ int WorkerProcess::run() {
     start();
     while (turn()) {
     }
-    return exit_code_;
+    return exit_code();
 }
 
 void WorkerProcess::start() {
     if (!load_credentials()) {
-        exit_code_ = kExitHopeless;
+        finish(kExitDoNotRestart);
         return;
     }
     control_event_.arm<&WorkerProcess::on_control>(loop(), control().fd(), EV_READ, this);
@@ -62,17 +58,17 @@ void WorkerProcess::start() {
     handover_.start();
     acceptor_.start();
     if (!control().send(ControlType::ready)) {
-        exit_code_ = kExitRestart;
+        finish(kExitRestart);
     }
 }
 
 bool WorkerProcess::turn() {
-    if (exit_code_ >= 0) {
+    if (exiting()) {
         return false;
     }
     if (!loop().turn()) {
         log_at(LogLevel::fatal, "the event loop failed");
-        exit_code_ = kExitRestart;
+        finish(kExitRestart);
         return false;
     }
     // If only one socket is ready, batching gains nothing, so send at once. The exception is a watched write lease,
@@ -81,7 +77,7 @@ bool WorkerProcess::turn() {
     turn_receives().deliver();
     between_turns();
     turn_sends().send_at_once(false);
-    return exit_code_ < 0;
+    return !exiting();
 }
 
 // Does the work that must not happen inside a callback, and the checks that run once per turn.
@@ -92,7 +88,7 @@ void WorkerProcess::between_turns() {
     pools().reap();
     read_clocks();
     if (leaves_by_ms_ != 0 && (pools().cancels().all_sent() || now_ms() >= leaves_by_ms_)) {
-        exit_code_ = kExitOrdered;
+        finish(kExitNormal);
         return;
     }
     catch_up();
@@ -171,66 +167,30 @@ void WorkerProcess::share_processors(const ProcessorTime &passed, uint64_t wall_
 
 // -- Messages from the supervisor.
 
-void WorkerProcess::on_control(short) {
-    for (;;) {
-        auto received = control().receive();
-        if (!received) {
-            log_at(LogLevel::fatal, "lost the connection to the supervisor process: {}", received.error().message);
-            exit_code_ = kExitRestart;
-            return;
-        }
-        if (!*received) {
-            return;
-        }
-        handle(**received);
-        if (exit_code_ >= 0) {
-            return;
-        }
-    }
-}
-
-void WorkerProcess::handle(const ControlMessage &message) {
+bool WorkerProcess::on_message(const ControlMessage &message) {
     switch (message.type) {
-    case ControlType::shut_down:
-        if (const auto body = message.body_as<ShutDownBody>()) {
-            shut_down(body->mode);
-            return;
-        }
-        break;
-    case ControlType::look: return; // only wakes the worker; between_turns() reads the changes
-    case ControlType::reload: reload(message.fd); return;
-    case ControlType::reopen_logs:
-        if (!log_reopen()) {
-            log_at(LogLevel::error, "could not reopen the log file");
-        }
-        return;
+    case ControlType::look: return true; // only wakes the worker; between_turns() reads the changes
     case ControlType::cancel:
-        if (const auto body = message.body_as<CancelBody>()) {
-            on_cancel_message(*body);
-            return;
-        }
-        break;
+        return message.with_body<CancelBody>([this](const CancelBody &body) { on_cancel_message(body); });
     case ControlType::cancel_done:
-        if (const auto body = message.body_as<CancelSender>()) {
-            on_cancel_done(*body);
-            return;
-        }
-        break;
-    default: break;
+        return message.with_body<CancelSender>([this](const CancelSender &body) { on_cancel_done(body); });
+    default: return false;
     }
-    log_at(LogLevel::fatal, "received an invalid control message from the supervisor process");
-    exit_code_ = kExitRestart;
 }
 
-void WorkerProcess::reload(const UniqueFd &text) {
-    const auto load = receive_configuration(text, config().source_path, control());
-    if (!load) {
-        return;
-    }
-    if (load->config->stateless_function_list != config().stateless_function_list) {
+void WorkerProcess::log_lost_supervisor(const Error &why) const {
+    log_at(LogLevel::fatal, "lost the connection to the supervisor process: {}", why.message);
+}
+
+void WorkerProcess::log_invalid_message(ControlType) const {
+    log_at(LogLevel::fatal, "received an invalid control message from the supervisor process");
+}
+
+void WorkerProcess::on_reload(ConfigLoad load) {
+    if (load.config->stateless_function_list != config().stateless_function_list) {
         pools().outdate_facts();
     }
-    take_configuration(*load->config);
+    take_configuration(*load.config);
     const LogOptions log = log_options(config());
     if (!log_configure(log)) {
         log_at(LogLevel::error, "reload: could not open the log destination");
@@ -259,7 +219,7 @@ void WorkerProcess::choose_way_to_transfer() {
     turn_receives().use(std::move(ring));
 }
 
-void WorkerProcess::shut_down(ShutDownMode mode) {
+void WorkerProcess::on_shut_down(ShutDownMode mode) {
     acceptor_.stop();
     handover_.stop();
     handover_.receive(); // take the clients that are moving here, so that they get the shutdown error too
@@ -284,7 +244,7 @@ void WorkerProcess::drain() {
     if (session_count() == 0) {
         pools().close_all();
         (void)control().send(ControlType::drained);
-        exit_code_ = kExitOrdered;
+        finish(kExitNormal);
     }
 }
 

@@ -9,7 +9,7 @@
 #include "child/worker/handover.h"
 #include "child/worker/processor_time.h"
 #include "common/event_loop.h"
-#include "ipc/control_message.h"
+#include "ipc/control_loop.h"
 #include "sql/statement_cache.h"
 
 #include <sched.h>
@@ -17,7 +17,7 @@
 
 namespace pgbalancer {
 
-class WorkerProcess final : public ServingWorker {
+class WorkerProcess final : public ServingWorker, private ControlLoop {
   public:
     explicit WorkerProcess(WorkerContext context);
 
@@ -30,14 +30,16 @@ class WorkerProcess final : public ServingWorker {
     void share_secret(Pool &pool) override { handover_.share_secret(pool); }
 
   private:
-    void on_control(short what);
-    void handle(const ControlMessage &message);
+    void on_control(short) { read_control(control()); }
+    bool on_message(const ControlMessage &message) override;
+    void on_reload(ConfigLoad load) override;
+    void on_shut_down(ShutDownMode mode) override;
+    void log_lost_supervisor(const Error &why) const override;
+    void log_invalid_message(ControlType type) const override;
     void on_tick();
     void between_turns();
     void send_all();
     void choose_way_to_transfer();
-    void reload(const UniqueFd &text);
-    void shut_down(ShutDownMode mode);
     void drain();
     void publish_statistics();
     void share_processors(const ProcessorTime &passed, uint64_t wall_ns);
@@ -47,7 +49,6 @@ class WorkerProcess final : public ServingWorker {
     uint64_t renewals_ = 0; // SharedState::renewals() when the renewals were last applied
     uint64_t room_wanted_ = 0;
     int64_t leaves_by_ms_ = 0; // if not 0: exit when all cancel requests are sent, or at this time at the latest
-    int exit_code_ = -1;       // a value of 0 or more ends the loop
     std::string way_told_;     // the io_uring status that was last logged
     StatementCache::Counters published_;
     ProcessorClock processor_;

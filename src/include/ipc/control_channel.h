@@ -35,6 +35,14 @@ struct ControlMessage {
         memcpy(&value, body.data(), sizeof value);
         return value;
     }
+    // Calls `use` with the body. Returns false, without the call, if the body is not a `Body`.
+    template <class Body, class Use> bool with_body(Use use) const {
+        const auto value = body_as<Body>();
+        if (value) {
+            use(*value);
+        }
+        return value.has_value();
+    }
 };
 
 class ControlChannel {

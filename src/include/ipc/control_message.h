@@ -14,6 +14,11 @@
 
 namespace pgbalancer {
 
+// Exit codes of a child.
+inline constexpr int kExitNormal = 0;       // the supervisor ordered the shutdown
+inline constexpr int kExitRestart = 1;      // the child failed, or the supervisor is gone
+inline constexpr int kExitDoNotRestart = 2; // a replacement would fail the same way
+
 enum class ControlType : uint16_t {
     // supervisor → child
     shut_down = 1,   // ShutDownBody

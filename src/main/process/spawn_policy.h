@@ -1,6 +1,8 @@
 // spawn_policy.h: decides whether and when a child that has exited is replaced. Pure.
 #pragma once
 
+#include "ipc/control_message.h"
+
 #include <chrono>
 
 namespace pgbalancer {
@@ -25,9 +27,6 @@ struct SpawnDecision {
     std::chrono::milliseconds delay{0};
     int exit_code = 0;
 };
-
-// Exit code of a process whose replacement would fail the same way.
-inline constexpr int kExitDoNotRestart = 2;
 
 // Returns true if the child exited soon after its fork, which suggests a fault that a replacement will meet too.
 bool is_quick_death(std::chrono::nanoseconds lifetime);

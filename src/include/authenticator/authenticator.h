@@ -9,15 +9,19 @@
 #include "config/config.h"
 #include "ipc/control_channel.h"
 
-namespace pgbalancer {
+#include <functional>
+#include <sys/types.h>
 
-class ProcessTitle;
+namespace pgbalancer {
 
 struct AuthenticatorContext {
     Config config;
     ControlChannel control; // to the supervisor
-    int questions;          // receives one socket per login request from the workers (common/passed_descriptor.h)
-    ProcessTitle &title;
+    int requests;           // receives one socket per login request from the workers, by take_descriptor()
+    // src/main supplies these three, because only that folder starts, signals and reaps processes.
+    std::function<Result<pid_t>(int socket)> fork_check; // forks a process that keeps `socket` and runs answer_login()
+    void (*kill_check)(pid_t pid);
+    pid_t (*reap_check)(); // returns a process that has exited, or a value below 1 if there is none
 };
 
 int run_authenticator(AuthenticatorContext context);
