@@ -2,7 +2,7 @@
 
 #include "common/event_loop.h"
 #include "common/log.h"
-#include "common/passed_descriptor.h"
+#include "common/descriptors.h"
 #include "ipc/control_loop.h"
 
 #include <csignal>

@@ -6,7 +6,7 @@
 #include "main/address/address_connections.h"
 #include "main/address/interface_addresses.h"
 #include "main/process/attendant.h"
-#include "main/process/command_process.h"
+#include "main/process/subprocess.h"
 
 #include <cerrno>
 #include <chrono>

@@ -3,7 +3,7 @@
 #include "common/heartbeat.h"
 #include "common/log.h"
 #include "main/address/ping.h"
-#include "main/process/command_process.h"
+#include "main/process/subprocess.h"
 
 #include <algorithm>
 #include <chrono>

@@ -3,7 +3,7 @@
 #include "common/clock.h"
 #include "common/heartbeat.h"
 #include "common/log.h"
-#include "common/private_socket.h"
+#include "common/descriptors.h"
 #include "common/random.h"
 #include "common/rights.h"
 #include "main/process/password_run.h"

@@ -2,8 +2,7 @@
 
 #include "common/system_error.h"
 #include "common/words.h"
-#include "main/process/command_child.h"
-#include "main/process/outside_command.h"
+#include "main/process/subprocess.h"
 #include "pgclient/asked_password.h"
 
 #include <algorithm>

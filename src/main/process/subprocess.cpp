@@ -1,10 +1,11 @@
-#include "main/process/outside_command.h"
+#include "main/process/subprocess.h"
 
-#include "common/passed_descriptor.h"
-#include "common/private_socket.h"
+#include "common/clock.h"
+#include "common/descriptors.h"
+#include "common/heartbeat.h"
+#include "common/unique_fd.h"
 #include "common/words.h"
 #include "ipc/control_channel.h"
-#include "main/process/command_child.h"
 
 #include <algorithm>
 #include <array>
@@ -12,6 +13,8 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
+#include <cstring>
+#include <fcntl.h>
 #include <optional>
 #include <poll.h>
 #include <string_view>
@@ -21,6 +24,36 @@
 #include <unistd.h>
 
 namespace pgbalancer {
+
+// The command may start a process that runs for good, such as a server, so it must not inherit pgbalancer's state.
+void become_command(const std::string &text, const std::vector<std::pair<std::string, std::string>> &environment,
+                    int output, int errors) {
+    setsid();
+    for (int number = 1; number < NSIG; number++) {
+        signal(number, SIG_DFL);
+    }
+    sigset_t none;
+    sigemptyset(&none);
+    sigprocmask(SIG_SETMASK, &none, nullptr);
+    const int input = open("/dev/null", O_RDONLY | O_CLOEXEC);
+    dup2(input, STDIN_FILENO);
+    dup2(output, STDOUT_FILENO);
+    dup2(errors, STDERR_FILENO);
+    close_descriptors(STDERR_FILENO + 1);
+    for (const auto &[name, value] : environment) {
+        setenv(name.c_str(), value.c_str(), 1);
+    }
+    execl("/bin/sh", "sh", "-c", text.c_str(), nullptr);
+    _exit(127);
+}
+
+std::string end_of_command(int wait_status) {
+    if (WIFSIGNALED(wait_status)) {
+        return std::string("was terminated by signal ") + strsignal(WTERMSIG(wait_status));
+    }
+    return WEXITSTATUS(wait_status) == 0 ? std::string()
+                                         : "ended with exit code " + std::to_string(WEXITSTATUS(wait_status));
+}
 
 namespace {
 
@@ -151,6 +184,110 @@ int run_outside_command() {
     const int status = await_end(pid, STDIN_FILENO);
     (void)send(STDIN_FILENO, &status, sizeof status, MSG_NOSIGNAL);
     return 0;
+}
+
+namespace {
+
+using namespace std::chrono_literals;
+
+// How often the listener is asked whether the command should continue.
+constexpr auto kTurn = 100ms;
+constexpr size_t kLongestLine = 4096;
+
+// Splits a command's output into lines. A carriage return also ends a line, because progress displays use it.
+class LineReader {
+  public:
+    LineReader(UniqueFd fd, CommandRunner::Listener &listener) : fd_(std::move(fd)), listener_(listener) {}
+
+    int fd() const { return fd_.get(); }
+    // Reads all available output. Returns false at end of file or on an error.
+    bool read_on() {
+        std::array<char, 4096> buffer;
+        for (;;) {
+            const ssize_t n = read(fd_.get(), buffer.data(), buffer.size());
+            if (n < 0 && errno == EINTR) {
+                continue;
+            }
+            if (n <= 0) {
+                return n < 0 && errno == EAGAIN;
+            }
+            for (const char c : std::string_view(buffer.data(), static_cast<size_t>(n))) {
+                take(c);
+            }
+        }
+    }
+    void finish() {
+        read_on();
+        take('\n');
+    }
+
+  private:
+    void take(char c) {
+        if (c != '\n' && c != '\r') {
+            if (line_.size() < kLongestLine) {
+                line_ += c;
+            }
+        } else if (!line_.empty()) {
+            listener_.on_line(line_);
+            line_.clear();
+        }
+    }
+
+    UniqueFd fd_;
+    CommandRunner::Listener &listener_;
+    std::string line_;
+};
+
+Error failed(const std::string &how) { return Error{how}; }
+
+Status outcome(int status) {
+    const std::string end = end_of_command(status);
+    return end.empty() ? Status(Ok{}) : failed(end);
+}
+
+} // namespace
+
+Status CommandProcess::run(const Command &command, Listener &listener) {
+    int ends[2];
+    if (pipe2(ends, O_CLOEXEC) != 0) {
+        return failed(std::string("could not create a pipe: ") + strerror(errno));
+    }
+    LineReader lines(UniqueFd(ends[0]), listener);
+    UniqueFd output(ends[1]);
+    fcntl(lines.fd(), F_SETFL, O_NONBLOCK);
+    const pid_t pid = fork();
+    if (pid == 0) {
+        if (!outside_.empty()) {
+            stand_in_for_command(outside_, command.text, command.environment, output.get(), output.get());
+        }
+        become_command(command.text, command.environment, output.get(), output.get());
+    }
+    if (pid < 0) {
+        return failed(std::string("could not fork: ") + strerror(errno));
+    }
+    output.reset();
+    // Wait for the process to exit, not for the end of its output: a server that it started keeps the pipe open.
+    const UniqueFd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+    const auto began = monotonic_now();
+    bool open = true;
+    std::string why;
+    int status = 0;
+    while (waitpid(pid, &status, WNOHANG) == 0) {
+        heartbeat();
+        const bool late = command.timeout > 0ms && monotonic_now() - began >= command.timeout;
+        if (why.empty() && (late || !listener.go_on())) {
+            why = late ? "did not finish within " + std::to_string(command.timeout.count()) + " ms" : "was canceled";
+        }
+        if (!why.empty()) {
+            kill(-pid, SIGKILL); // repeated in every turn: the child may not have created its process group yet
+        }
+        std::array<pollfd, 2> watched{pollfd{.fd = process.get(), .events = POLLIN, .revents = 0},
+                                      pollfd{.fd = open ? lines.fd() : -1, .events = POLLIN, .revents = 0}};
+        poll(watched.data(), watched.size(), static_cast<int>(kTurn.count()));
+        open = open && lines.read_on();
+    }
+    lines.finish();
+    return why.empty() ? outcome(status) : failed(why);
 }
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
 // Running an operator's command: its lines, its end, its time-out, and what it leaves running.
-#include "main/process/command_process.h"
+#include "main/process/subprocess.h"
 
 #include "common/clock.h"
 
