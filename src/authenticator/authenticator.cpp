@@ -1,8 +1,8 @@
 #include "authenticator/authenticator.h"
 
+#include "common/descriptors.h"
 #include "common/event_loop.h"
 #include "common/log.h"
-#include "common/descriptors.h"
 #include "ipc/control_loop.h"
 
 #include <csignal>

@@ -66,16 +66,14 @@ bool is_service_account(const Config &config) {
 }
 
 // Each line of `pgbalancer-server check` is a condition's name, a tab and the answer.
-class CheckOutput final : public CommandRunner::Listener {
-  public:
-    void on_line(std::string_view line) override {
+struct CheckOutput {
+    void on_line(std::string_view line) {
         last_line = line;
         const std::string name(take_until(line, '\t'));
         if (!line.empty()) {
             answers.emplace(name, line);
         }
     }
-    bool go_on() override { return true; }
 
     Answers answers;
     std::string last_line;
@@ -228,8 +226,10 @@ class ClusterCheck {
             filled.environment.insert(filled.environment.end(), more.begin(), more.end());
         }
         CheckOutput output;
-        const Status ended = CommandProcess().run(
-            {.text = filled.text, .environment = std::move(filled.environment), .timeout = kServerCheckTime}, output);
+        const Status ended = run_shell_command({.text = filled.text,
+                                                .environment = std::move(filled.environment),
+                                                .timeout = kServerCheckTime,
+                                                .on_line = [&output](std::string_view line) { output.on_line(line); }});
         if (!ended) {
             output.answers.emplace("access", "pgbalancer-server check " + ended.error().message + ": " +
                                                  output.last_line + "\tmake sure that " + login_name({}) +

@@ -1,14 +1,15 @@
 #include "common/descriptors.h"
 
+#include "common/c_handle.h"
 #include "common/system_error.h"
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
 #include <dirent.h>
 #include <fcntl.h>
-#include <memory>
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -23,13 +24,9 @@ namespace {
 // The kernel's default maximum. It bounds the loop below, which would take minutes in a process without a limit.
 constexpr rlim_t kMostDescriptors = 1 << 20;
 
-struct CloseDirectory {
-    void operator()(DIR *directory) const { closedir(directory); }
-};
-
 std::vector<int> open_descriptors() {
     std::vector<int> open;
-    if (const std::unique_ptr<DIR, CloseDirectory> directory{opendir("/proc/self/fd")}) {
+    if (const CHandle<DIR, closedir> directory{opendir("/proc/self/fd")}) {
         while (const dirent *entry = readdir(directory.get())) {
             if (entry->d_name[0] != '.') {
                 open.push_back(atoi(entry->d_name)); // NOLINT(cert-err34-c): the kernel's own
@@ -62,56 +59,96 @@ void close_descriptors(int first, int last) {
     }
 }
 
-namespace {
-
-// A packet has one dummy byte; the descriptor travels as ancillary data.
-struct Packet {
-    char byte = 0;
-    alignas(cmsghdr) char control[CMSG_SPACE(sizeof(int))] = {};
-    iovec part{.iov_base = &byte, .iov_len = 1};
-    msghdr header{};
-
-    Packet() {
-        header.msg_iov = &part;
-        header.msg_iovlen = 1;
-        header.msg_control = control;
-        header.msg_controllen = sizeof control;
+bool Pipe::open() {
+    int ends[2];
+    if (pipe2(ends, O_CLOEXEC) != 0) {
+        return false;
     }
-    Packet(const Packet &) = delete;
-    Packet &operator=(const Packet &) = delete;
-};
-
-} // namespace
-
-bool pass_descriptor(int channel, int fd) {
-    Packet packet;
-    cmsghdr *c = CMSG_FIRSTHDR(&packet.header);
-    c->cmsg_level = SOL_SOCKET;
-    c->cmsg_type = SCM_RIGHTS;
-    c->cmsg_len = CMSG_LEN(sizeof fd);
-    memcpy(CMSG_DATA(c), &fd, sizeof fd);
-    ssize_t sent = -1;
-    do {
-        sent = sendmsg(channel, &packet.header, MSG_DONTWAIT | MSG_NOSIGNAL);
-    } while (sent < 0 && errno == EINTR);
-    return sent == 1;
+    read_end.reset(ends[0]);
+    write_end.reset(ends[1]);
+    return true;
 }
 
-std::optional<UniqueFd> take_descriptor(int channel) {
+bool read_available(int fd, const std::function<void(std::string_view)> &consume) {
+    std::array<char, 4096> buffer;
     for (;;) {
-        Packet packet;
-        const ssize_t received = recvmsg(channel, &packet.header, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
-        if (received < 0 && errno == EINTR) {
+        const ssize_t n = read(fd, buffer.data(), buffer.size());
+        if (n > 0) {
+            consume({buffer.data(), static_cast<size_t>(n)});
+        } else if (n == 0 || errno != EINTR) {
+            explicit_bzero(buffer.data(), buffer.size());
+            return n < 0 && errno == EAGAIN;
+        }
+    }
+}
+
+ssize_t send_with_descriptor(int socket, std::span<iovec> parts, int fd) {
+    alignas(cmsghdr) char control[CMSG_SPACE(sizeof(int))] = {};
+    msghdr message{};
+    message.msg_iov = parts.data();
+    message.msg_iovlen = parts.size();
+    if (fd >= 0) {
+        message.msg_control = control;
+        message.msg_controllen = sizeof control;
+        cmsghdr *c = CMSG_FIRSTHDR(&message);
+        c->cmsg_level = SOL_SOCKET;
+        c->cmsg_type = SCM_RIGHTS;
+        c->cmsg_len = CMSG_LEN(sizeof fd);
+        memcpy(CMSG_DATA(c), &fd, sizeof fd);
+    }
+    ssize_t sent = -1;
+    do {
+        sent = sendmsg(socket, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
+    } while (sent < 0 && errno == EINTR);
+    return sent;
+}
+
+ReceivedPacket receive_with_descriptor(int socket, std::span<iovec> parts) {
+    alignas(cmsghdr) char control[CMSG_SPACE(sizeof(int))] = {};
+    msghdr message{};
+    message.msg_iov = parts.data();
+    message.msg_iovlen = parts.size();
+    message.msg_control = control;
+    message.msg_controllen = sizeof control;
+    ReceivedPacket packet;
+    do {
+        packet.size = recvmsg(socket, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+    } while (packet.size < 0 && errno == EINTR);
+    if (packet.size < 0) {
+        return packet;
+    }
+    packet.truncated = (message.msg_flags & (MSG_TRUNC | MSG_CTRUNC)) != 0;
+    for (cmsghdr *c = CMSG_FIRSTHDR(&message); c != nullptr; c = CMSG_NXTHDR(&message, c)) {
+        if (c->cmsg_level != SOL_SOCKET || c->cmsg_type != SCM_RIGHTS) {
             continue;
         }
-        if (received <= 0) {
+        for (size_t i = 0; i < (c->cmsg_len - CMSG_LEN(0)) / sizeof(int); i++) {
+            int fd = -1;
+            memcpy(&fd, CMSG_DATA(c) + i * sizeof fd, sizeof fd);
+            packet.fd.reset(fd);
+        }
+    }
+    return packet;
+}
+
+// The packet has one dummy byte; the descriptor travels as ancillary data.
+bool pass_descriptor(int socket, int fd) {
+    char byte = 0;
+    iovec part{.iov_base = &byte, .iov_len = 1};
+    return fd >= 0 && send_with_descriptor(socket, {&part, 1}, fd) == 1;
+}
+
+std::optional<UniqueFd> take_descriptor(int socket) {
+    for (;;) {
+        char byte = 0;
+        iovec part{.iov_base = &byte, .iov_len = 1};
+        ReceivedPacket packet = receive_with_descriptor(socket, {&part, 1});
+        if (packet.size <= 0) {
             return std::nullopt;
         }
         // If the descriptor is missing, this process had too many open files. The kernel has then closed it.
-        if (const cmsghdr *c = CMSG_FIRSTHDR(&packet.header); c != nullptr && c->cmsg_type == SCM_RIGHTS) {
-            int fd = -1;
-            memcpy(&fd, CMSG_DATA(c), sizeof fd);
-            return UniqueFd(fd);
+        if (packet.fd) {
+            return std::move(packet.fd);
         }
     }
 }
@@ -136,7 +173,7 @@ bool call_with_address(int (*call)(int, const sockaddr *, socklen_t), const Uniq
 
 } // namespace
 
-Result<UniqueFd> listen_privately(const std::string &path, int most_waiting) {
+Result<UniqueFd> listen_privately(const std::string &path, int backlog) {
     if (unlink(path.c_str()) != 0 && errno != ENOENT) {
         return system_error("could not remove", path);
     }
@@ -147,7 +184,7 @@ Result<UniqueFd> listen_privately(const std::string &path, int most_waiting) {
     const int error = errno;
     umask(before);
     errno = error;
-    if (!bound || listen(fd.get(), most_waiting) != 0) {
+    if (!bound || listen(fd.get(), backlog) != 0) {
         return system_error("could not listen on", path);
     }
     return fd;
@@ -167,10 +204,10 @@ bool is_our_own(int fd) {
     return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && (peer.uid == 0 || peer.uid == geteuid());
 }
 
-UniqueFd accept_privately(int listener, bool &stranger) {
+UniqueFd accept_privately(int listener, bool &refused) {
     UniqueFd fd(accept4(listener, nullptr, nullptr, SOCK_CLOEXEC | SOCK_NONBLOCK));
-    stranger = fd && !is_our_own(fd.get());
-    return stranger ? UniqueFd() : std::move(fd);
+    refused = fd && !is_our_own(fd.get());
+    return refused ? UniqueFd() : std::move(fd);
 }
 
 } // namespace pgbalancer

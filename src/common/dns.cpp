@@ -15,7 +15,7 @@
 
 namespace pgbalancer {
 
-bool NameLookup::File::has_changed() {
+bool DnsClient::File::has_changed() {
     struct stat now {};
     if (stat(path, &now) != 0) {
         now = {};
@@ -34,19 +34,24 @@ bool NameLookup::File::has_changed() {
     return key(before) != key(*this);
 }
 
-NameLookup::~NameLookup() {
+DnsClient::~DnsClient() {
+    for (const Lookup &lookup : lookups_) {
+        if (lookup.ticket != nullptr) {
+            lookup.ticket->lookup_ = nullptr;
+        }
+    }
     if (dns_ != nullptr) {
         evdns_base_free(dns_, 0);
     }
 }
 
-evdns_base *NameLookup::current() {
+bool DnsClient::refresh() {
     const bool is_new = dns_ == nullptr;
     if (is_new) {
         dns_ = evdns_base_new(loop_.raw(), 0);
     }
     if (dns_ == nullptr) {
-        return nullptr;
+        return false;
     }
     if (servers_.has_changed() || is_new) {
         evdns_base_clear_nameservers_and_suspend(dns_);
@@ -59,12 +64,105 @@ evdns_base *NameLookup::current() {
         evdns_base_clear_host_addresses(dns_);
         evdns_base_load_hosts(dns_, hosts_.path);
     }
-    return dns_;
+    return true;
 }
+
+DnsClient::Lookup &DnsClient::add_lookup() {
+    Lookup &lookup = lookups_.emplace_front();
+    lookup.client = this;
+    lookup.position = lookups_.begin();
+    return lookup;
+}
+
+DnsClient::Lookup DnsClient::remove_lookup(void *lookup) {
+    Lookup removed = std::move(*static_cast<Lookup *>(lookup));
+    removed.client->lookups_.erase(removed.position);
+    if (removed.ticket != nullptr) {
+        removed.ticket->lookup_ = nullptr;
+    }
+    return removed;
+}
+
+bool DnsClient::resolve(const std::string &host, uint16_t port, int family, std::function<void(const Addresses &)> done,
+                        ResolverTicket *ticket) {
+    if (!refresh()) {
+        return false;
+    }
+    evutil_addrinfo hints{};
+    hints.ai_socktype = SOCK_STREAM;
+    hints.ai_flags = port == 0 ? 0 : EVUTIL_AI_NUMERICSERV;
+    hints.ai_family = family;
+    Lookup &lookup = add_lookup();
+    lookup.on_addresses = std::move(done);
+    if (ticket != nullptr) {
+        ticket->cancel();
+        ticket->lookup_ = &lookup;
+        lookup.ticket = ticket;
+    }
+    const std::string service = std::to_string(port);
+    // A null result means that on_addresses() has already run, and has freed the lookup.
+    if (auto *request = evdns_getaddrinfo(dns_, host.c_str(), port == 0 ? nullptr : service.c_str(), &hints,
+                                          &on_addresses, &lookup)) {
+        lookup.request = request;
+    }
+    return true;
+}
+
+void DnsClient::on_addresses(int result, addrinfo *list, void *lookup) noexcept {
+    std::vector<ResolvedAddress> found;
+    for (const addrinfo *info = result == 0 ? list : nullptr; info != nullptr; info = info->ai_next) {
+        if (info->ai_addrlen <= sizeof(sockaddr_storage)) {
+            found.push_back({.size = info->ai_addrlen});
+            memcpy(&found.back().storage, info->ai_addr, info->ai_addrlen);
+        }
+    }
+    if (list != nullptr) {
+        evutil_freeaddrinfo(list);
+    }
+    if (const Lookup finished = remove_lookup(lookup); finished.on_addresses) {
+        finished.on_addresses(found.empty() ? Addresses(Error{evutil_gai_strerror(result)}) : std::move(found));
+    }
+}
+
+void ResolverTicket::cancel() {
+    if (DnsClient::Lookup *lookup = std::exchange(lookup_, nullptr)) {
+        lookup->ticket = nullptr;
+        lookup->on_addresses = nullptr;
+        if (lookup->request != nullptr) {
+            evdns_getaddrinfo_cancel(lookup->request); // libevent still calls back, with EVUTIL_EAI_CANCEL
+        }
+    }
+}
+
+void DnsClient::resolve_reverse(const PeerAddress &address, std::function<void(std::string)> done) {
+    Lookup &lookup = add_lookup();
+    lookup.on_name = std::move(done);
+    const bool usable = refresh();
+    evdns_request *request = nullptr;
+    if (usable && address.family == PeerAddress::Family::ipv4) {
+        in_addr in{};
+        memcpy(&in, address.bytes.data(), sizeof in);
+        request = evdns_base_resolve_reverse(dns_, &in, 0, &on_name, &lookup);
+    } else if (usable && address.family == PeerAddress::Family::ipv6) {
+        in6_addr in6{};
+        memcpy(&in6, address.bytes.data(), sizeof in6);
+        request = evdns_base_resolve_reverse_ipv6(dns_, &in6, 0, &on_name, &lookup);
+    }
+    if (request == nullptr) {
+        remove_lookup(&lookup).on_name({});
+    }
+}
+
+void DnsClient::on_name(int result, char type, int count, int, void *names, void *lookup) noexcept {
+    const bool found = result == DNS_ERR_NONE && type == DNS_PTR && count > 0;
+    remove_lookup(lookup).on_name(found ? *static_cast<char **>(names) : "");
+}
+
+// ---- HostNames ----
 
 namespace {
 
-constexpr size_t kMostHostsBytes = 1024 * 1024;
+constexpr size_t kMaxHostsBytes = 1024 * 1024;
 
 // Removes the next word, and the blanks before it, from `line`. Returns the word.
 std::string_view take_word(std::string_view &line) {
@@ -93,82 +191,56 @@ std::string name_in_hosts(std::string_view text, const PeerAddress &address) {
 
 const std::string *HostNames::find(const PeerAddress &address) {
     const auto now = monotonic_now();
-    if (entries_.size() >= kMost) {
-        std::erase_if(entries_, [now](const auto &entry) { return !entry.second.asked && entry.second.until <= now; });
+    if (entries_.size() >= kMaxEntries) {
+        std::erase_if(entries_,
+                      [now](const auto &entry) { return !entry.second.pending && entry.second.until <= now; });
     }
-    const auto [place, is_new] =
-        entries_.try_emplace(Key{address.family, address.bytes}, Entry{.owner = this, .address = address});
+    const auto [place, is_new] = entries_.try_emplace(Key{address.family, address.bytes}, Entry{.address = address});
     Entry &entry = place->second;
-    if (is_new || (!entry.asked && entry.until <= now)) {
-        entry.asked = true;
+    if (is_new || (!entry.pending && entry.until <= now)) {
+        entry.pending = true;
         look_up(entry); // may finish at once
     }
-    return entry.asked ? nullptr : &entry.name;
+    return entry.pending ? nullptr : &entry.name;
 }
 
 void HostNames::look_up(Entry &entry) {
-    const auto hosts = read_edited_file("/etc/hosts", kMostHostsBytes);
+    const auto hosts = read_edited_file("/etc/hosts", kMaxHostsBytes);
     if (std::string name = hosts ? name_in_hosts(hosts->text.view(), entry.address) : std::string(); !name.empty()) {
         confirm(entry, std::move(name));
         return;
     }
-    evdns_base *dns = lookup_.current();
-    evdns_request *request = nullptr;
-    if (dns != nullptr && entry.address.family == PeerAddress::Family::ipv4) {
-        in_addr in{};
-        memcpy(&in, entry.address.bytes.data(), sizeof in);
-        request = evdns_base_resolve_reverse(dns, &in, 0, &on_pointer, &entry);
-    } else if (dns != nullptr && entry.address.family == PeerAddress::Family::ipv6) {
-        in6_addr in6{};
-        memcpy(&in6, entry.address.bytes.data(), sizeof in6);
-        request = evdns_base_resolve_reverse_ipv6(dns, &in6, 0, &on_pointer, &entry);
-    }
-    if (request == nullptr) {
-        answer(entry, false);
-    }
+    dns_.resolve_reverse(entry.address, [this, &entry](std::string name) {
+        if (name.empty()) {
+            answer(entry, false);
+        } else {
+            confirm(entry, std::move(name));
+        }
+    });
 }
 
-void HostNames::on_pointer(int result, char type, int count, int, void *names, void *opaque) noexcept {
-    Entry &entry = *static_cast<Entry *>(opaque);
-    if (result == DNS_ERR_NONE && type == DNS_PTR && count > 0) {
-        entry.owner->confirm(entry, *static_cast<char **>(names));
-    } else {
-        entry.owner->answer(entry, false);
-    }
-}
-
+// Checks that the name resolves back to the entry's address.
 void HostNames::confirm(Entry &entry, std::string name) {
     entry.name = std::move(name);
-    evdns_base *dns = lookup_.current();
-    if (dns == nullptr) {
+    const auto done = [this, &entry](const DnsClient::Addresses &found) {
+        const auto is_same = [&entry](const ResolvedAddress &one) {
+            return PeerAddress::from_sockaddr(reinterpret_cast<const sockaddr *>(&one.storage), one.size) ==
+                   entry.address;
+        };
+        answer(entry, found && std::ranges::any_of(*found, is_same));
+    };
+    if (!dns_.resolve(entry.name, 0, entry.address.family == PeerAddress::Family::ipv4 ? AF_INET : AF_INET6, done)) {
         answer(entry, false);
-        return;
     }
-    evutil_addrinfo hints{};
-    hints.ai_socktype = SOCK_STREAM;
-    hints.ai_family = entry.address.family == PeerAddress::Family::ipv4 ? AF_INET : AF_INET6;
-    evdns_getaddrinfo(dns, entry.name.c_str(), nullptr, &hints, &on_addresses, &entry);
-}
-
-void HostNames::on_addresses(int result, addrinfo *list, void *opaque) noexcept {
-    Entry &entry = *static_cast<Entry *>(opaque);
-    bool found = false;
-    for (const addrinfo *at = result == 0 ? list : nullptr; at != nullptr && !found; at = at->ai_next) {
-        found = PeerAddress::from_sockaddr(at->ai_addr, static_cast<socklen_t>(at->ai_addrlen)) == entry.address;
-    }
-    if (list != nullptr) {
-        evutil_freeaddrinfo(list);
-    }
-    entry.owner->answer(entry, found);
 }
 
 void HostNames::answer(Entry &entry, bool confirmed) {
     if (!confirmed) {
         entry.name.clear();
     }
-    entry.asked = false;
-    entry.until = monotonic_now() + kKeep;
-    asker_.on_host_name(entry.address, entry.name);
+    entry.pending = false;
+    entry.until = monotonic_now() + kCacheTime;
+    listener_.on_host_name(entry.address, entry.name);
 }
 
 } // namespace pgbalancer

@@ -271,7 +271,7 @@ class ReferenceWriter {
 
 } // namespace
 
-ShellCommand with_values(std::string_view command, std::span<const Placeholder> placeholders) {
+ShellCommand expand_placeholders(std::string_view command, std::span<const Placeholder> placeholders) {
     const bool uses_percent = !placeholders.empty() && placeholders.front().text.starts_with('%');
     ShellCommand result;
     std::deque<const Placeholder *> marks;

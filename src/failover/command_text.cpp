@@ -43,7 +43,7 @@ ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::s
         placeholders.push_back(
             {.text = {'%', letter}, .variable = std::string(kValueVariable) + letter, .value = value});
     }
-    return with_values(command, placeholders);
+    return expand_placeholders(command, placeholders);
 }
 
 std::string values_for_log(const ShellCommand &command) {

@@ -15,11 +15,11 @@ constexpr size_t kKeptLines = 100;
 constexpr size_t kShortLine = 120; // a longer last line is also logged, because the operation's outcome may truncate it
 constexpr int64_t kLostUs = 1000000;
 
-class CommandLog final : public CommandRunner::Listener {
+class CommandLog {
   public:
     CommandLog(const Workbench::Command &command, Reporter &reporter) : command_(command), reporter_(reporter) {}
 
-    void on_line(std::string_view line) override {
+    void on_line(std::string_view line) {
         if (lines_.size() == kKeptLines) {
             lines_.erase(lines_.begin());
         }
@@ -34,7 +34,7 @@ class CommandLog final : public CommandRunner::Listener {
             reporter_.progress(std::string(command_.parameter) + ": " + std::string(line));
         }
     }
-    bool go_on() override {
+    bool keep_running() {
         if (command_.meanwhile) {
             command_.meanwhile();
         }
@@ -187,8 +187,11 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
                                                                .force = stops_anyway});
     environment.insert(environment.end(), variables.begin(), variables.end()); // the last value of a variable wins
     environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
-    const Status ended =
-        commands_.run({.text = filled.text, .environment = std::move(environment), .timeout = command.timeout}, log);
+    const Status ended = commands_({.text = filled.text,
+                                    .environment = std::move(environment),
+                                    .timeout = command.timeout,
+                                    .on_line = [&log](std::string_view line) { log.on_line(line); },
+                                    .keep_running = [&log] { return log.keep_running(); }});
     std::vector<std::string> lines = log.lines();
     if (!ended) {
         if (!lines.empty() && lines.back().size() > kShortLine) {

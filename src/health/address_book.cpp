@@ -6,8 +6,7 @@
 
 #include <algorithm>
 #include <arpa/inet.h>
-#include <event2/dns.h>
-#include <event2/util.h>
+#include <iterator>
 
 namespace pgbalancer {
 
@@ -25,13 +24,13 @@ bool needs_looking_up(const std::string &host) {
            inet_pton(AF_INET6, plain.c_str(), address) != 1;
 }
 
-std::string text_of(const evutil_addrinfo &info) {
+std::string text_of(const ResolvedAddress &resolved) {
     char text[INET6_ADDRSTRLEN] = {};
     const void *address =
-        info.ai_family == AF_INET6
-            ? static_cast<const void *>(&reinterpret_cast<const sockaddr_in6 *>(info.ai_addr)->sin6_addr)
-            : &reinterpret_cast<const sockaddr_in *>(info.ai_addr)->sin_addr;
-    return inet_ntop(info.ai_family, address, text, sizeof text) != nullptr ? text : "";
+        resolved.family() == AF_INET6
+            ? static_cast<const void *>(&reinterpret_cast<const sockaddr_in6 *>(&resolved.storage)->sin6_addr)
+            : &reinterpret_cast<const sockaddr_in *>(&resolved.storage)->sin_addr;
+    return inet_ntop(resolved.family(), address, text, sizeof text) != nullptr ? text : "";
 }
 
 // Joins the addresses with commas, `first` in front. The rest are sorted, because name servers vary the order.
@@ -49,7 +48,6 @@ std::string list_of(std::vector<std::string> addresses, const std::string &first
 void AddressBook::configure(const Config &config) {
     while (entries_.size() < config.backends.size()) {
         auto &entry = *entries_.emplace_back(std::make_unique<Entry>());
-        entry.book = this;
         entry.node = static_cast<int>(entries_.size()) - 1;
     }
     for (size_t i = 0; i < entries_.size(); i++) {
@@ -102,41 +100,33 @@ void AddressBook::on_period() {
 }
 
 void AddressBook::ask(Entry &entry) {
-    evdns_base *dns = names_.current(); // called even during a lookup, whose name servers may have been replaced
-    if (dns == nullptr) {
-        abort();
-    }
     if (entry.asking) {
+        names_.refresh(); // the name servers of the pending lookup may have been replaced
         return;
     }
-    evutil_addrinfo hints{};
-    hints.ai_socktype = SOCK_STREAM;
-    hints.ai_family = AF_UNSPEC;
     entry.asking = true;
-    entry.asked = entry.host;
     entry.asked_at = monotonic_now();
-    evdns_getaddrinfo(dns, entry.host.c_str(), nullptr, &hints, &on_answer, &entry);
+    const auto done = [this, &entry, host = entry.host](const DnsClient::Addresses &answer) {
+        on_answer(entry, host, answer);
+    };
+    if (!names_.resolve(entry.host, 0, AF_UNSPEC, done)) {
+        abort();
+    }
 }
 
-void AddressBook::on_answer(int result, evutil_addrinfo *list, void *opaque) noexcept {
-    Entry &entry = *static_cast<Entry *>(opaque);
+void AddressBook::on_answer(Entry &entry, const std::string &host, const DnsClient::Addresses &answer) {
     std::vector<std::string> found;
-    for (const evutil_addrinfo *info = list; result == 0 && info != nullptr; info = info->ai_next) {
-        if (std::string text = text_of(*info); !text.empty()) {
-            found.push_back(std::move(text));
-        }
-    }
-    if (list != nullptr) {
-        evutil_freeaddrinfo(list);
-    }
-    if (result != 0) {
-        log_at(LogLevel::debug, "could not resolve host name {}: {}", entry.host, evutil_gai_strerror(result));
+    if (answer) {
+        std::ranges::transform(*answer, std::back_inserter(found), [](const auto &one) { return text_of(one); });
+        std::erase(found, "");
+    } else {
+        log_at(LogLevel::debug, "could not resolve host name {}: {}", entry.host, answer.error().message);
     }
     entry.asking = false;
-    if (entry.asked != entry.host) {
-        return; // the entry's host changed during the lookup; on_period() resolves the new host
+    // If the entry's host changed during the lookup, on_period() resolves the new host.
+    if (host == entry.host) {
+        take(entry, std::move(found));
     }
-    entry.book->take(entry, std::move(found));
 }
 
 void AddressBook::take(Entry &entry, std::vector<std::string> found) {

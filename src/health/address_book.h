@@ -4,8 +4,8 @@
 // a lookup fails, the name keeps its previous addresses. Health process only.
 #pragma once
 
+#include "common/dns.h"
 #include "common/event_loop.h"
-#include "common/name_lookup.h"
 #include "config/config.h"
 #include "pgclient/logins.h"
 #include "pgclient/node_connection.h"
@@ -51,10 +51,8 @@ class AddressBook {
 
   private:
     struct Entry {
-        AddressBook *book = nullptr;
         int node = 0;
         std::string host;
-        std::string asked; // the host that is being looked up
         std::string addresses;
         std::string preferred;
         bool is_name = false;
@@ -66,12 +64,12 @@ class AddressBook {
     void on_period();
     void ask(Entry &entry);
     void take(Entry &entry, std::vector<std::string> found);
-    static void on_answer(int result, struct evutil_addrinfo *list, void *entry) noexcept;
+    void on_answer(Entry &entry, const std::string &host, const DnsClient::Addresses &answer);
 
     EventLoop &loop_;
     Owner &owner_;
     std::vector<std::unique_ptr<Entry>> entries_; // heap-allocated, because pending lookups point to the entries
-    NameLookup names_; // declared after entries_, so pending lookups are dropped before the entries are destroyed
+    DnsClient names_; // declared after entries_, so pending lookups are dropped before the entries are destroyed
     TimerEvent period_;
 };
 

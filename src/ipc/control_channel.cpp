@@ -1,5 +1,6 @@
 #include "ipc/control_channel.h"
 
+#include "common/descriptors.h"
 #include "common/system_error.h"
 
 #include <array>
@@ -55,23 +56,6 @@ bool is_known(uint16_t type) {
     return false;
 }
 
-// Returns the descriptor in the ancillary data. If there are several, all but the last are closed.
-UniqueFd take_descriptor(msghdr &message) {
-    UniqueFd taken;
-    for (cmsghdr *c = CMSG_FIRSTHDR(&message); c != nullptr; c = CMSG_NXTHDR(&message, c)) {
-        if (c->cmsg_level != SOL_SOCKET || c->cmsg_type != SCM_RIGHTS) {
-            continue;
-        }
-        const size_t count = (c->cmsg_len - CMSG_LEN(0)) / sizeof(int);
-        for (size_t i = 0; i < count; i++) {
-            int fd = -1;
-            memcpy(&fd, CMSG_DATA(c) + i * sizeof fd, sizeof fd);
-            taken.reset(fd);
-        }
-    }
-    return taken;
-}
-
 } // namespace
 
 Result<ControlChannel::Pair> ControlChannel::make_pair() {
@@ -90,24 +74,7 @@ bool ControlChannel::send(ControlType type, std::span<const std::byte> body, int
         .type = static_cast<uint16_t>(type), .reserved = 0, .length = static_cast<uint32_t>(body.size())};
     std::array<iovec, 2> parts{iovec{.iov_base = &header, .iov_len = sizeof header},
                                iovec{.iov_base = const_cast<std::byte *>(body.data()), .iov_len = body.size()}};
-    msghdr message{};
-    message.msg_iov = parts.data();
-    message.msg_iovlen = parts.size();
-    alignas(cmsghdr) char control[CMSG_SPACE(sizeof(int))] = {};
-    if (fd >= 0) {
-        message.msg_control = control;
-        message.msg_controllen = sizeof control;
-        cmsghdr *c = CMSG_FIRSTHDR(&message);
-        c->cmsg_level = SOL_SOCKET;
-        c->cmsg_type = SCM_RIGHTS;
-        c->cmsg_len = CMSG_LEN(sizeof fd);
-        memcpy(CMSG_DATA(c), &fd, sizeof fd);
-    }
-    ssize_t n = -1;
-    do {
-        n = sendmsg(fd_.get(), &message, MSG_DONTWAIT | MSG_NOSIGNAL);
-    } while (n < 0 && errno == EINTR);
-    return n == static_cast<ssize_t>(sizeof header + body.size());
+    return send_with_descriptor(fd_.get(), parts, fd) == static_cast<ssize_t>(sizeof header + body.size());
 }
 
 Result<std::optional<ControlMessage>> ControlChannel::receive() {
@@ -115,34 +82,23 @@ Result<std::optional<ControlMessage>> ControlChannel::receive() {
     std::array<std::byte, kMaxBodyBytes> body;
     std::array<iovec, 2> parts{iovec{.iov_base = &header, .iov_len = sizeof header},
                                iovec{.iov_base = body.data(), .iov_len = body.size()}};
-    alignas(cmsghdr) char control[CMSG_SPACE(sizeof(int))] = {};
-    msghdr message{};
-    message.msg_iov = parts.data();
-    message.msg_iovlen = parts.size();
-    message.msg_control = control;
-    message.msg_controllen = sizeof control;
-    ssize_t n = -1;
-    do {
-        n = recvmsg(fd_.get(), &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
-    } while (n < 0 && errno == EINTR);
-    if (n < 0) {
+    ReceivedPacket packet = receive_with_descriptor(fd_.get(), parts);
+    if (packet.size < 0) {
         if (errno == EAGAIN || errno == EWOULDBLOCK) {
             return std::optional<ControlMessage>{};
         }
         return system_error("control channel");
     }
-    UniqueFd fd = take_descriptor(message);
-    if (n == 0) {
+    if (packet.size == 0) {
         return Error{"control channel: end of file"};
     }
-    const auto size = static_cast<size_t>(n);
-    if ((message.msg_flags & (MSG_TRUNC | MSG_CTRUNC)) != 0 || size < sizeof header ||
-        size - sizeof header != header.length || !is_known(header.type)) {
-        return Error{"control channel: malformed message of type " + std::to_string(header.type)};
+    const auto size = static_cast<size_t>(packet.size);
+    if (packet.truncated || size < sizeof header || size - sizeof header != header.length || !is_known(header.type)) {
+        return make_error("control channel: malformed message of type {}", header.type);
     }
     return std::optional(ControlMessage{.type = static_cast<ControlType>(header.type),
                                         .body = std::vector<std::byte>(body.begin(), body.begin() + header.length),
-                                        .fd = std::move(fd)});
+                                        .fd = std::move(packet.fd)});
 }
 
 Result<UniqueFd> seal_text(std::string_view text) {

@@ -5,41 +5,17 @@
 // per worker.
 #pragma once
 
+#include "common/dns.h"
 #include "common/event_loop.h"
-#include "common/name_lookup.h"
 
 #include <chrono>
 #include <cstdint>
 #include <string>
-#include <sys/socket.h>
 #include <unordered_map>
-
-struct addrinfo;
 
 namespace pgbalancer {
 
 class ServerConnection;
-
-struct ResolvedAddress {
-    sockaddr_storage storage{};
-    socklen_t size = 0;
-    int family() const { return storage.ss_family; }
-};
-
-// Handle of a pending lookup, owned by the caller that waits. Destroying the ticket cancels the lookup. The Question
-// itself lives until libevent calls back, even after a cancellation.
-class ResolverTicket {
-  public:
-    ResolverTicket() = default;
-    ~ResolverTicket() { cancel(); }
-    ResolverTicket(const ResolverTicket &) = delete;
-    ResolverTicket &operator=(const ResolverTicket &) = delete;
-    void cancel();
-
-  private:
-    friend class Resolver;
-    struct Question *question_ = nullptr;
-};
 
 class Resolver {
   public:
@@ -54,9 +30,8 @@ class Resolver {
         ResolvedAddress address;
         std::chrono::nanoseconds until;
     };
-    static void on_answer(int result, addrinfo *list, void *question) noexcept;
 
-    NameLookup names_;
+    DnsClient names_;
     std::unordered_map<std::string, Known> known_; // keyed by "host:port"; one entry per node
 };
 

@@ -1,40 +1,64 @@
-// descriptors.h: closes inherited file descriptors. Only for a process with a single thread.
+// descriptors.h: file descriptors between processes: pipes, private sockets, passing a descriptor over a socket, and
+// closing inherited ones. Any process. Nothing here blocks.
 #pragma once
 
 #include "common/result.h"
 #include "common/unique_fd.h"
 
+#include <functional>
 #include <limits>
 #include <optional>
+#include <span>
 #include <string>
+#include <string_view>
+#include <sys/uio.h>
 
 namespace pgbalancer {
 
 // Closes all open descriptors from `first` to `last`. Linux before 5.9 lacks close_range(), and old container runtimes
-// forbid it; there the descriptors are closed one by one.
+// forbid it; there the descriptors are closed one by one. Only for a process with a single thread.
 void close_descriptors(int first, int last = std::numeric_limits<int>::max());
 
-// PART
-// passes a file descriptor to another process over a Unix-domain socket (SOCK_SEQPACKET). Never
-// blocks.
+struct Pipe {
+    UniqueFd read_end;
+    UniqueFd write_end;
 
-// The caller still owns `fd`. Returns false if the channel is full, or the other end is closed.
-[[nodiscard]] bool pass_descriptor(int channel, int fd);
-// Returns nullopt if no descriptor is waiting.
-std::optional<UniqueFd> take_descriptor(int channel);
+    // Creates the pipe, blocking and close-on-exec. Returns false, with errno set, on failure.
+    [[nodiscard]] bool open();
+};
 
-// PART
-// a Unix-domain socket (SOCK_SEQPACKET) that only this account and root can use.
-//
-// The directory's path may have any length, but the socket's file name must be short. No function here blocks.
+// Passes all available input of a non-blocking descriptor to `consume`, and wipes its buffer afterwards. Returns false
+// at end of file or on an error.
+bool read_available(int fd, const std::function<void(std::string_view)> &consume);
+
+// ---- Packets with a descriptor, on a Unix-domain socket (SOCK_SEQPACKET) ----
+
+// Sends the parts as one packet, with a duplicate of `fd` unless that is -1. Returns what sendmsg(2) returns.
+ssize_t send_with_descriptor(int socket, std::span<iovec> parts, int fd);
+
+struct ReceivedPacket {
+    ssize_t size = 0;       // as from recvmsg(2); if it is negative, errno is set
+    bool truncated = false; // the bytes or the descriptors did not fit
+    UniqueFd fd = {};       // if several descriptors were sent, all but the last are closed
+};
+ReceivedPacket receive_with_descriptor(int socket, std::span<iovec> parts);
+
+// Sends only a descriptor, which the caller still owns. Returns false if the socket is full, or the other end is
+// closed.
+[[nodiscard]] bool pass_descriptor(int socket, int fd);
+// Receives what pass_descriptor() sent. Returns nullopt if no descriptor is waiting.
+std::optional<UniqueFd> take_descriptor(int socket);
+
+// ---- Private sockets: Unix-domain sockets (SOCK_SEQPACKET) that only this account and root can use ----
+// The directory's path may have any length, but the socket's file name must be short.
 
 // Replaces a leftover socket file at `path`.
-Result<UniqueFd> listen_privately(const std::string &path, int most_waiting);
+Result<UniqueFd> listen_privately(const std::string &path, int backlog);
 Result<UniqueFd> connect_privately(const std::string &path);
 // Returns true if the process at the other end runs as this account or as root.
 bool is_our_own(int fd);
 // Accepts the next connection. The result is empty if none is waiting, or if another account connected; in the second
-// case `stranger` is set.
-UniqueFd accept_privately(int listener, bool &stranger);
+// case `refused` is set.
+UniqueFd accept_privately(int listener, bool &refused);
 
 } // namespace pgbalancer

@@ -1,38 +1,72 @@
-// dns.h: libevent's resolver, kept up to date with /etc/hosts and /etc/resolv.conf.
-//
-// libevent reads these files only once. But a machine may get its name servers long after this process has started, and
-// they may change later.
+// dns.h: name lookups that do not block the event loop. DnsClient wraps libevent's resolver, and HostNames uses it to
+// find a client's verified host name. Any process.
 #pragma once
 
 #include "common/auth_address.h"
 #include "common/event_loop.h"
+#include "common/result.h"
 
 #include <array>
 #include <chrono>
 #include <cstddef>
 #include <ctime>
+#include <functional>
+#include <list>
 #include <map>
 #include <string>
 #include <string_view>
+#include <sys/socket.h>
 #include <sys/types.h>
 #include <utility>
+#include <vector>
 
+struct addrinfo;
 struct evdns_base;
+struct evdns_getaddrinfo_request;
 
 namespace pgbalancer {
 
-class NameLookup {
-  public:
-    explicit NameLookup(EventLoop &loop) : loop_(loop) {}
-    ~NameLookup(); // drops pending queries without calling their callbacks
-    NameLookup(const NameLookup &) = delete;
-    NameLookup &operator=(const NameLookup &) = delete;
+struct ResolvedAddress {
+    sockaddr_storage storage{};
+    socklen_t size = 0;
+    int family() const { return storage.ss_family; }
+};
 
-    // Call before each query. Reloads the files if they have changed, which costs two stat() calls to check. Pending
-    // queries are then sent again to the new servers. Returns null if out of memory.
-    evdns_base *current();
+class ResolverTicket;
+
+// libevent reads /etc/hosts and /etc/resolv.conf only once. But a machine may get its name servers long after this
+// process has started, and they may change later. So each lookup first checks these files.
+class DnsClient {
+  public:
+    // At least one address, or the resolver's error message.
+    using Addresses = Result<std::vector<ResolvedAddress>>;
+
+    explicit DnsClient(EventLoop &loop) : loop_(loop) {}
+    ~DnsClient(); // drops pending lookups without calling their callbacks
+    DnsClient(const DnsClient &) = delete;
+    DnsClient &operator=(const DnsClient &) = delete;
+
+    // Reloads the files if they have changed, which costs two stat() calls to check. Pending lookups are then sent
+    // again to the new servers. Returns false if out of memory.
+    bool refresh();
+    // Looks up a name's addresses of one `family`, or AF_UNSPEC. `port` may be 0. Calls `done`, perhaps before it
+    // returns. Returns false, without the call, if out of memory.
+    [[nodiscard]] bool resolve(const std::string &host, uint16_t port, int family,
+                               std::function<void(const Addresses &)> done, ResolverTicket *ticket = nullptr);
+    // Asks the name servers for an address's name. Calls `done` once, with an empty string if there is no name.
+    void resolve_reverse(const PeerAddress &address, std::function<void(std::string)> done);
 
   private:
+    friend class ResolverTicket;
+    // A lookup lives until libevent calls back, even after a cancellation.
+    struct Lookup {
+        DnsClient *client = nullptr;
+        std::list<Lookup>::iterator position = {};                // in lookups_
+        std::function<void(const Addresses &)> on_addresses = {}; // empty after a cancellation
+        std::function<void(std::string)> on_name = {};
+        ResolverTicket *ticket = nullptr;
+        evdns_getaddrinfo_request *request = nullptr;
+    };
     struct File {
         const char *path;
         dev_t device = 0;
@@ -43,25 +77,35 @@ class NameLookup {
         bool has_changed();
     };
 
+    Lookup &add_lookup();
+    static Lookup remove_lookup(void *lookup);
+    static void on_addresses(int result, addrinfo *list, void *lookup) noexcept;
+    static void on_name(int result, char type, int count, int ttl, void *names, void *lookup) noexcept;
+
     EventLoop &loop_;
+    std::list<Lookup> lookups_;
     evdns_base *dns_ = nullptr; // created for the first query
     File hosts_{.path = "/etc/hosts"};
     File servers_{.path = "/etc/resolv.conf"};
 };
 
-} // namespace pgbalancer
+// Handle of a pending DnsClient::resolve(), owned by the caller that waits. Destroying the ticket cancels the lookup.
+class ResolverTicket {
+  public:
+    ResolverTicket() = default;
+    ~ResolverTicket() { cancel(); }
+    ResolverTicket(const ResolverTicket &) = delete;
+    ResolverTicket &operator=(const ResolverTicket &) = delete;
+    void cancel();
 
-// PART
-// finds the verified host name of an address.
-//
-// This works like PostgreSQL's lookup for pg_hba.conf: the address is looked up in /etc/hosts, then in the DNS. The
-// name must resolve back to the address, because the owner of an address can give it any name. Never blocks, except to
-// read /etc/hosts. Answers are cached for kKeep.
+  private:
+    friend class DnsClient;
+    DnsClient::Lookup *lookup_ = nullptr;
+};
 
-struct addrinfo;
-
-namespace pgbalancer {
-
+// Finds the verified host name of an address, like PostgreSQL's lookup for pg_hba.conf: the address is looked up in
+// /etc/hosts, then in the DNS. The name must resolve back to the address, because the owner of an address can give it
+// any name. Never blocks, except to read /etc/hosts. Answers are cached for kCacheTime.
 class HostNames {
   public:
     class Asker {
@@ -73,33 +117,30 @@ class HostNames {
         ~Asker() = default;
     };
 
-    HostNames(EventLoop &loop, Asker &asker) : asker_(asker), lookup_(loop) {}
+    HostNames(EventLoop &loop, Asker &listener) : listener_(listener), dns_(loop) {}
 
     // Returns the name (empty if there is none), valid until the next call. Returns null if a lookup is pending; the
-    // Asker gets its result.
+    // listener gets its result.
     const std::string *find(const PeerAddress &address);
 
   private:
-    static constexpr std::chrono::seconds kKeep{10};
-    static constexpr size_t kMost = 10'000; // addresses that are remembered
+    static constexpr std::chrono::seconds kCacheTime{10};
+    static constexpr size_t kMaxEntries = 10'000; // addresses that are remembered
     using Key = std::pair<PeerAddress::Family, std::array<unsigned char, 16>>;
     struct Entry {
-        HostNames *owner = nullptr;
         PeerAddress address;
-        std::string name = {}; // unverified while `asked` is true
-        bool asked = true;
+        std::string name = {}; // unverified while `pending` is true
+        bool pending = true;
         std::chrono::nanoseconds until{0};
     };
 
     void look_up(Entry &entry);
     void confirm(Entry &entry, std::string name);
     void answer(Entry &entry, bool confirmed);
-    static void on_pointer(int result, char type, int count, int ttl, void *names, void *entry) noexcept;
-    static void on_addresses(int result, addrinfo *list, void *entry) noexcept;
 
-    Asker &asker_;
+    Asker &listener_;
     std::map<Key, Entry> entries_; // entries must not move while their lookup is pending
-    NameLookup lookup_;            // declared last, so that it drops its queries before the entries are destroyed
+    DnsClient dns_;                // declared last, so that it drops its queries before the entries are destroyed
 };
 
 // Returns the first name for `address` in a text in the format of /etc/hosts, or an empty string if there is none.

@@ -49,25 +49,6 @@ class LeaderDuty {
     }
 
   private:
-    // Logs a command's output and keeps the last line, which explains a failure.
-    class Output final : public CommandRunner::Listener {
-      public:
-        Output(const LeaderDuty &duty, const char *parameter, bool to_its_end)
-            : duty_(duty), parameter_(parameter), to_its_end_(to_its_end) {}
-        void on_line(std::string_view line) override {
-            last = line;
-            log_at(LogLevel::info, "{}: {}", parameter_, last);
-        }
-        bool go_on() override { return to_its_end_ || !duty_.is_over(); }
-
-        std::string last;
-
-      private:
-        const LeaderDuty &duty_;
-        const char *parameter_;
-        bool to_its_end_;
-    };
-
     bool is_over(int wait_ms = 0) const {
         return is_dismissed(order_, wait_ms) ||
                is_lead_over(monotonic_now_us(), watchdog_.leads_until_us.load(std::memory_order_acquire));
@@ -78,14 +59,21 @@ class LeaderDuty {
         if (text.empty()) {
             return true;
         }
-        Output output(*this, parameter, to_its_end);
+        std::string last_line; // explains a failure
         const Placeholder address{.text = "$_IP_$", .variable = "PGBALANCER_ADDRESS", .value = commands_.address};
-        const ShellCommand command = with_values(text, {&address, 1});
-        const Status ended =
-            CommandProcess().run({.text = command.text, .environment = command.environment, .timeout = limit}, output);
+        const ShellCommand command = expand_placeholders(text, {&address, 1});
+        const Status ended = run_shell_command({.text = command.text,
+                                                .environment = command.environment,
+                                                .timeout = limit,
+                                                .on_line =
+                                                    [&](std::string_view line) {
+                                                        last_line = line;
+                                                        log_at(LogLevel::info, "{}: {}", parameter, line);
+                                                    },
+                                                .keep_running = [&] { return to_its_end || !is_over(); }});
         if (!ended) {
-            log_at(LogLevel::error, "{} {}{}{}", parameter, ended.error().message, output.last.empty() ? "" : ": ",
-                   output.last);
+            log_at(LogLevel::error, "{} {}{}{}", parameter, ended.error().message, last_line.empty() ? "" : ": ",
+                   last_line);
         }
         return static_cast<bool>(ended);
     }

@@ -69,22 +69,12 @@ class TrustedServer {
 };
 
 // Runs the ping program, for an account that may not open ping sockets. Debian's ping has that right.
-class PingProgram final : private CommandRunner::Listener {
-  public:
-    explicit PingProgram(int order) : order_(order) {}
-
-    bool asks(const std::string &server) {
-        return bool(CommandProcess().run(
-            {.text = "exec ping -n -q -c 1 -W 1 -- \"$SERVER\"", .environment = {{"SERVER", server}}, .timeout = 5s},
-            *this));
-    }
-
-  private:
-    void on_line(std::string_view) override {}
-    bool go_on() override { return !is_dismissed(order_); }
-
-    int order_;
-};
+bool run_ping_program(const std::string &server, int order) {
+    return bool(run_shell_command({.text = "exec ping -n -q -c 1 -W 1 -- \"$SERVER\"",
+                                   .environment = {{"SERVER", server}},
+                                   .timeout = 5s,
+                                   .keep_running = [order] { return !is_dismissed(order); }}));
+}
 
 // Decides whether this machine is cut off. Counts unanswered rounds, not time, because this process may be paused.
 class Judge {
@@ -122,15 +112,15 @@ int run_trusted_servers(const std::vector<std::string> &servers, WatchdogShm &wa
         } while (!is_dismissed(order));
         return 0;
     }
-    PingProgram program(order);
-    if (!program.asks("127.0.0.1")) {
+    if (!run_ping_program("127.0.0.1", order)) {
         log_at(LogLevel::error, "cannot ping trusted_servers: pgbalancer needs CAP_NET_RAW, a group in "
                                 "net.ipv4.ping_group_range, or the ping program");
         while (!is_dismissed(order, static_cast<int>(kHeartbeatPeriod.count()))) {
         }
     }
     while (!is_dismissed(order, kPauseMs)) {
-        judge.hear(std::ranges::any_of(servers, [&](const std::string &server) { return program.asks(server); }));
+        judge.hear(
+            std::ranges::any_of(servers, [&](const std::string &server) { return run_ping_program(server, order); }));
     }
     return 0;
 }

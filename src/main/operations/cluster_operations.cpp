@@ -387,7 +387,9 @@ Result<pid_t> ClusterOperations::fork_operation(const Operation &operation, cons
     spec.watch = parts_.watch;
     spec.keep.push_back(ends->child_end.get());
     spec.body = [&] {
-        CommandProcess commands(outside_socket());
+        CommandRunner commands = [socket = command_service_socket()](const CommandSpec &command) {
+            return run_shell_command(command, socket);
+        };
         return run_locked({.config = parts_.config,
                            .shared = &shared_,
                            .control = std::move(ends->child_end),

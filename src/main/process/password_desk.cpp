@@ -1,9 +1,9 @@
 #include "main/process/password_desk.h"
 
 #include "common/clock.h"
+#include "common/descriptors.h"
 #include "common/heartbeat.h"
 #include "common/log.h"
-#include "common/descriptors.h"
 #include "common/random.h"
 #include "common/rights.h"
 #include "main/process/password_run.h"
@@ -81,7 +81,7 @@ class Asker {
 
 // The cached password of one login, and the askers that wait for it.
 struct Issue {
-    PasswordCommand command;
+    ShellCommand command;
     std::string whom; // user and server, for the log
     IssuedPassword password;
     std::chrono::nanoseconds printed{0};
@@ -92,7 +92,7 @@ struct Issue {
     std::vector<Asker *> askers;
 };
 
-class Desk final : private Asker::Owner, private PasswordRun::Owner {
+class Desk final : private Asker::Owner {
   public:
     Desk(const Config &config, int listener, int order)
         : config_(config), listener_(listener), last_number_(random_u32()) {
@@ -123,7 +123,7 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
     }
 
     void on_question(Asker &asker, const PasswordQuestion &question) override {
-        PasswordCommand command = password_command_for(config_.password_command, question);
+        ShellCommand command = password_command_for(config_.password_command, question);
         Issue &issue = issues_[command.environment];
         issue.command = std::move(command);
         issue.whom = "user \"" + question.user + "\" at " + question.host + ":" + std::to_string(question.port);
@@ -152,19 +152,17 @@ class Desk final : private Asker::Owner, private PasswordRun::Owner {
 
     void start(Issue &issue) {
         issue.renews = false;
-        issue.run = std::make_unique<PasswordRun>(loop_, static_cast<PasswordRun::Owner &>(*this));
+        issue.run = std::make_unique<PasswordRun>(
+            loop_, [this, &issue](Result<SecretText> password) { on_run_ended(issue, std::move(password)); });
         running_++;
         const auto limit = config_.connect_timeout > 0ms ? config_.connect_timeout : kLongestRun;
         if (const Status started = issue.run->start(issue.command, limit); !started) {
-            on_run_ended(*issue.run, started.error());
+            on_run_ended(issue, started.error());
         }
     }
 
-    void on_run_ended(PasswordRun &run, Result<SecretText> password) override {
-        const auto found =
-            std::ranges::find_if(issues_, [&](const auto &each) { return each.second.run.get() == &run; });
-        Issue &issue = found->second;
-        for (const std::string &line : run.complaints(password ? password->view() : std::string_view())) {
+    void on_run_ended(Issue &issue, Result<SecretText> password) {
+        for (const std::string &line : issue.run->error_lines(password ? password->view() : std::string_view())) {
             log_at(LogLevel::warning, "password_command for {} wrote to standard error: {}", issue.whom, line);
         }
         if (password) {

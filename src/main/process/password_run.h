@@ -6,59 +6,51 @@
 #include "common/result.h"
 #include "common/shell_command.h"
 #include "common/unique_fd.h"
+#include "main/process/subprocess.h"
 
 #include <chrono>
+#include <functional>
 #include <string>
 #include <string_view>
-#include <sys/types.h>
 #include <vector>
 
 namespace pgbalancer {
 
-// password_command with the values of one login. Logins compare equal if they agree in the values that it uses.
-struct PasswordCommand : ShellCommand {
-    bool operator<(const PasswordCommand &other) const { return environment < other.environment; }
-};
 struct PasswordQuestion;
-PasswordCommand password_command_for(std::string_view command, const PasswordQuestion &question);
+// Returns password_command with the values of one login. Its environment has only the values that the command uses.
+ShellCommand password_command_for(std::string_view command, const PasswordQuestion &question);
 
 // Extracts the password from the command's output, which must be one line, with or without a line ending.
 Result<SecretText> printed_password(std::string_view output);
 
+// Destroying a run kills the command's process group.
 class PasswordRun {
   public:
-    class Owner {
-      public:
-        // Reports the result. This is the last callback; it must not destroy `run`.
-        virtual void on_run_ended(PasswordRun &run, Result<SecretText> password) = 0;
+    // Receives the result. It is the run's last callback, and must not destroy the run.
+    using Callback = std::function<void(Result<SecretText>)>;
+    PasswordRun(EventLoop &loop, Callback on_end) : loop_(loop), on_end_(std::move(on_end)) {}
 
-      protected:
-        ~Owner() = default;
-    };
-
-    PasswordRun(EventLoop &loop, Owner &owner) : loop_(loop), owner_(owner) {}
-    ~PasswordRun(); // kills the command's process group
-    PasswordRun(const PasswordRun &) = delete;
-    PasswordRun &operator=(const PasswordRun &) = delete;
-
-    Status start(const PasswordCommand &command, std::chrono::milliseconds limit);
+    Status start(const ShellCommand &command, std::chrono::milliseconds timeout);
     // Returns the lines that the command has written to standard error. Lines that contain `password` are hidden.
-    std::vector<std::string> complaints(std::string_view password) const;
+    std::vector<std::string> error_lines(std::string_view password) const;
 
   private:
     void on_output(short what);
     void on_errors(short what);
-    void on_end(short what);
-    void on_limit();
+    void on_exit_event(short) { check_exit(); }
+    void check_exit();
+    void on_timeout() { finish(Error{"did not finish in time"}); }
+    void finish(Result<SecretText> password);
 
     EventLoop &loop_;
-    Owner &owner_;
-    pid_t pid_ = 0;
-    UniqueFd output_, errors_, process_;
-    SecretText printed_;
-    SecretText said_; // standard error, which may contain secrets
-    IoEvent on_output_, on_errors_, on_end_;
-    TimerEvent limit_;
+    Callback on_end_;
+    UniqueFd output_, errors_;
+    Subprocess process_;
+    SecretText output_text_;
+    SecretText error_text_; // standard error, which may contain secrets
+    IoEvent output_event_, errors_event_, exit_event_;
+    TimerEvent exit_poll_; // replaces exit_event_ if the kernel has no pidfd
+    TimerEvent timeout_;
 };
 
 } // namespace pgbalancer

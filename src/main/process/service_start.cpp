@@ -1,19 +1,16 @@
 #include "main/process/service_start.h"
 
+#include "common/words.h"
 #include "config.h"
 #include "failover/server_commands.h"
 #include "main/process/lock_file.h"
+#include "main/process/subprocess.h"
 
 #include <algorithm>
 #include <array>
-#include <cerrno>
 #include <climits>
-#include <csignal>
 #include <filesystem>
-#include <initializer_list>
-#include <spawn.h>
 #include <string_view>
-#include <sys/wait.h>
 #include <unistd.h>
 #include <vector>
 
@@ -24,37 +21,23 @@ namespace {
 constexpr const char *kUsualFile = PGBALANCER_CONFIGURATION_DIRECTORY "/pgbalancer.conf";
 constexpr const char *kInitScript = "/etc/init.d/pgbalancer";
 
-// Returns the environment without libpq's variables. They may hold passwords, and a service keeps its environment.
-std::vector<char *> environment_of_service() {
-    std::vector<char *> kept;
+// Runs a program with its output sent to standard error. Returns true if its exit code is 0.
+bool run_program(std::vector<std::string> words) {
+    // Leave out libpq's variables. They may hold passwords, and a service keeps its environment.
+    ShellCommand command;
     for (char **variable = environ; *variable != nullptr; variable++) {
-        const std::string_view text(*variable);
-        if (!text.starts_with("PG") || text.starts_with("PGBALANCER_")) {
-            kept.push_back(*variable);
+        std::string_view value(*variable);
+        const std::string_view name = take_until(value, '=');
+        if (!name.starts_with("PG") || name.starts_with("PGBALANCER_")) {
+            command.environment.emplace_back(name, value);
         }
     }
-    kept.push_back(nullptr);
-    return kept;
-}
-
-// Runs a program with its output sent to standard error. Returns its exit code, or -1 if it did not exit normally.
-int run(std::initializer_list<const char *> words) {
-    std::vector<char *> arguments;
-    for (const char *word : words) {
-        arguments.push_back(const_cast<char *>(word));
-    }
-    arguments.push_back(nullptr);
-    posix_spawn_file_actions_t actions;
-    posix_spawn_file_actions_init(&actions);
-    posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
-    pid_t child = 0;
-    const int failed =
-        posix_spawnp(&child, arguments[0], &actions, nullptr, arguments.data(), environment_of_service().data());
-    posix_spawn_file_actions_destroy(&actions);
-    int status = 0;
-    while (failed == 0 && waitpid(child, &status, 0) < 0 && errno == EINTR) {
-    }
-    return failed == 0 && WIFEXITED(status) ? WEXITSTATUS(status) : -1;
+    Subprocess process;
+    return process.start(command, {.output = STDERR_FILENO,
+                                   .detached = false,
+                                   .inherits_environment = false,
+                                   .program = std::move(words)}) &&
+           process.wait() == 0;
 }
 
 // Looks for the systemd unit where packages, `make install` and administrators put it.
@@ -94,14 +77,14 @@ bool start_or_reload(const Config &config, ServiceStarter starter) {
     char path[PATH_MAX]{}; // the real path, because ps shows it while the service runs
     const char *self = readlink("/proc/self/exe", path, sizeof path - 1) > 0 ? path : "/proc/self/exe";
     if (is_running(config)) {
-        return run({self, "-f", config.source_path.c_str(), "reload"}) == 0;
+        return run_program({self, "-f", config.source_path, "reload"});
     }
     switch (starter) {
-    case ServiceStarter::systemd: return run({"systemctl", "enable", "--now", "pgbalancer"}) == 0;
-    case ServiceStarter::init_script: return run({kInitScript, "start"}) == 0;
+    case ServiceStarter::systemd: return run_program({"systemctl", "enable", "--now", "pgbalancer"});
+    case ServiceStarter::init_script: return run_program({kInitScript, "start"});
     case ServiceStarter::nobody: break;
     }
-    return run({self, "-f", config.source_path.c_str()}) == 0;
+    return run_program({self, "-f", config.source_path});
 }
 
 } // namespace pgbalancer

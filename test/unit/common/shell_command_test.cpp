@@ -15,7 +15,7 @@ using namespace pgbalancer;
 // What the command prints. Its function `show` prints each argument in brackets.
 std::string printed_by(const std::string &command, const std::string &value) {
     const Placeholder placeholders[] = {{"%D", "TEST_DIRECTORY", value}, {"%d", "TEST_NUMBER", "2"}};
-    const ShellCommand filled = with_values(command, placeholders);
+    const ShellCommand filled = expand_placeholders(command, placeholders);
     for (const auto &[name, content] : filled.environment) {
         setenv(name.c_str(), content.c_str(), 1);
     }
@@ -104,7 +104,7 @@ TEST(unfinished_text_is_left_to_the_shell) {
         for (size_t size = random() % 12; size > 0; size--) {
             command += kPieces[random() % std::size(kPieces)];
         }
-        const std::string text = with_values(command, placeholders).text;
+        const std::string text = expand_placeholders(command, placeholders).text;
         if (text.find('\0') != std::string::npos || text.find("secret") != std::string::npos) {
             fail_msg("%s", command.c_str());
         }

@@ -17,11 +17,11 @@ TEST(names_are_no_part_of_the_command) {
     };
     const Case cases[] = {{"token", 0}, {"token --user %u", 1}, {"t %u%u %h:%p/%d", 4}, {"date +%%s %x 5%", 0}};
     for (const Case &c : cases) {
-        const PasswordCommand command = password_command_for(c.command, question);
+        const ShellCommand command = password_command_for(c.command, question);
         assert_true(command.text.find(question.user) == std::string::npos);
         assert_int_equal(command.environment.size(), c.variables);
     }
-    const PasswordCommand command = password_command_for("%p %u", question);
+    const ShellCommand command = password_command_for("%p %u", question);
     assert_string_equal(command.environment[0].second.c_str(), "5433");
     assert_string_equal(command.environment[1].second.c_str(), "a'b$(x)");
 }

@@ -12,44 +12,38 @@
 using namespace pgbalancer;
 using namespace std::chrono_literals;
 
-struct Lines final : CommandRunner::Listener {
-    std::vector<std::string> lines;
-    size_t enough = 1000; // it is given up after so many
-
-    void on_line(std::string_view line) override { lines.emplace_back(line); }
-    bool go_on() override { return lines.size() < enough; }
-};
-
 struct Run {
-    Lines listener;
+    std::vector<std::string> lines;
     std::string error; // empty = none
 
-    explicit Run(const char *text, std::chrono::milliseconds timeout = 0ms, size_t enough = 1000) {
-        listener.enough = enough;
-        CommandProcess commands;
-        const Status ended =
-            commands.run({.text = text, .environment = {{"WORD", "given"}}, .timeout = timeout}, listener);
+    // The command is canceled after `max_lines` lines.
+    explicit Run(const char *text, std::chrono::milliseconds timeout = 0ms, size_t max_lines = 1000) {
+        const Status ended = run_shell_command({.text = text,
+                                                .environment = {{"WORD", "given"}},
+                                                .timeout = timeout,
+                                                .on_line = [this](std::string_view line) { lines.emplace_back(line); },
+                                                .keep_running = [&] { return lines.size() < max_lines; }});
         error = ended ? "" : ended.error().message;
     }
 };
 
-TEST(lines_are_heard_and_ends_told) {
+TEST(output_lines_and_exit_status_are_reported) {
     const Run good("echo \"$WORD\"; printf 'a 1%%\\ra 2%%\\n\\nlast' >&2");
     const Run bad("echo why; exit 3");
     const Run killed("kill -TERM $$");
     const Run unknown("no-such-program-anywhere");
     assert_true(good.error.empty());
-    assert_true((good.listener.lines == std::vector<std::string>{"given", "a 1%", "a 2%", "last"}));
+    assert_true((good.lines == std::vector<std::string>{"given", "a 1%", "a 2%", "last"}));
     assert_string_equal(bad.error.c_str(), "ended with exit code 3");
     assert_string_equal(killed.error.c_str(), "was terminated by signal Terminated");
     assert_string_equal(unknown.error.c_str(), "ended with exit code 127");
 }
 
-TEST(late_ones_are_ended_with_what_they_started) {
+TEST(a_timeout_kills_the_command_and_its_children) {
     const auto began = monotonic_now();
     const Run late("sleep 60 & echo $!; wait", 200ms);
     const auto took = monotonic_now() - began;
-    const pid_t grandchild = late.listener.lines.empty() ? 0 : static_cast<pid_t>(std::stol(late.listener.lines[0]));
+    const pid_t grandchild = late.lines.empty() ? 0 : static_cast<pid_t>(std::stol(late.lines[0]));
     assert_string_equal(late.error.c_str(), "did not finish within 200 ms");
     assert_true(took < 10s);
     // A zombie until its new parent has seen it: it must not be able to go on.
@@ -63,19 +57,19 @@ TEST(late_ones_are_ended_with_what_they_started) {
     assert_int_not_equal(kill(grandchild, 0), 0);
 }
 
-TEST(one_can_be_given_up) {
+TEST(a_command_can_be_canceled) {
     const Run given_up("echo first; sleep 60", 0ms, 1);
     assert_string_equal(given_up.error.c_str(), "was canceled");
 }
 
-TEST(what_stays_is_not_waited_for) {
+TEST(a_background_process_is_not_waited_for) {
     const auto began = monotonic_now();
     const Run server("setsid sleep 5 & echo started");
     assert_true(server.error.empty());
     assert_true(monotonic_now() - began < 4s);
 }
 
-TEST(signals_are_as_usual) {
+TEST(a_command_has_default_signal_handling) {
     signal(SIGTERM, SIG_IGN);
     const Run ends("sh -c 'kill -TERM $$'; test $? -gt 128");
     signal(SIGTERM, SIG_DFL);
