@@ -1,13 +1,14 @@
 #include "main/process_table.h"
 
 #include "common/clock.h"
+#include "main/supervisor.h"
 
 #include <algorithm>
 
 namespace pgbalancer {
 
-ChildRecord::ChildRecord(ChildKind kind_of_child, int number, ProcessObserver &observer)
-    : kind(kind_of_child), index(number), observer_(observer) {}
+ChildRecord::ChildRecord(ChildKind kind_of_child, int number, Supervisor &supervisor)
+    : kind(kind_of_child), index(number), supervisor_(supervisor) {}
 
 void ChildRecord::start(EventLoop &loop, pid_t new_pid, UniqueFd control) {
     pid_ = new_pid;
@@ -33,7 +34,7 @@ void ChildRecord::arm_timer(EventLoop &loop, std::chrono::milliseconds after) {
 
 std::string ChildRecord::name() const {
     switch (kind) {
-    case ChildKind::worker: return "worker " + std::to_string(index);
+    case ChildKind::worker: return fmt::format("worker {}", index);
     case ChildKind::health: return "health";
     case ChildKind::watchdog: return "watchdog";
     case ChildKind::restapi: return "restapi";
@@ -46,23 +47,23 @@ bool ChildRecord::take_answer(const AnswerBody &answer, int text) {
     return link_ != nullptr && link_->send(ControlType::answer, std::as_bytes(std::span(&answer, 1)), text);
 }
 
-void ChildRecord::on_message(ControlMessage message) { observer_.on_child_message(*this, std::move(message)); }
-void ChildRecord::on_link_lost(const Error &why) { observer_.on_child_lost(*this, why); }
-void ChildRecord::on_timer() { observer_.on_child_timer(*this); }
+void ChildRecord::on_message(ControlMessage message) { supervisor_.on_child_message(*this, std::move(message)); }
+void ChildRecord::on_link_lost(const Error &why) { supervisor_.on_child_lost(*this, why); }
+void ChildRecord::on_timer() { supervisor_.on_child_timer(*this); }
 
-ProcessTable::ProcessTable(const Places &places, ProcessObserver &observer)
+ProcessTable::ProcessTable(const Places &places, Supervisor &supervisor)
     : workers_(places.workers), first_worker_(places.watchdog ? 2 : 1) {
-    children_.push_back(std::make_unique<ChildRecord>(ChildKind::health, 0, observer));
+    children_.push_back(std::make_unique<ChildRecord>(ChildKind::health, 0, supervisor));
     if (places.watchdog) {
-        children_.push_back(std::make_unique<ChildRecord>(ChildKind::watchdog, 0, observer));
+        children_.push_back(std::make_unique<ChildRecord>(ChildKind::watchdog, 0, supervisor));
     }
     for (int i = 0; i < workers_; i++) {
-        children_.push_back(std::make_unique<ChildRecord>(ChildKind::worker, i, observer));
+        children_.push_back(std::make_unique<ChildRecord>(ChildKind::worker, i, supervisor));
     }
     if (places.restapi) {
-        children_.push_back(std::make_unique<ChildRecord>(ChildKind::restapi, 0, observer));
+        children_.push_back(std::make_unique<ChildRecord>(ChildKind::restapi, 0, supervisor));
     }
-    children_.push_back(std::make_unique<ChildRecord>(ChildKind::authenticator, 0, observer));
+    children_.push_back(std::make_unique<ChildRecord>(ChildKind::authenticator, 0, supervisor));
     children_.back()->wanted = false;
 }
 

@@ -19,29 +19,19 @@ enum class ChildKind : uint8_t { worker, health, watchdog, restapi, authenticato
 // Returns true for the children that are needed to serve clients. The startup waits for them.
 constexpr bool is_needed_by_clients(ChildKind kind) { return kind == ChildKind::worker || kind == ChildKind::health; }
 
-class ChildRecord;
-
-// Receives the events of the children. A callback must not destroy the record or its link.
-class ProcessObserver {
-  public:
-    virtual void on_child_message(ChildRecord &child, ControlMessage message) = 0;
-    virtual void on_child_lost(ChildRecord &child, const Error &why) = 0;
-    virtual void on_child_timer(ChildRecord &child) = 0;
-
-  protected:
-    ~ProcessObserver() = default;
-};
+class Supervisor;
 
 // The slot of one child. The record stays when the process exits and is replaced.
 class ChildRecord final : public Requester, private ChildLink::Owner {
   public:
-    ChildRecord(ChildKind kind_of_child, int number, ProcessObserver &observer);
+    ChildRecord(ChildKind kind_of_child, int number, Supervisor &supervisor);
 
     // Records a newly forked process. `control` is the supervisor's end of its channel.
     void start(EventLoop &loop, pid_t new_pid, UniqueFd control);
     // Called when the process has been reaped. Delivers its unread messages, and then clears the record.
     void end();
-    // Calls on_child_timer() after the interval, to replace a child that has exited or to kill one that does not exit.
+    // Calls Supervisor::on_child_timer() after the interval, to replace a child that has exited or to kill one that
+    // does not exit.
     void arm_timer(EventLoop &loop, std::chrono::milliseconds after);
 
     bool running() const { return pid_ != 0; }
@@ -65,7 +55,7 @@ class ChildRecord final : public Requester, private ChildLink::Owner {
     void on_link_lost(const Error &why) override;
     void on_timer();
 
-    ProcessObserver &observer_;
+    Supervisor &supervisor_;
     pid_t pid_ = 0;
     std::unique_ptr<ChildLink> link_;
     TimerEvent timer_;
@@ -78,7 +68,7 @@ class ProcessTable {
         bool watchdog;
         bool restapi;
     };
-    ProcessTable(const Places &places, ProcessObserver &observer);
+    ProcessTable(const Places &places, Supervisor &supervisor);
 
     // In start order. Health and the watchdog come first: workers need to know the primary, and whether they may write.
     const std::vector<std::unique_ptr<ChildRecord>> &all() const { return children_; }

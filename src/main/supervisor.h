@@ -37,7 +37,7 @@
 
 namespace pgbalancer {
 
-class Supervisor final : private ProcessObserver, private RequestHandler::Service, private ClusterSeat::Host {
+class Supervisor final : private RequestHandler::Service, private ClusterSeat::Host {
   public:
     // The referenced parts must outlive the supervisor.
     struct Parts {
@@ -88,9 +88,10 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     void kill_child(const ChildRecord &child);
     void on_tick();
     void publish_silence();
-    void on_child_message(ChildRecord &child, ControlMessage message) override;
-    void on_child_lost(ChildRecord &child, const Error &why) override;
-    void on_child_timer(ChildRecord &child) override;
+    friend class ChildRecord; // calls the next three, which must not destroy the record or its link
+    void on_child_message(ChildRecord &child, ControlMessage message);
+    void on_child_lost(ChildRecord &child, const Error &why);
+    void on_child_timer(ChildRecord &child);
 
     // Messages
     bool handle(ChildRecord &child, ControlMessage &message);
@@ -133,9 +134,9 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     void stop_service(int exit_code, const std::string &why);
     void begin_shutdown(ShutDownMode mode);
     void continue_shutdown();
-    void tell_workers(ShutDownMode mode);
-    void tell_others(ShutDownMode mode);
-    void tell(ChildRecord &child, ShutDownMode mode);
+    void stop_workers(ShutDownMode mode);
+    void stop_others(ShutDownMode mode);
+    void send_shutdown(ChildRecord &child, ShutDownMode mode);
 
     void update_status();
 
@@ -170,7 +171,7 @@ class Supervisor final : private ProcessObserver, private RequestHandler::Servic
     bool status_outdated_ = false; // the status file could not be written
     std::optional<ShutDownMode> stopping_;
     bool left_ = false; // the watchdog has been told to leave the other pgbalancers
-    bool others_told_ = false;
+    bool others_stopping_ = false;
     std::chrono::nanoseconds shutdown_phase_began_{0};
     struct Reload {
         std::optional<EventType> event; // for the history; nullopt if backend_discovery caused the reload

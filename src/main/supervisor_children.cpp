@@ -25,9 +25,9 @@ constexpr auto kForkRetry = 1000ms;
 std::string describe_end(int status) {
     if (WIFSIGNALED(status)) {
         const int signal = WTERMSIG(status);
-        return "was killed by signal " + std::to_string(signal) + " (" + strsignal(signal) + ")";
+        return fmt::format("was killed by signal {} ({})", signal, strsignal(signal));
     }
-    return "ended with exit code " + std::to_string(WEXITSTATUS(status));
+    return fmt::format("ended with exit code {}", WEXITSTATUS(status));
 }
 
 } // namespace
@@ -124,7 +124,7 @@ void Supervisor::reap(pid_t pid, int wait_status) {
 }
 
 void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
-    const std::string how = child.name() + " (PID " + std::to_string(child.pid()) + ") " + describe_end(wait_status);
+    const std::string how = fmt::format("{} (PID {}) {}", child.name(), child.pid(), describe_end(wait_status));
     child.end();
     requests_.forget(child);
     tell_of_reload();
@@ -135,7 +135,7 @@ void Supervisor::on_child_ended(ChildRecord &child, int wait_status) {
         seat_->on_watchdog_gone();
     }
     if (Inbox *inbox = inbox_of(child); inbox != nullptr && stopping_) {
-        inbox->turn_away(loop_);
+        inbox->discard_clients(loop_);
     }
     if (stopping_) {
         log_at(LogLevel::info, "{}", how);
@@ -171,7 +171,7 @@ void Supervisor::replace(ChildRecord &child, const SpawnDecision &decision) {
     if (decision.action == SpawnAction::abandon) {
         child.abandoned = true;
         if (Inbox *inbox = inbox_of(child)) {
-            inbox->turn_away(loop_);
+            inbox->discard_clients(loop_);
         }
         log_at(LogLevel::error, "{} cannot be restarted; pgbalancer continues without this process", child.name());
         return;

@@ -1,4 +1,4 @@
-// supervisor_shutdown.cpp: stops the workers first and then the other children, as shutdown_policy decides.
+// supervisor_shutdown.cpp: stops the workers first and then the other children, as decide_shutdown() directs.
 #include "common/clock.h"
 #include "common/log.h"
 #include "main/process/service_manager.h"
@@ -10,7 +10,7 @@ namespace pgbalancer {
 using namespace std::chrono_literals;
 
 void Supervisor::stop_service(int exit_code, const std::string &why) {
-    failure_ = "cannot continue: " + why + "; see the earlier log messages of that process";
+    failure_ = fmt::format("cannot continue: {}; see the earlier log messages of that process", why);
     exit_code_ = exit_code;
     log_at(LogLevel::fatal, "{}", failure_);
     begin_shutdown(ShutDownMode::fast);
@@ -27,13 +27,13 @@ void Supervisor::begin_shutdown(ShutDownMode mode) {
     operations_.stop();
     address_.stop();
     shutdown_phase_began_ = monotonic_now();
-    tell_workers(mode);
+    stop_workers(mode);
     if (first) {
         notify_stopping();
         parts_.listeners.close();
     }
-    if (others_told_) {
-        tell_others(mode);
+    if (others_stopping_) {
+        stop_others(mode);
     }
     continue_shutdown();
     update_status();
@@ -46,7 +46,7 @@ void Supervisor::continue_shutdown() {
     const ShutdownView view{.mode = *stopping_,
                             .workers = children_.running(ChildKind::worker),
                             .others = children_.others_running(),
-                            .others_told = others_told_,
+                            .others_stopping = others_stopping_,
                             .operation = operations_.running() || address_.busy(),
                             .in_phase = monotonic_now() - shutdown_phase_began_,
                             .leave = children_.running(ChildKind::watchdog) == 0 ? Leave::none
@@ -54,8 +54,8 @@ void Supervisor::continue_shutdown() {
                                                                                  : Leave::due};
     switch (decide_shutdown(view)) {
     case ShutdownStep::wait: {
-        const auto grace = others_told_ ? kOthersGrace : left_ ? kLeaveGrace : kFastGrace;
-        if ((others_told_ || left_ || *stopping_ == ShutDownMode::fast) && !shutdown_timer_.pending()) {
+        const auto grace = others_stopping_ ? kOthersGrace : left_ ? kLeaveGrace : kFastGrace;
+        if ((others_stopping_ || left_ || *stopping_ == ShutDownMode::fast) && !shutdown_timer_.pending()) {
             shutdown_timer_.arm<&Supervisor::continue_shutdown>(
                 loop_, std::chrono::duration_cast<std::chrono::microseconds>(grace - view.in_phase) + 1ms, this);
         }
@@ -68,11 +68,11 @@ void Supervisor::continue_shutdown() {
         (void)children_.watchdog()->link()->send(ControlType::leave); // if this fails, the watchdog is stopped later
         continue_shutdown();
         break;
-    case ShutdownStep::tell_others:
-        others_told_ = true;
+    case ShutdownStep::stop_others:
+        others_stopping_ = true;
         shutdown_phase_began_ = monotonic_now();
         shutdown_timer_.disarm();
-        tell_others(*stopping_);
+        stop_others(*stopping_);
         continue_shutdown();
         break;
     case ShutdownStep::kill_all:
@@ -96,25 +96,25 @@ void Supervisor::continue_shutdown() {
     }
 }
 
-void Supervisor::tell_workers(ShutDownMode mode) {
+void Supervisor::stop_workers(ShutDownMode mode) {
     for (const auto &child : children_.all()) {
         if (child->kind == ChildKind::worker && child->running()) {
             shared_.worker(child->index)
                 .state.store(static_cast<uint32_t>(WorkerState::stopping), std::memory_order_release);
-            tell(*child, mode);
+            send_shutdown(*child, mode);
         }
     }
 }
 
-void Supervisor::tell_others(ShutDownMode mode) {
+void Supervisor::stop_others(ShutDownMode mode) {
     for (const auto &child : children_.all()) {
         if (child->kind != ChildKind::worker && child->running()) {
-            tell(*child, mode);
+            send_shutdown(*child, mode);
         }
     }
 }
 
-void Supervisor::tell(ChildRecord &child, ShutDownMode mode) {
+void Supervisor::send_shutdown(ChildRecord &child, ShutDownMode mode) {
     if (!child.link()->send_body(ControlType::shut_down, ShutDownBody{.mode = mode})) {
         log_at(LogLevel::warning, "could not ask {} to shut down", child.name());
     }

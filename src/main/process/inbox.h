@@ -20,15 +20,15 @@ class Inbox {
     int sender() const { return sender_.get(); }
 
     // Makes the supervisor drop every client that arrives, until give_to_worker() is called.
-    void turn_away(EventLoop &loop) { mail_.arm<&Inbox::on_mail>(loop, receiver_.fd(), EV_READ, this); }
-    void give_to_worker() { mail_.disarm(); }
+    void discard_clients(EventLoop &loop) { readable_.arm<&Inbox::on_readable>(loop, receiver_.fd(), EV_READ, this); }
+    void give_to_worker() { readable_.disarm(); }
 
   private:
-    void on_mail(short) { (void)receiver_.receive(); } // discarding the message closes the client's socket
+    void on_readable(short) { (void)receiver_.receive(); } // discarding the message closes the client's socket
 
     ControlChannel receiver_;
     UniqueFd sender_;
-    IoEvent mail_;
+    IoEvent readable_;
 };
 
 } // namespace pgbalancer

@@ -10,13 +10,13 @@ ShutdownStep decide_shutdown(const ShutdownView &view) {
     if (view.mode == ShutDownMode::immediate) {
         return ShutdownStep::kill_all;
     }
-    if (view.workers == 0 && !view.others_told) {
+    if (view.workers == 0 && !view.others_stopping) {
         return view.leave == Leave::due                                    ? ShutdownStep::leave
                : view.leave == Leave::begun && view.in_phase < kLeaveGrace ? ShutdownStep::wait
-                                                                           : ShutdownStep::tell_others;
+                                                                           : ShutdownStep::stop_others;
     }
-    if (view.others_told ? view.in_phase >= kOthersGrace
-                         : view.mode == ShutDownMode::fast && view.in_phase >= kFastGrace) {
+    if (view.others_stopping ? view.in_phase >= kOthersGrace
+                             : view.mode == ShutDownMode::fast && view.in_phase >= kFastGrace) {
         return ShutdownStep::kill_all;
     }
     return ShutdownStep::wait;

@@ -19,13 +19,13 @@ struct ShutdownView {
     ShutDownMode mode = ShutDownMode::smart;
     int workers = 0; // workers still running
     int others = 0;
-    bool others_told = false;
+    bool others_stopping = false;
     bool operation = false;               // a cluster operation, or the process of the leader's commands, is running
     std::chrono::nanoseconds in_phase{0}; // time since the mode was set, the leave began, or the others were told
     Leave leave = Leave::none;
 };
 
-enum class ShutdownStep { wait, leave, tell_others, kill_all, await_operation, finish };
+enum class ShutdownStep { wait, leave, stop_others, kill_all, await_operation, finish };
 
 inline constexpr std::chrono::seconds kFastGrace{10};
 inline constexpr std::chrono::seconds kLeaveGrace{2};
