@@ -1,5 +1,11 @@
 #include "config/config.h"
 
+#include "common/words.h"
+#include "config/value_text.h"
+
+#include <algorithm>
+#include <charconv>
+
 namespace pgbalancer {
 
 PoolMode Config::pool_mode_for(const std::string &database, const std::string &user) const {
@@ -23,6 +29,91 @@ const std::string &Config::server_user_for(const std::string &database, const st
         }
     }
     return user;
+}
+
+namespace {
+
+constexpr std::string_view kFlags[] = {NodeTags::kNoFailover, NodeTags::kNoLoadBalance, NodeTags::kNoSync,
+                                       NodeTags::kCloneFrom};
+constexpr size_t kLongestName = 63;
+
+bool is_tag_name(std::string_view text) {
+    return !text.empty() && text.size() <= kLongestName && std::ranges::all_of(text, [](char c) {
+        return (lower(c) >= 'a' && lower(c) <= 'z') || (c >= '0' && c <= '9') || c == '_' || c == '-' || c == '.';
+    });
+}
+
+std::variant<bool, double, std::string> typed(std::string_view text) {
+    if (same_word(text, "true") || same_word(text, "false")) {
+        return same_word(text, "true");
+    }
+    double number = 0;
+    const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
+    // A value is a number only if it prints back unchanged, so 15.10 and 007 stay texts.
+    const bool digits = error == std::errc{} && text.find_first_not_of("-.0123456789") == std::string_view::npos;
+    return digits && decimal_text(number) == text ? std::variant<bool, double, std::string>(number) : std::string(text);
+}
+
+} // namespace
+
+std::string NodeTag::value_text() const {
+    if (const auto *flag = std::get_if<bool>(&value)) {
+        return *flag ? "true" : "false";
+    }
+    const auto *number = std::get_if<double>(&value);
+    return number != nullptr ? decimal_text(*number) : std::get<std::string>(value);
+}
+
+Result<NodeTags, std::string> NodeTags::parse(std::string_view text) {
+    const auto items = parse_list(text);
+    if (!items) {
+        return std::string("is not a list of tags, each written as name or name=value");
+    }
+    NodeTags tags;
+    for (const std::string_view item : *items) {
+        // YAML mappings arrive with a colon as the separator.
+        const size_t separator = std::min(item.find_first_of("=:"), item.size());
+        NodeTag tag{.name = std::string(trimmed(item.substr(0, separator))), .value = true};
+        if (separator < item.size()) {
+            tag.value = typed(trimmed(item.substr(separator + 1)));
+        }
+        if (const auto added = tags.add(std::move(tag)); !added) {
+            return added.error();
+        }
+    }
+    return tags;
+}
+
+Result<Ok, std::string> NodeTags::add(NodeTag tag) {
+    if (!is_tag_name(tag.name)) {
+        return "has a tag name with characters other than letters, digits, '_', '-' and '.': \"" + printable(tag.name) +
+               "\"";
+    }
+    const auto *const flag = std::ranges::find_if(kFlags, [&tag](auto known) { return same_word(known, tag.name); });
+    if (flag != std::end(kFlags)) {
+        tag.name = *flag;
+        if (!std::holds_alternative<bool>(tag.value)) {
+            return "has a value for " + tag.name + " that is neither true nor false";
+        }
+    }
+    if (std::ranges::find(list_, tag.name, &NodeTag::name) != list_.end()) {
+        return "names \"" + tag.name + "\" twice";
+    }
+    list_.push_back(std::move(tag));
+    return Ok{};
+}
+
+std::string NodeTags::text() const {
+    std::vector<std::string> items;
+    for (const NodeTag &tag : list_) {
+        items.push_back(tag.value == NodeTag{.name = {}, .value = true}.value ? tag.name
+                                                                              : tag.name + "=" + tag.value_text());
+    }
+    return list_text(items);
+}
+
+bool NodeTags::is_true(std::string_view name) const {
+    return std::ranges::find(list_, NodeTag{.name = std::string(name), .value = true}) != list_.end();
 }
 
 } // namespace pgbalancer

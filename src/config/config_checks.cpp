@@ -2,17 +2,13 @@
 
 #include "common/own_machine.h"
 #include "common/private_keys.h"
+#include "common/typed_text.h"
 #include "common/unique_fd.h"
-#include "config/discovery_source.h"
-#include "config/habit_checks.h"
-#include "config/parameter_table.h"
-#include "config/parameter_value.h"
-#include "config/port_checks.h"
-#include "config/server_user_text.h"
-#include "config/setting_check.h"
-#include "config/watchdog_checks.h"
-
+#include "common/words.h"
 #include "config.h"
+#include "config/discovery.h"
+#include "config/parameter_types.h"
+#include "config/parameters.h"
 
 #include <algorithm>
 #include <cerrno>
@@ -20,6 +16,7 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 #include <utility>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -421,6 +418,221 @@ void check_files(const Config &config, const SettingPlaces &places, ProblemList 
     if (has_secret && stat(config.source_path.c_str(), &status) == 0 && (status.st_mode & S_IROTH) != 0) {
         problems.warning(0, "this file contains a password and is readable by all users: restrict its permissions");
     }
+}
+
+namespace {
+
+struct Claim {
+    std::string_view parameter;
+    int port;
+    std::vector<std::string> addresses;
+    int node = 0;  // the port is the parameter's value plus this node number
+    int peer = -1; // the peer number in the parameter's name; -1 = none
+
+    std::string full_name() const { return std::string(parameter) + (peer < 0 ? "" : std::to_string(peer)); }
+    std::string name() const {
+        return full_name() +
+               (node == 0 ? "" : " + " + std::to_string(node) + " (of node " + std::to_string(node) + ")");
+    }
+};
+
+bool is_ipv6(std::string_view address) { return address.find(':') != std::string_view::npos; }
+
+bool is_numeric(std::string_view address) {
+    return is_ipv6(address) || address.find_first_not_of("0123456789.") == std::string_view::npos;
+}
+
+// Returns true if listening on `one` certainly conflicts with `other`. Other host names may resolve to anything.
+bool covers(std::string_view one, std::string_view other) {
+    const bool loopback = one == "localhost" && (other == "127.0.0.1" || other == "::1");
+    return one == "*" || same_word(one, other) || loopback ||
+           (one == "0.0.0.0" && (other == "localhost" || (is_numeric(other) && !is_ipv6(other)))) ||
+           (one == "::" && is_ipv6(other));
+}
+
+bool meet(const Claim &one, const Claim &other) {
+    return one.port == other.port && std::ranges::any_of(one.addresses, [&](const std::string &address) {
+               return std::ranges::any_of(other.addresses, [&](const std::string &another) {
+                   return covers(address, another) || covers(another, address);
+               });
+           });
+}
+
+std::vector<Claim> claims_of(const Config &config) {
+    std::vector<Claim> claims{{.parameter = "port", .port = config.port, .addresses = config.listen_addresses}};
+    const auto add = [&](std::string_view parameter, int port, int node = 0) {
+        claims.push_back(
+            {.parameter = parameter, .port = port + node, .addresses = {config.rest_api_hostname}, .node = node});
+    };
+    if (const PeerConfig *own = config.use_watchdog ? config.own_peer() : nullptr) {
+        const std::string address = is_numeric(own->hostname) ? own->hostname : "*";
+        claims.push_back({.parameter = "wd_port", .port = own->wd_port, .addresses = {address}, .peer = own->id});
+    }
+    if (!config.enable_rest_api) {
+        return claims;
+    }
+    add("rest_api_port", config.rest_api_port);
+    if (config.rest_api_helios_port != 0) {
+        add("rest_api_helios_port", config.rest_api_helios_port);
+    }
+    if (config.rest_api_patroni_port != 0) {
+        add("rest_api_patroni_port", config.rest_api_patroni_port);
+        for (const BackendConfig &backend : config.backends) {
+            if (backend.id != 0 && !backend.hostname.empty()) {
+                add("rest_api_patroni_port", config.rest_api_patroni_port, backend.id);
+            }
+        }
+    }
+    return claims;
+}
+
+} // namespace
+
+void check_ports(const Config &config, const SettingPlaces &places, ProblemList &problems) {
+    const auto place_of = [&](std::string_view name) {
+        const auto found = places.find(name);
+        return found == places.end() ? SettingPlace{.line = 0, .accepted = true} : found->second;
+    };
+    const std::vector<Claim> claims = claims_of(config);
+    for (auto claim = claims.begin(); claim != claims.end(); ++claim) {
+        const auto other = std::find_if(claims.begin(), claim, [&](const Claim &had) { return meet(had, *claim); });
+        const SettingPlace mine = place_of(claim->full_name());
+        if (other == claim || !mine.accepted || !place_of(other->full_name()).accepted) {
+            continue;
+        }
+        const int line = std::max(mine.line, place_of(other->full_name()).line);
+        const std::string what =
+            other->name() + " and " + claim->name() + " are the same port, " + std::to_string(claim->port);
+        // A discovered node must not make the whole configuration invalid.
+        if (claim->node != 0 && !places.contains("backend_hostname" + std::to_string(claim->node))) {
+            problems.warning(line, what);
+        } else {
+            problems.error(line, what);
+        }
+    }
+}
+
+namespace {
+
+class HabitCheck : SettingCheck {
+  public:
+    HabitCheck(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems)
+        : SettingCheck(config, places, complete, problems) {}
+
+    void run() const {
+        check_login("health_check_", config_.health_check_user, config_.health_check_password,
+                    config_.health_check_database);
+        check_login("sr_check_", config_.sr_check_user, config_.sr_check_password, config_.sr_check_database);
+        check_promotion();
+        check_times();
+    }
+
+  private:
+    // Returns true if the parameter is explicitly set to an empty value.
+    bool is_emptied(std::string_view name, const std::string &value) const {
+        const auto place = places_.find(name);
+        return value.empty() && place != places_.end() && place->second.accepted;
+    }
+
+    void warn(const std::string &name, const std::string &text) const { problems_.warning(line_of(name), name + text); }
+
+    void check_login(const std::string &prefix, const std::string &user, const std::string &password,
+                     const std::string &database) const {
+        if (is_emptied(prefix + "database", database)) {
+            warn(prefix + "database", " is empty, which selects the database with the user's name; remove this line to "
+                                      "use postgres, as pgpool-II does");
+        }
+        if (!user.empty() && is_emptied(prefix + "password", password)) {
+            warn(prefix + "password",
+                 " is empty, so no password is sent; unlike pgpool-II, pgbalancer does not look it up in pool_passwd");
+        }
+        for (const char *mark : {"TEXT", "AES"}) {
+            if (password.starts_with(mark)) {
+                warn(
+                    prefix + "password",
+                    std::string(": ") + mark +
+                        " at the start counts as part of the password; unlike in pgpool-II, it is not a format prefix");
+            }
+        }
+    }
+
+    void check_promotion() const {
+        const auto may_lead = [](const BackendConfig &backend) {
+            return !backend.hostname.empty() && !backend.removed && backend.allow_to_failover;
+        };
+        const bool promotes = config_.backend_discovery.empty() &&
+                              std::ranges::count_if(config_.backends, may_lead) > 1 &&
+                              std::ranges::none_of(config_.backends, &BackendConfig::always_primary);
+        if (promotes && is_emptied("failover_command", config_.failover_command)) {
+            warn("failover_command",
+                 " is empty, so pgbalancer itself promotes a standby when the primary is lost, unlike pgpool-II; if "
+                 "another tool handles failover, set backend_flagN = DISALLOW_TO_FAILOVER");
+        }
+    }
+
+    void check_times() const {
+        using namespace std::chrono_literals;
+        if (!config_.recovery_command.empty() && config_.recovery_timeout > 0ms && config_.recovery_timeout < 10min) {
+            warn("recovery_timeout", " may be too short: unlike in pgpool-II, it limits the whole recovery_command, "
+                                     "including the copying of data");
+        }
+        if (config_.sr_check_period >= 5s && config_.read_your_writes != ReadYourWrites::off) {
+            warn("sr_check_period",
+                 " is long: after a write, reads can stay on the primary until the next replication check");
+        }
+    }
+};
+
+} // namespace
+
+void check_habits(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems) {
+    HabitCheck(config, places, complete, problems).run();
+}
+
+namespace {
+
+// Only a text parameter accepts any value, so no other check would notice a mistake in it.
+const TextType *text_type(const Parameter &parameter) { return std::get_if<TextType>(&parameter.type); }
+
+bool takes_double_quotes(const Parameter &parameter) {
+    return std::holds_alternative<ListType>(parameter.type) || std::holds_alternative<PoolModesType>(parameter.type) ||
+           std::holds_alternative<ServerUsersType>(parameter.type) ||
+           std::holds_alternative<TagsType>(parameter.type) || std::holds_alternative<PatternsType>(parameter.type) ||
+           std::holds_alternative<RedirectsType>(parameter.type);
+}
+
+} // namespace
+
+std::optional<FormProblem> find_form_problem(const Setting &setting, const Parameter &parameter) {
+    const auto warning = [](const char *message) { return FormProblem{message, ConfigSeverity::warning}; };
+    const std::string_view value = setting.value;
+    if (!is_utf8(value)) {
+        return warning("the value is not valid UTF-8: save the file as UTF-8");
+    }
+    // A password may really contain such quotes, so a secret gets only a warning.
+    if (setting.bare && is_enclosed_otherwise(value) && !takes_double_quotes(parameter)) {
+        return FormProblem{"only single quotes can enclose a value; other quotes count as part of the value",
+                           is_secret(parameter) ? ConfigSeverity::warning : ConfigSeverity::error};
+    }
+    if (text_type(parameter) == nullptr) {
+        return std::nullopt;
+    }
+    if (setting.bare && value.ends_with(';')) {
+        return warning("the final semicolon counts as part of the value; lines need no semicolon");
+    }
+    if ((value.starts_with("${") && value.ends_with('}')) || (value.starts_with("{{") && value.ends_with("}}"))) {
+        return warning("variables are not expanded: the value is used as written");
+    }
+    if (setting.meets_comment) {
+        return warning(
+            "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
+    }
+    // Outer spaces are reported only for a single word, not for a value such as a command.
+    const bool is_one_word = trimmed(value).find(' ') == std::string_view::npos;
+    if (is_one_word && without_outer_blanks(value) != value) {
+        return warning("the value begins or ends with a space, which counts as part of the value");
+    }
+    return std::nullopt;
 }
 
 } // namespace pgbalancer

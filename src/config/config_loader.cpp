@@ -1,26 +1,19 @@
 #include "config/config_loader.h"
 
 #include "common/edited_file.h"
+#include "common/number_text.h"
 #include "common/result.h"
 #include "common/words.h"
-#include "config/conf_reader.h"
+#include "config/config.h"
 #include "config/config_checks.h"
-#include "config/config_text.h"
-#include "config/config_variables.h"
+#include "config/config_reader.h"
+#include "config/discovery.h"
 #include "config/foreign_parameters.h"
-#include "config/members.h"
-#include "config/overrides.h"
-#include "config/own_number.h"
-#include "config/parameter_assign.h"
-#include "config/parameter_lookup.h"
-#include "config/parameter_table.h"
-#include "config/parameter_value.h"
-#include "config/problem_list.h"
-#include "config/written_form.h"
-#include "config/yaml_reader.h"
+#include "config/parameters.h"
 
 #include <algorithm>
 #include <cerrno>
+#include <charconv>
 #include <cstdlib>
 #include <cstring>
 #include <fcntl.h>
@@ -438,6 +431,55 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
                            .own_number = own_number,
                            .variables = config_variables_text(variables)};
     return builder.finish(parts.joined());
+}
+
+namespace {
+
+constexpr char kBorder = '\0';
+
+} // namespace
+
+std::string ConfigText::joined() const {
+    std::string text = file + kBorder + overrides + kBorder + members + kBorder;
+    for (const int number : places) {
+        text += std::to_string(number) + " ";
+    }
+    text +=
+        kBorder + (own_number < 0 ? std::string() : std::to_string(own_number)) + kBorder + variables + kBorder + keys;
+    // Omit empty parts at the end.
+    while (!text.empty() && text.back() == kBorder) {
+        text.pop_back();
+    }
+    return text;
+}
+
+ConfigText ConfigText::split(std::string_view text) {
+    ConfigText parts;
+    parts.file = take_until(text, kBorder);
+    parts.overrides = take_until(text, kBorder);
+    parts.members = take_until(text, kBorder);
+    const std::string_view places = take_until(text, kBorder);
+    parts.own_number = parse_number<int>(take_until(text, kBorder)).value_or(-1);
+    parts.variables = take_until(text, kBorder);
+    parts.keys = text;
+    int number = 0;
+    for (const char *at = places.data(), *end = at + places.size(); at != end;) {
+        const auto read = std::from_chars(at, end, number);
+        if (read.ec != std::errc()) {
+            break;
+        }
+        parts.places.push_back(number);
+        at = std::min(read.ptr + 1, end);
+    }
+    return parts;
+}
+
+std::vector<int> places_of(const Config &config) {
+    std::vector<int> numbers;
+    for (const BackendConfig &backend : config.backends) {
+        numbers.push_back(backend.removed ? -1 : backend.id);
+    }
+    return numbers;
 }
 
 } // namespace pgbalancer

@@ -1,10 +1,9 @@
-#include "config/watchdog_checks.h"
+#include "config/config_checks.h"
 
 #include "common/own_machine.h"
 #include "common/words.h"
-#include "config/own_number.h"
-#include "config/parameter_table.h"
-#include "config/setting_check.h"
+#include "config/config_reader.h"
+#include "config/parameters.h"
 
 #include <algorithm>
 

@@ -1,4 +1,5 @@
-#include "sql/builtin_names.h"
+// builtin_names.cpp: the effects of PostgreSQL's builtin functions and relations, and its operator and type names.
+#include "sql/classifier.h"
 
 #include "sql/classification.h"
 

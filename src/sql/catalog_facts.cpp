@@ -1,7 +1,7 @@
 #include "sql/catalog_facts.h"
 
-#include "sql/attribute_hash.h"
 #include "sql/catalog_graph.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <utility>

@@ -1,8 +1,7 @@
 #include "sql/catalog_graph.h"
 
 #include "common/words.h"
-#include "sql/attribute_hash.h"
-#include "sql/builtin_names.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <cctype>

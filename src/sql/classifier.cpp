@@ -1,16 +1,500 @@
+// classifier.cpp: classifies a text from its parse tree. Each kind of statement whose details matter has a function in
+// StatementClassifier; a table covers the other kinds.
 #include "sql/classifier.h"
 
-#include "sql/canonical_text.h"
-#include "sql/inner_commits.h"
+#include "sql/classification.h"
+#include "sql/fingerprint.h"
 #include "sql/parse_tree.h"
-#include "sql/routing_hint.h"
-#include "sql/statement_classifier.h"
+#include "sql/parsed_commands.h"
+#include "sql/statement_text.h"
 
 #include <algorithm>
+#include <iterator>
+#include <span>
 #include <string>
 #include <string_view>
 
 namespace pgbalancer {
+
+// How much of a statement's content (its expressions and subqueries) is executed when the statement runs.
+enum class Inside {
+    runs,    // all of it
+    planned, // only functions that the planner may call: EXPLAIN
+    stored,  // nothing: the body of a view, a column's default
+    unread,  // nothing, and the content says nothing about the session, so it is not examined
+};
+
+// Classifies the statements of one text into one Classification.
+class StatementClassifier {
+  public:
+    explicit StatementClassifier(Classification &what) : what_(what) {}
+
+    void statement(const PgQuery__Node &node);
+    // Whether the last statement was a query that itself writes nothing.
+    bool was_query() const { return query_; }
+
+  private:
+    void by_kind(const PgQuery__Node &node);
+    void inside(const ProtobufCMessage &tree, Inside how);
+    void ddl(const PgQuery__Node &node, uint32_t effects = 0, Inside how = Inside::runs);
+    void concerns(const char *role_or_database);
+    void creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, Inside how);
+    void fills(const PgQuery__RangeVar *relation);
+    bool creates_in_schema(const PgQuery__Node &node);
+    bool concerns_roles_or_databases(const PgQuery__Node &node);
+    void plain(const PgQuery__Node &node);
+
+    void select(const PgQuery__SelectStmt &stmt);
+    void transaction(const PgQuery__TransactionStmt &stmt);
+    void transaction_options(std::span<PgQuery__Node *const> options);
+    void variable_set(const PgQuery__VariableSetStmt &stmt);
+    void discard(const PgQuery__DiscardStmt &stmt);
+    void deallocate(const PgQuery__DeallocateStmt &stmt);
+    void declare_cursor(const PgQuery__DeclareCursorStmt &stmt);
+    void explain(const PgQuery__ExplainStmt &stmt);
+    void copy(const PgQuery__CopyStmt &stmt);
+    void create_table_as(const PgQuery__Node &node, const PgQuery__CreateTableAsStmt &stmt);
+
+    void set_kind(StatementKind kind) { what_.kind = kind; }
+    void add(uint32_t effects) { what_.effects |= effects; }
+    void note_pooler_setting();
+
+    Classification &what_;
+    bool query_ = false;
+};
+
+namespace {
+
+std::string ascii_lower(std::string_view text) {
+    std::string lower(text);
+    std::ranges::transform(lower, lower.begin(),
+                           [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; });
+    return lower;
+}
+
+std::string_view view(const char *text) { return text == nullptr ? std::string_view() : std::string_view(text); }
+
+template <class Message> const ProtobufCMessage &base(const Message &message) { return message.base; }
+
+// An explicitly temporary relation does not change the catalog for other sessions. A relation without a schema is
+// opaque: it is temporary if pg_temp comes first in the search_path, and the text does not show that.
+uint32_t effects_of_creating(const PgQuery__RangeVar *relation) {
+    if (relation != nullptr && view(relation->relpersistence) == "t") {
+        return kPinTempObject;
+    }
+    return kDdl | (relation == nullptr || view(relation->schemaname).empty() ? kOpaque : kNoEffect);
+}
+
+// Returns the template of CREATE DATABASE, or "" if it is a string literal, which canonical_text() has replaced by 'x'.
+const char *template_of(const PgQuery__CreatedbStmt &stmt) {
+    for (const PgQuery__Node *option : std::span(stmt.options, stmt.n_options)) {
+        const PgQuery__DefElem &named = *option->def_elem;
+        if (view(named.defname) == "template" && named.arg != nullptr) {
+            const char *name = named.arg->node_case == PG_QUERY__NODE__NODE_STRING ? named.arg->string->sval : "";
+            return view(name) == "x" ? "" : name;
+        }
+    }
+    return "template1";
+}
+
+} // namespace
+
+void StatementClassifier::inside(const ProtobufCMessage &tree, Inside how) {
+    if (how == Inside::runs) {
+        collect_names(tree, what_);
+        return;
+    }
+    if (how == Inside::unread) {
+        return;
+    }
+    Classification found;
+    collect_names(tree, found);
+    if (how == Inside::stored) {
+        // An object in a temporary schema, or one that depends on a temporary object, ends with the session.
+        add(found.effects & kPinTempObject);
+    } else {
+        // The planner calls stable and immutable functions, so keep the names for the catalog facts to judge.
+        add(found.effects & (kOpaque | kNamesPrepared));
+        const auto append = [](auto &to, auto &from) { to.insert(to.end(), from.begin(), from.end()); };
+        append(what_.functions, found.functions);
+        append(what_.relations, found.relations);
+        append(what_.filled, found.filled);
+        append(what_.operators, found.operators);
+        append(what_.types, found.types);
+        append(what_.builtins, found.builtins);
+        append(what_.attributes, found.attributes);
+    }
+}
+
+void StatementClassifier::ddl(const PgQuery__Node &node, uint32_t effects, Inside how) {
+    set_kind(StatementKind::ddl);
+    add(kDdl | effects);
+    inside(base(node), how);
+}
+
+// Notes the affected role or database. CURRENT_USER and ALL add no name; an empty list means that it may be any.
+void StatementClassifier::concerns(const char *role_or_database) {
+    if (!view(role_or_database).empty()) {
+        what_.concerned.emplace_back(role_or_database);
+    }
+}
+
+void StatementClassifier::creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, Inside how) {
+    set_kind(StatementKind::ddl);
+    add(effects_of_creating(relation));
+    inside(base(node), how);
+}
+
+// Classifies a statement that creates a relation from a query's result: SELECT INTO or CREATE TABLE AS.
+void StatementClassifier::fills(const PgQuery__RangeVar *relation) {
+    const uint32_t effects = effects_of_creating(relation);
+    set_kind(StatementKind::ddl);
+    what_.only_place_hidden = (what_.effects & kOpaque) == 0 && (effects & kOpaque) != 0;
+    add(effects);
+}
+
+void StatementClassifier::select(const PgQuery__SelectStmt &stmt) {
+    inside(base(stmt), Inside::runs);
+    what_.runs_query = true;
+    // SELECT INTO is allowed in the first arm of a set operation only.
+    const PgQuery__SelectStmt *first = &stmt;
+    while (first->larg != nullptr) {
+        first = first->larg;
+    }
+    if (first->into_clause != nullptr) {
+        return fills(first->into_clause->rel);
+    }
+    set_kind(what_.writes_relations ? StatementKind::write : StatementKind::read);
+    query_ = !what_.writes_relations;
+}
+
+void StatementClassifier::transaction_options(std::span<PgQuery__Node *const> options) {
+    for (const PgQuery__Node *node : options) {
+        if (node->node_case != PG_QUERY__NODE__NODE_DEF_ELEM || node->def_elem->arg == nullptr ||
+            node->def_elem->arg->node_case != PG_QUERY__NODE__NODE_A_CONST) {
+            continue;
+        }
+        // The grammar makes these constants from key words, so canonical_text() has not replaced their values.
+        const std::string_view name = view(node->def_elem->defname);
+        const PgQuery__AConst &value = *node->def_elem->arg->a_const;
+        if (name == "transaction_isolation" && value.val_case == PG_QUERY__A__CONST__VAL_SVAL) {
+            const std::string_view level = view(value.sval->sval);
+            what_.isolation = level == "serializable"      ? TransactionIsolation::serializable
+                              : level == "repeatable read" ? TransactionIsolation::repeatable_read
+                              : level == "read committed"  ? TransactionIsolation::read_committed
+                                                           : TransactionIsolation::read_uncommitted;
+        } else if (name == "transaction_read_only" && value.val_case == PG_QUERY__A__CONST__VAL_IVAL) {
+            what_.access = value.ival->ival != 0 ? TransactionAccess::read_only : TransactionAccess::read_write;
+        }
+    }
+}
+
+void StatementClassifier::transaction(const PgQuery__TransactionStmt &stmt) {
+    add(kTransactionControl | (stmt.chain ? kChain : kNoEffect));
+    switch (stmt.kind) {
+    case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_BEGIN:
+    case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_START:
+        set_kind(StatementKind::begin);
+        transaction_options({stmt.options, stmt.n_options});
+        break;
+    case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_COMMIT: set_kind(StatementKind::commit); break;
+    case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_ROLLBACK: set_kind(StatementKind::rollback); break;
+    case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_PREPARE: set_kind(StatementKind::prepare_transaction); break;
+    case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_COMMIT_PREPARED:
+    case PG_QUERY__TRANSACTION_STMT_KIND__TRANS_STMT_ROLLBACK_PREPARED: set_kind(StatementKind::commit_prepared); break;
+    default: set_kind(StatementKind::savepoint); return;
+    }
+    const bool begins = what_.kind == StatementKind::begin;
+    what_.ends_transaction = what_.ends_transaction || !begins;
+    what_.opens_transaction = begins || stmt.chain;
+}
+
+void StatementClassifier::variable_set(const PgQuery__VariableSetStmt &stmt) {
+    what_.name = ascii_lower(view(stmt.name));
+    note_pooler_setting();
+    if (stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_MULTI) {
+        // SET TRANSACTION …, SET TRANSACTION SNAPSHOT, SET SESSION CHARACTERISTICS AS TRANSACTION …
+        const bool session = what_.name == "session characteristics";
+        what_.name.clear();
+        set_kind(session ? StatementKind::set : StatementKind::set_local);
+        add(session ? kSetsSetting : kNoEffect); // sets default_transaction_isolation and the like
+        transaction_options({stmt.args, stmt.n_args});
+        return;
+    }
+    const bool reset = stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET ||
+                       stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_DEFAULT ||
+                       stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET_ALL;
+    // These settings last for one transaction only: the server sets them again when the next one starts.
+    const bool of_transaction = what_.name == "transaction_isolation" || what_.name == "transaction_read_only" ||
+                                what_.name == "transaction_deferrable";
+    if (stmt.is_local || of_transaction) {
+        set_kind(StatementKind::set_local);
+        return add(reset && !of_transaction ? kResetsInside : kNoEffect);
+    }
+    const bool authorization = what_.name == "session_authorization";
+    add(authorization || what_.name == "role" ? kSetsRole : kNoEffect);
+    if (stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_CURRENT) {
+        what_.name.clear(); // SET … FROM CURRENT: the text does not show the new value
+    }
+    if (reset) {
+        set_kind(StatementKind::reset);
+        add(kResets | kMayUnpin);
+        if (stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET_ALL) {
+            what_.name = "all";
+        }
+        return;
+    }
+    set_kind(StatementKind::set);
+    add(kSetsSetting | (authorization ? kPinSetting : kNoEffect) | (what_.name == "seed" ? kPinSession : kNoEffect));
+}
+
+void StatementClassifier::discard(const PgQuery__DiscardStmt &stmt) {
+    set_kind(StatementKind::discard);
+    switch (stmt.target) {
+    case PG_QUERY__DISCARD_MODE__DISCARD_ALL:
+        what_.name = "all";
+        add(kResets | kMayUnpin | kDeallocatesAll);
+        break;
+    case PG_QUERY__DISCARD_MODE__DISCARD_TEMP:
+        what_.name = "temp";
+        add(kMayUnpin);
+        break;
+    case PG_QUERY__DISCARD_MODE__DISCARD_SEQUENCES:
+        what_.name = "sequences";
+        add(kMayUnpin);
+        break;
+    default: what_.name = "plans"; break;
+    }
+}
+
+void StatementClassifier::deallocate(const PgQuery__DeallocateStmt &stmt) {
+    set_kind(StatementKind::deallocate);
+    what_.name = view(stmt.name);
+    add(kMayUnpin | (what_.name.empty() ? kDeallocatesAll : kNamesPrepared));
+}
+
+void StatementClassifier::declare_cursor(const PgQuery__DeclareCursorStmt &stmt) {
+    constexpr int kHold = 0x20; // CURSOR_OPT_HOLD in PostgreSQL 15's nodes/parsenodes.h
+    set_kind(StatementKind::declare_cursor);
+    add((stmt.options & kHold) != 0 ? kPinHoldCursor : kNoEffect);
+    what_.runs_query = true;
+    inside(base(stmt), Inside::runs);
+}
+
+void StatementClassifier::explain(const PgQuery__ExplainStmt &stmt) {
+    // The option's value may be a literal, which canonical_text() replaces. So ANALYZE off also counts as ANALYZE.
+    const bool analyze = std::ranges::any_of(std::span(stmt.options, stmt.n_options), [](const PgQuery__Node *option) {
+        return option->node_case == PG_QUERY__NODE__NODE_DEF_ELEM && view(option->def_elem->defname) == "analyze";
+    });
+    if (stmt.query != nullptr) {
+        const bool execute = stmt.query->node_case == PG_QUERY__NODE__NODE_EXECUTE_STMT;
+        if (analyze) {
+            statement(*stmt.query);
+        } else {
+            add(execute ? kNamesPrepared | kOpaque : kNoEffect);
+            inside(base(*stmt.query), Inside::planned);
+            query_ = true;
+        }
+        what_.name = execute ? view(stmt.query->execute_stmt->name) : std::string_view();
+    }
+    set_kind(StatementKind::explain);
+}
+
+void StatementClassifier::copy(const PgQuery__CopyStmt &stmt) {
+    inside(base(stmt), Inside::runs);
+    what_.runs_query = !stmt.is_from;
+    if (stmt.is_from) {
+        set_kind(StatementKind::copy_from);
+        what_.writes_relations = true;
+    } else if (stmt.is_program || !view(stmt.filename).empty()) {
+        set_kind(StatementKind::write); // writes a file on the server
+    } else {
+        set_kind(StatementKind::copy_to);
+        query_ = !what_.writes_relations;
+    }
+}
+
+void StatementClassifier::create_table_as(const PgQuery__Node &node, const PgQuery__CreateTableAsStmt &stmt) {
+    const bool executes = stmt.query != nullptr && stmt.query->node_case == PG_QUERY__NODE__NODE_EXECUTE_STMT;
+    add(executes ? kNamesPrepared | kOpaque : kNoEffect);
+    what_.uses_unnamed_tables |= executes;
+    inside(base(node), Inside::runs);
+    fills(stmt.into == nullptr ? nullptr : stmt.into->rel);
+    what_.runs_query = stmt.objtype == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE && !executes;
+}
+
+void StatementClassifier::note_pooler_setting() {
+    what_.pooler_setting = what_.pooler_setting || concerns_pooler(what_.name);
+}
+
+namespace {
+
+// Statements whose node type alone decides their kind. Any other statement (CREATE, ALTER, GRANT, COMMENT …)
+// gets kAnyOther: it changes the catalog and nothing in the session.
+struct Plain {
+    PgQuery__Node__NodeCase node;
+    StatementKind kind;
+    uint32_t effects;
+    Inside how;
+};
+constexpr Plain kPlain[] = {
+    {PG_QUERY__NODE__NODE_INSERT_STMT, StatementKind::write, kNoEffect, Inside::runs},
+    {PG_QUERY__NODE__NODE_UPDATE_STMT, StatementKind::write, kNoEffect, Inside::runs},
+    {PG_QUERY__NODE__NODE_DELETE_STMT, StatementKind::write, kNoEffect, Inside::runs},
+    {PG_QUERY__NODE__NODE_MERGE_STMT, StatementKind::write, kNoEffect, Inside::runs},
+    {PG_QUERY__NODE__NODE_FETCH_STMT, StatementKind::fetch_or_close, kNoEffect, Inside::unread},
+    {PG_QUERY__NODE__NODE_CLOSE_PORTAL_STMT, StatementKind::fetch_or_close, kMayUnpin, Inside::unread},
+    {PG_QUERY__NODE__NODE_LISTEN_STMT, StatementKind::listen, kPinListen, Inside::unread},
+    {PG_QUERY__NODE__NODE_UNLISTEN_STMT, StatementKind::unlisten, kMayUnpin, Inside::unread},
+    {PG_QUERY__NODE__NODE_NOTIFY_STMT, StatementKind::notify, kNoEffect, Inside::unread},
+    {PG_QUERY__NODE__NODE_LOCK_STMT, StatementKind::lock, kLocks, Inside::runs},
+    {PG_QUERY__NODE__NODE_CALL_STMT, StatementKind::call, kRunsCode, Inside::runs},
+    // DO counts as DDL, because it is mostly used for migrations.
+    {PG_QUERY__NODE__NODE_DO_STMT, StatementKind::do_block, kOpaque | kDdl | kResetsInside, Inside::unread},
+    {PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT, StatementKind::set_local, kNoEffect, Inside::unread},
+    {PG_QUERY__NODE__NODE_LOAD_STMT, StatementKind::write, kPinLoad, Inside::unread},
+    {PG_QUERY__NODE__NODE_CHECK_POINT_STMT, StatementKind::write, kNoEffect, Inside::unread},
+    {PG_QUERY__NODE__NODE_ALTER_SYSTEM_STMT, StatementKind::write, kAltersDefaults, Inside::unread},
+    // These statements run the functions in indexes, statistics and stored queries, which only the catalog knows.
+    {PG_QUERY__NODE__NODE_VACUUM_STMT, StatementKind::write, kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_CLUSTER_STMT, StatementKind::write, kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_REINDEX_STMT, StatementKind::write, kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_REFRESH_MAT_VIEW_STMT, StatementKind::write, kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_INDEX_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
+    // These statements run scripts or further commands.
+    {PG_QUERY__NODE__NODE_CREATE_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_ALTER_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_IMPORT_FOREIGN_SCHEMA_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_CREATE_SCHEMA_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_RULE_STMT, StatementKind::ddl, kDdl, Inside::stored},
+    {PG_QUERY__NODE__NODE_CREATE_TRIG_STMT, StatementKind::ddl, kDdl, Inside::stored},
+    {PG_QUERY__NODE__NODE_CREATE_POLICY_STMT, StatementKind::ddl, kDdl, Inside::stored},
+    {PG_QUERY__NODE__NODE_ALTER_POLICY_STMT, StatementKind::ddl, kDdl, Inside::stored},
+    {PG_QUERY__NODE__NODE_DROP_STMT, StatementKind::ddl, kDdl | kMayUnpin, Inside::unread},
+    {PG_QUERY__NODE__NODE_DROP_OWNED_STMT, StatementKind::ddl, kDdl | kMayUnpin, Inside::unread},
+};
+constexpr Plain kAnyOther = {PG_QUERY__NODE__NODE__NOT_SET, StatementKind::ddl, kDdl, Inside::runs};
+
+} // namespace
+
+void StatementClassifier::plain(const PgQuery__Node &node) {
+    const auto *known = std::ranges::find(kPlain, node.node_case, &Plain::node);
+    const Plain &what = known == std::end(kPlain) ? kAnyOther : *known;
+    set_kind(what.kind);
+    add(what.effects);
+    inside(base(node), what.how);
+    what_.runs_query = what_.writes_relations;
+}
+
+// Classifies a statement that affects the defaults or connections of a role or database. Returns false for others.
+bool StatementClassifier::concerns_roles_or_databases(const PgQuery__Node &node) {
+    switch (node.node_case) {
+    case PG_QUERY__NODE__NODE_ALTER_ROLE_SET_STMT: {
+        const PgQuery__AlterRoleSetStmt &stmt = *node.alter_role_set_stmt;
+        concerns(stmt.role != nullptr ? stmt.role->rolename : stmt.database);
+        ddl(node, kAltersDefaults, Inside::stored);
+        return true;
+    }
+    case PG_QUERY__NODE__NODE_ALTER_DATABASE_SET_STMT:
+        concerns(node.alter_database_set_stmt->dbname);
+        ddl(node, kAltersDefaults, Inside::stored);
+        return true;
+    case PG_QUERY__NODE__NODE_CREATEDB_STMT: concerns(template_of(*node.createdb_stmt)); break;
+    case PG_QUERY__NODE__NODE_DROPDB_STMT: concerns(node.dropdb_stmt->dbname); break;
+    case PG_QUERY__NODE__NODE_ALTER_DATABASE_STMT: concerns(node.alter_database_stmt->dbname); break;
+    case PG_QUERY__NODE__NODE_RENAME_STMT: {
+        const PgQuery__RenameStmt &stmt = *node.rename_stmt;
+        const bool role = stmt.rename_type == PG_QUERY__OBJECT_TYPE__OBJECT_ROLE;
+        if (!role && stmt.rename_type != PG_QUERY__OBJECT_TYPE__OBJECT_DATABASE) {
+            return false;
+        }
+        concerns(stmt.subname);
+        ddl(node, role ? kAltersDefaults : kNeedsIdleDatabase);
+        return true;
+    }
+    case PG_QUERY__NODE__NODE_DROP_ROLE_STMT:
+        for (const PgQuery__Node *role : std::span(node.drop_role_stmt->roles, node.drop_role_stmt->n_roles)) {
+            concerns(role->role_spec->rolename);
+        }
+        ddl(node, kAltersDefaults);
+        return true;
+    default: return false;
+    }
+    ddl(node, kNeedsIdleDatabase);
+    return true;
+}
+
+// Classifies a statement that creates an object which may go into a temporary schema. Returns false for others.
+bool StatementClassifier::creates_in_schema(const PgQuery__Node &node) {
+    const auto relation = [&](const PgQuery__RangeVar *name) { creates(node, name, Inside::stored); };
+    // An object whose name has no schema may become temporary, so the statement is opaque.
+    const auto other = [&](size_t name_parts) { ddl(node, name_parts < 2 ? kOpaque : kNoEffect, Inside::stored); };
+    switch (node.node_case) {
+    case PG_QUERY__NODE__NODE_CREATE_STMT: relation(node.create_stmt->relation); break;
+    case PG_QUERY__NODE__NODE_VIEW_STMT: relation(node.view_stmt->view); break;
+    case PG_QUERY__NODE__NODE_CREATE_SEQ_STMT: relation(node.create_seq_stmt->sequence); break;
+    case PG_QUERY__NODE__NODE_COMPOSITE_TYPE_STMT: relation(node.composite_type_stmt->typevar); break;
+    case PG_QUERY__NODE__NODE_CREATE_FUNCTION_STMT: other(node.create_function_stmt->n_funcname); break;
+    case PG_QUERY__NODE__NODE_CREATE_DOMAIN_STMT: other(node.create_domain_stmt->n_domainname); break;
+    case PG_QUERY__NODE__NODE_CREATE_ENUM_STMT: other(node.create_enum_stmt->n_type_name); break;
+    case PG_QUERY__NODE__NODE_CREATE_RANGE_STMT: other(node.create_range_stmt->n_type_name); break;
+    case PG_QUERY__NODE__NODE_DEFINE_STMT: other(node.define_stmt->n_defnames); break;
+    default: return false;
+    }
+    return true;
+}
+
+void StatementClassifier::statement(const PgQuery__Node &node) {
+    const uint32_t earlier = what_.effects & (kDdl | kPinTempObject);
+    const size_t transient = what_.transient.size();
+    what_.effects &= ~earlier;
+    query_ = false;
+    by_kind(node);
+    collect_changes(node, (what_.effects & kDdl) != 0, what_);
+    what_.lasting_temporary |= (what_.effects & kPinTempObject) != 0 && what_.transient.size() == transient;
+    add(earlier);
+}
+
+void StatementClassifier::by_kind(const PgQuery__Node &node) {
+    switch (node.node_case) {
+    case PG_QUERY__NODE__NODE_SELECT_STMT: return select(*node.select_stmt);
+    case PG_QUERY__NODE__NODE_TRANSACTION_STMT: return transaction(*node.transaction_stmt);
+    case PG_QUERY__NODE__NODE_VARIABLE_SET_STMT: return variable_set(*node.variable_set_stmt);
+    case PG_QUERY__NODE__NODE_VARIABLE_SHOW_STMT:
+        set_kind(StatementKind::show);
+        what_.name = ascii_lower(view(node.variable_show_stmt->name));
+        return note_pooler_setting();
+    case PG_QUERY__NODE__NODE_DISCARD_STMT: return discard(*node.discard_stmt);
+    case PG_QUERY__NODE__NODE_PREPARE_STMT:
+        inside(base(node), Inside::runs);
+        set_kind(StatementKind::prepare);
+        what_.name = view(node.prepare_stmt->name);
+        return add(kPinPrepare | kNamesPrepared);
+    case PG_QUERY__NODE__NODE_EXECUTE_STMT:
+        inside(base(node), Inside::runs);
+        set_kind(StatementKind::execute);
+        what_.uses_unnamed_tables = true;
+        what_.name = view(node.execute_stmt->name);
+        return add(kNamesPrepared | kOpaque);
+    case PG_QUERY__NODE__NODE_DEALLOCATE_STMT: return deallocate(*node.deallocate_stmt);
+    case PG_QUERY__NODE__NODE_DECLARE_CURSOR_STMT: return declare_cursor(*node.declare_cursor_stmt);
+    case PG_QUERY__NODE__NODE_COPY_STMT: return copy(*node.copy_stmt);
+    case PG_QUERY__NODE__NODE_EXPLAIN_STMT: return explain(*node.explain_stmt);
+    case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
+        inside(base(node), Inside::runs);
+        set_kind(StatementKind::write);
+        what_.writes_relations = true;
+        return;
+    case PG_QUERY__NODE__NODE_ALTER_TABLE_STMT:
+        what_.writes_relations = true; // ALTER TABLE may rewrite the table and run its defaults, constraints, indexes
+        return ddl(node);
+    case PG_QUERY__NODE__NODE_CREATE_TABLE_AS_STMT: return create_table_as(node, *node.create_table_as_stmt);
+    default: break;
+    }
+    if (!creates_in_schema(node) && !concerns_roles_or_databases(node)) {
+        plain(node);
+    }
+}
 
 namespace {
 

@@ -1,7 +1,8 @@
-#include "sql/function_traits.h"
+// function_traits.cpp: decides what a user's function does by itself, from its declaration and its text. Pure.
+#include "sql/catalog_graph.h"
 
 #include "common/words.h"
-#include "sql/word_classifier.h"
+#include "sql/classifier.h"
 
 #include <algorithm>
 #include <cctype>

@@ -1,8 +1,11 @@
-// parse_tree.h: parses a text with libpg_query. The only file that calls the library.
+// parse_tree.h: parses a text with libpg_query, and collects the names and changes in a parse tree. Only parse_tree.cpp
+// calls the library.
 //
-// The library recurses on the caller's stack, mostly without a limit, so the caller must bound the nesting first
-// (nesting_meter.h). Usable in any process, from one thread.
+// The library and the walk over the tree recurse on the caller's stack, mostly without a limit, so the caller must
+// bound the nesting first (CanonicalText::nesting). Usable in any process, from one thread.
 #pragma once
+
+#include "sql/classification.h"
 
 #include <functional>
 #include <pg_query/pg_query.pb-c.h>
@@ -28,5 +31,26 @@ template <class Reader> auto read_only_statement(const std::string &sql, Reader 
     });
     return result;
 }
+
+// Collects the names of functions, operators, types and relations at any depth of a parse tree, and the effects of the
+// builtin ones. The kind of statement does not matter here. The walk follows protobuf's descriptors, so it misses no
+// new or rare part of the grammar. It does not examine literal values.
+// Adds to the effects, names and writes_relations of `what`. The name lists stay unsorted, with repetitions.
+void collect_names(const ProtobufCMessage &tree, Classification &what);
+
+// Returns the name in the form that Classification::relations uses.
+std::string relation_name(const PgQuery__RangeVar &relation);
+std::string relation_name(const PgQuery__List &parts);
+// Whether the text marks the relation as temporary, with TEMP or with a pg_temp schema.
+bool is_temporary(const PgQuery__RangeVar &relation);
+
+// Collects the relations that a utility statement creates, alters, drops or rewrites. The session needs the names to
+// distinguish DDL on temporary tables from DDL that affects other sessions.
+// Adds to the members of `what` that describe changes. `is_ddl` says whether the statement has the effect kDdl.
+void collect_changes(const PgQuery__Node &statement, bool is_ddl, Classification &what);
+
+// Whether the statement may have committed work before it fails (Classification::commits_inside). The answer is
+// cautious: every REINDEX counts, although a plain REINDEX of an unpartitioned table is one transaction.
+bool commits_inside(const PgQuery__Node &node);
 
 } // namespace pgbalancer

@@ -2,9 +2,11 @@
 
 #include "sql/catalog_facts.h"
 #include "sql/classifier.h"
-#include "sql/known_texts.h"
+#include "sql/token_scanner.h"
 
 #include <algorithm>
+#include <cstring>
+#include <span>
 #include <string>
 #include <utility>
 
@@ -115,6 +117,135 @@ StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
     ++counters_.misses;
     insert(*key, statement);
     return statement;
+}
+
+} // namespace pgbalancer
+
+#ifdef __SSE2__
+#include <emmintrin.h>
+#endif
+
+namespace pgbalancer {
+
+namespace {
+
+using token_scanner_detail::is_digit;
+
+constexpr ptrdiff_t kSafeDigits = 9; // nine digits always fit 32 bits, so the literal stays of kind `integer`
+
+} // namespace
+
+// A sink for scan_tokens() that records the positions of a text's integers.
+class KnownTexts::IntegersOf {
+  public:
+    explicit IntegersOf(Text &text) : text_(text) {}
+    void word(const char *, size_t) {}
+    void quoted_word(const char *, size_t) {}
+    void literal(LiteralKind) {}
+    void operation(const char *, size_t) {}
+    void integer(const char *from, const char *to) {
+        if (text_.count < kMostIntegers) {
+            const char *const begin = text_.sql.data();
+            text_.integers[text_.count] = {static_cast<uint16_t>(from - begin), static_cast<uint16_t>(to - begin)};
+        }
+        text_.count = static_cast<uint8_t>(std::min<size_t>(text_.count + 1, kMostIntegers + 1));
+    }
+    bool fit() const { return text_.count <= kMostIntegers; }
+
+  private:
+    Text &text_;
+};
+
+// The digest ignores digits and the positions of characters, so integers of any length give the same digest.
+uint32_t KnownTexts::digest_of(std::string_view sql) {
+    constexpr uint8_t kSomeBits = 0x15;
+    uint64_t sum = 0;
+    uint64_t some = 0;
+    const char *p = sql.data();
+    size_t left = sql.size();
+#ifdef __SSE2__
+    // Sixteen zero bytes, then sixteen 0xff bytes. Loaded at offset `left`, this masks all but the last `left` bytes.
+    static constexpr std::array<uint64_t, 4> kLast{0, 0, ~uint64_t{0}, ~uint64_t{0}};
+    __m128i sums = _mm_setzero_si128();
+    __m128i somes = _mm_setzero_si128();
+    const auto add = [&sums, &somes](__m128i text) {
+        const __m128i from_zero = _mm_sub_epi8(text, _mm_set1_epi8(static_cast<char>('0' + 128)));
+        const __m128i digit = _mm_cmplt_epi8(from_zero, _mm_set1_epi8(static_cast<char>(10 - 128)));
+        const __m128i others = _mm_andnot_si128(digit, text);
+        sums = _mm_add_epi64(sums, _mm_sad_epu8(others, _mm_setzero_si128()));
+        somes =
+            _mm_add_epi64(somes, _mm_sad_epu8(_mm_and_si128(others, _mm_set1_epi8(kSomeBits)), _mm_setzero_si128()));
+    };
+    for (; left >= 16; left -= 16, p += 16) {
+        add(_mm_loadu_si128(reinterpret_cast<const __m128i *>(p)));
+    }
+    if (left != 0 && sql.size() >= 16) {
+        const char *const mask = reinterpret_cast<const char *>(kLast.data()) + left;
+        add(_mm_and_si128(_mm_loadu_si128(reinterpret_cast<const __m128i *>(p + left - 16)),
+                          _mm_loadu_si128(reinterpret_cast<const __m128i *>(mask))));
+        left = 0;
+    }
+    const auto total = [](__m128i halves) {
+        return static_cast<uint64_t>(_mm_cvtsi128_si64(_mm_add_epi64(halves, _mm_srli_si128(halves, 8))));
+    };
+    sum = total(sums);
+    some = total(somes);
+#endif
+    for (; left != 0; --left, ++p) {
+        const auto c = static_cast<unsigned char>(is_digit(*p) ? '\0' : *p);
+        sum += c;
+        some += c & kSomeBits;
+    }
+    return static_cast<uint32_t>((sum * 0x9e3779b97f4a7c15ULL + some * 0xc2b2ae3d27d4eb4fULL) >> 32) | 1;
+}
+
+bool KnownTexts::Text::is(std::string_view other) const {
+    const char *p = other.data();
+    const char *const end = p + other.size();
+    size_t at = 0;
+    for (const Range &integer : std::span(integers).first(count)) {
+        const size_t same = integer.begin - at;
+        if (static_cast<size_t>(end - p) < same || memcmp(p, sql.data() + at, same) != 0) {
+            return false;
+        }
+        const char *const digits = p + same;
+        p = std::find_if_not(digits, end, is_digit);
+        if (p == digits || p - digits > kSafeDigits) {
+            return false;
+        }
+        at = integer.end;
+    }
+    return static_cast<size_t>(end - p) == sql.size() - at && memcmp(p, sql.data() + at, sql.size() - at) == 0;
+}
+
+const StatementRef *KnownTexts::find(std::string_view sql, LexRules rules, uint32_t &digest) const {
+    digest = sql.size() < kShortest || sql.size() > kLongest ? 0 : digest_of(sql);
+    const Place &place = places_[digest >> 24];
+    return digest != 0 && place.kept == digest && place.text->rules == rules && place.text->is(sql)
+               ? &place.text->statement
+               : nullptr;
+}
+
+void KnownTexts::keep(std::string_view sql, LexRules rules, uint32_t digest, const StatementRef &statement) {
+    Place &place = places_[digest >> 24];
+    if (digest == 0 || std::exchange(place.seen, digest) != digest) {
+        return;
+    }
+    if (place.pause > 0) {
+        place.pause--;
+        return;
+    }
+    auto text = std::make_unique<Text>();
+    text->statement = statement;
+    text->rules = rules;
+    text->sql = sql;
+    IntegersOf integers(*text);
+    const bool fits = scan_tokens(text->sql, rules, integers) && integers.fit();
+    place.pause = !fits || place.kept == digest ? kPause : 0;
+    if (fits) {
+        place.text = std::move(text);
+        place.kept = digest;
+    }
 }
 
 } // namespace pgbalancer

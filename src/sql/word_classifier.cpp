@@ -1,8 +1,7 @@
-#include "sql/word_classifier.h"
+// word_classifier.cpp: finds what a text reads and changes from its tokens alone, without the grammar.
+#include "sql/classifier.h"
 
 #include "common/words.h"
-#include "sql/attribute_hash.h"
-#include "sql/builtin_names.h"
 #include "sql/token_scanner.h"
 
 #include <algorithm>

@@ -1,7 +1,7 @@
 // Any text as a configuration file, in both syntaxes: the readers end within their bounds, and what they accept,
 // shown and read again, is the same configuration.
-#include "config/conf_reader.h"
 #include "config/config_loader.h"
+#include "config/config_reader.h"
 
 #include <cstddef>
 #include <cstdint>

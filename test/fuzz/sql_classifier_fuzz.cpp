@@ -1,7 +1,7 @@
 // The classifier: no text crashes it, exhausts the stack or takes long, and a text and its canonical form are one
 // statement.
-#include "sql/canonical_text.h"
 #include "sql/classifier.h"
+#include "sql/fingerprint.h"
 #include "unit/classification_text.h"
 
 #include <cstdint>

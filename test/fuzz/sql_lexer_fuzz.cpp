@@ -1,8 +1,7 @@
 // The lexer and what hangs on it: reads nothing outside the text, and a text keeps its fingerprint under what may not
 // matter. The input's first byte chooses the settings.
-#include "sql/canonical_text.h"
 #include "sql/fingerprint.h"
-#include "sql/routing_hint.h"
+#include "sql/statement_text.h"
 #include "sql/token_scanner.h"
 
 #include <cstdint>

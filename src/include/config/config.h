@@ -8,16 +8,57 @@
 #pragma once
 
 #include "common/log.h"
-#include "config/node_tags.h"
+#include "common/result.h"
 
 #include <chrono>
 #include <cstddef>
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <utility>
+#include <variant>
 #include <vector>
 
 namespace pgbalancer {
+
+struct NodeTag {
+    std::string name;
+    std::variant<bool, double, std::string> value;
+    bool operator==(const NodeTag &) const = default;
+
+    std::string value_text() const;
+};
+
+// The tags that an administrator has set on a node. Some affect behaviour; the rest are only shown.
+// In "nofailover, region=eu, rack=7", a name alone means true. Values that look like booleans or numbers get that type.
+class NodeTags {
+  public:
+    // The error says what is wrong, phrased to follow the text in a sentence.
+    static Result<NodeTags, std::string> parse(std::string_view text);
+    std::string text() const; // in the form that parse() reads
+
+    // Adds a tag. Errors have the same form as those of parse().
+    Result<Ok, std::string> add(NodeTag tag);
+
+    const std::vector<NodeTag> &list() const { return list_; }
+    bool operator==(const NodeTags &) const = default;
+
+    // The node is never promoted automatically.
+    bool nofailover() const { return is_true(kNoFailover); }
+    // The node gets only reads that are explicitly directed to it.
+    bool noloadbalance() const { return is_true(kNoLoadBalance); }
+    // The node should not be a synchronous standby.
+    bool nosync() const { return is_true(kNoSync); }
+
+    // These tags must be true or false.
+    static constexpr std::string_view kNoFailover = "nofailover", kNoLoadBalance = "noloadbalance", kNoSync = "nosync",
+                                      kCloneFrom = "clonefrom";
+
+  private:
+    bool is_true(std::string_view name) const;
+
+    std::vector<NodeTag> list_;
+};
 
 enum class PoolMode : uint8_t { transaction, session };
 enum class UseOfRing : uint8_t { automatic, off };
@@ -349,5 +390,18 @@ struct Config {
     // A witness only votes, and accepts no clients.
     bool is_witness() const { return use_watchdog && own_peer() != nullptr && own_peer()->witness; }
 };
+
+// Returns the log settings for log_configure(), which a process calls at its start and after a reload. In the
+// foreground, log_keep_standard_error() overrides the destination.
+inline LogOptions log_options(const Config &config) {
+    LogOptions options;
+    options.destination = config.log_destination;
+    options.file = config.log_file;
+    if (config.log_destination == LogDestination::standard_error) {
+        options.file = config.work_dir + "/pgbalancer.log"; // a daemon has no other standard error
+    }
+    options.level = config.log_min_messages;
+    return options;
+}
 
 } // namespace pgbalancer

@@ -110,5 +110,45 @@ std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer vi
 void print_sample(std::FILE *out);   // conf/pgbalancer.conf.sample
 void print_manual(std::FILE *out);   // doc/CONFIGURATION.md
 void print_man_page(std::FILE *out); // doc/pgbalancer.conf.5
+// Converts the Markdown that the manual uses: headings, paragraphs, two-column tables, code blocks, lists, and inline
+// `code`, *emphasis* and links. Headings and emphasised lines at the very start are left out.
+std::string man_page_text(std::string_view markdown);
+
+// --- The form in which processes pass a configuration to each other ---
+
+struct ConfigText {
+    std::string file;      // the main configuration file
+    std::string overrides; // see overrides.h
+    std::string members;   // see members.h
+    // The node number at each index, -1 = none; if empty, the loading process assigns the indexes.
+    std::vector<int> places;
+    int own_number = -1;        // pgbalancer_node_id, if it does not come from the main file
+    std::string variables = {}; // see config_variables.h
+    std::string keys = {};      // see private_keys.h
+
+    // joined() makes one text with zero bytes between the parts; split() reverses that.
+    std::string joined() const;
+    static ConfigText split(std::string_view text);
+};
+
+// Returns the node number at each index of a running configuration; -1 for a removed node.
+std::vector<int> places_of(const Config &config);
+
+// --- Overrides: parameters changed at run time ---
+//
+// Overrides are stored in a file in work_dir, always as `key = value`, and are read after the main file. The caller
+// reads and writes that file.
+
+inline std::string overrides_path(const std::string &work_dir) { return work_dir + "/pgbalancer.auto.conf"; }
+
+// Applies `changes` to `present`, the text of the overrides file. A line `name = value` replaces the line with that
+// name, and a name alone removes it. The loader validates the result.
+std::string merge_overrides(std::string_view present, std::string_view changes);
+
+// Returns the changes that turn `present` into `wanted`, or an empty string if both have the same settings.
+std::string changes_between(std::string_view present, std::string_view wanted);
+
+// Returns true if `changes` has a line for this parameter, even if the value stays the same.
+bool is_changed(std::string_view changes, std::string_view name);
 
 } // namespace pgbalancer

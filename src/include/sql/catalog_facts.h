@@ -15,16 +15,130 @@
 // One object per database, owned by a worker, single-threaded, no I/O: the worker runs the query and feeds the rows.
 #pragma once
 
-#include "sql/catalog_names.h"
+#include "shm/table_marks.h"
 #include "sql/classification.h"
 
+#include <algorithm>
+#include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <unordered_map>
+#include <vector>
 
 namespace pgbalancer {
+
+// Either a list of table keys or "unknown", which stands for every table of the database. The functions that add return
+// whether the set has grown. clear() keeps the memory, so a set that is reused does not allocate.
+class TableSet {
+  public:
+    static constexpr size_t kMostTables = 64; // a larger set becomes unknown
+
+    bool unknown() const { return unknown_; }
+    const std::vector<TableKey> &keys() const { return keys_; }
+    bool empty() const { return !unknown_ && keys_.empty(); }
+
+    bool add_unknown() {
+        const bool grows = !unknown_;
+        unknown_ = true;
+        keys_.clear();
+        return grows;
+    }
+    bool add(TableKey key) {
+        if (unknown_ || std::ranges::find(keys_, key) != keys_.end()) {
+            return false;
+        }
+        if (keys_.size() == kMostTables) {
+            return add_unknown();
+        }
+        keys_.push_back(key);
+        return true;
+    }
+    bool add(const TableSet &other) {
+        bool grows = other.unknown_ && add_unknown();
+        for (const TableKey key : other.keys_) {
+            grows = add(key) || grows;
+        }
+        return grows;
+    }
+    void clear() {
+        unknown_ = false;
+        keys_.clear();
+    }
+
+  private:
+    std::vector<TableKey> keys_;
+    bool unknown_ = false;
+};
+
+// The tables of one statement, including those behind views, functions, triggers and foreign keys.
+struct StatementTables {
+    TableSet read;
+    TableSet changed;
+    // The statement writes a relation that the catalog facts do not list. `changed` omits that relation, because only
+    // the session knows whether it is a temporary table.
+    bool writes_unlisted = false;
+};
+
+// The effects and tables of one use: calling a function or operator, casting to a type, reading or writing a relation.
+struct CatalogUse {
+    uint32_t effects = 0; // Effect bits
+    uint32_t cause = 0;   // index in CatalogNames::causes: what causes kOpaque or kPinSession, else kRunsCode
+    TableSet read;
+    TableSet changed;
+};
+
+// The effects and tables behind each name in one database's catalog. CatalogGraph computes them, and CatalogFacts looks
+// up a statement's names here.
+struct CatalogNames {
+    struct NameHash {
+        using is_transparent = void;
+        size_t operator()(std::string_view name) const { return std::hash<std::string_view>{}(name); }
+    };
+    // Maps key_of(name), both with and without the schema, to an index in `uses`.
+    using Index = std::unordered_map<std::string, uint32_t, NameHash, std::equal_to<>>;
+
+    // All names with other than ASCII characters have one key, because their bytes depend on the client's encoding.
+    static std::string_view key_of(std::string_view name) {
+        const bool ascii = std::ranges::all_of(name, [](char c) { return static_cast<unsigned char>(c) < 0x80; });
+        return ascii ? name : "\x80";
+    }
+    bool has_relation(std::string_view name) const { return relations.contains(key_of(name)); }
+
+    std::vector<CatalogUse> uses;
+    Index functions;
+    Index operators;
+    Index types;
+    Index relations; // index for reading; the next index is for writing. Temporary relations are not listed
+    // Functions that can be called like columns (row.name), keyed by attribute_hash().
+    std::unordered_map<uint32_t, uint32_t> attributes;
+    // The effects, on builtin types, of user-defined casts, operator classes and operators with a builtin's name.
+    CatalogUse unnamed;
+
+    std::unordered_map<TableKey, std::string> table_names; // ASCII names only
+    std::vector<std::string> reset_settings;               // lower case
+    std::vector<std::string> causes = {""};                // names of functions
+    std::string function_digest;
+    size_t rows = 0; // number of rows that the catalog query returned
+    bool asks_sequences = false;
+    bool rules = false;    // some relation has a rule other than the rule that defines a view
+    uint32_t defaults = 0; // index in `uses` for all defaults and checks together; a temporary table may use any
+    std::optional<uint32_t> event_triggers; // index in `uses` for all event triggers; nullopt if there are none
+};
+
+// `database_hash` is attribute_hash() of the database's name. `table` is a name without schema.
+TableKey table_key(uint32_t database_hash, std::string_view table);
+
+// The next two queries belong to the function check (child/state/function_watch.h). Any user may run them, on
+// PostgreSQL 13 to 18, as the last statements of a simple Query outside a transaction.
+
+// A cheap query for a digest that changes when a function, trigger, view, rule or policy of the database changes.
+std::string_view function_digest_query();
+// Reads the text of every function. It must follow function_digest_query() in the same Query.
+std::string_view function_details_query();
 
 class CatalogGraph;
 

@@ -1,8 +1,6 @@
 // Reload: what differs, what of it a reload brings into force, what configurations say about themselves.
-#include "config/config_text.h"
-#include "config/parameter_lookup.h"
-#include "config/parameter_table.h"
-#include "config/parameter_value.h"
+#include "config/config_loader.h"
+#include "config/parameters.h"
 #include "unit/config_text.h"
 
 #include <algorithm>

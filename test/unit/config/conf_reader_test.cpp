@@ -1,5 +1,5 @@
 // The `key = value` syntax: what is a setting, what is refused, quoting there and back.
-#include "config/conf_reader.h"
+#include "config/config_reader.h"
 
 #include "unit/test.h"
 

@@ -1,8 +1,6 @@
 // The generated texts: the sample loads, and with every comment sign taken away it still says the defaults.
-#include "config/conf_reader.h"
-#include "config/man_page.h"
-#include "config/parameter_lookup.h"
-#include "config/parameter_table.h"
+#include "config/config_reader.h"
+#include "config/parameters.h"
 #include "unit/config_text.h"
 
 #include <cstdio>

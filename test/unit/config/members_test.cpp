@@ -1,7 +1,6 @@
 // Nodes that others know: which numbers they get, and what the configuration says of them.
-#include "config/config_text.h"
-#include "config/discovery_source.h"
-#include "config/members.h"
+#include "config/config_loader.h"
+#include "config/discovery.h"
 #include "unit/config_text.h"
 
 #include <algorithm>

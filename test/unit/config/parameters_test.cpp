@@ -1,11 +1,8 @@
 // Every row of the parameter table: its default, the ends of its range, values it refuses, what it shows.
-#include "config/conf_reader.h"
-#include "config/duration_text.h"
+#include "config/config_reader.h"
 #include "config/foreign_parameters.h"
-#include "config/parameter_assign.h"
-#include "config/parameter_lookup.h"
-#include "config/parameter_table.h"
-#include "config/parameter_value.h"
+#include "config/parameters.h"
+#include "config/value_text.h"
 #include "unit/config_text.h"
 
 #include <algorithm>

@@ -1,8 +1,7 @@
 // Durations, lists and edit distances as text.
-#include "config/duration_text.h"
-#include "config/edit_distance.h"
-#include "config/list_text.h"
-#include "config/node_tags.h"
+#include "config/config.h"
+#include "config/parameters.h"
+#include "config/value_text.h"
 
 #include "unit/test.h"
 

@@ -1,6 +1,6 @@
 // Parameters that the environment sets.
-#include "config/config_text.h"
-#include "config/config_variables.h"
+#include "config/config_loader.h"
+#include "config/config_reader.h"
 #include "unit/config_text.h"
 
 #include <cstdio>

@@ -1,6 +1,6 @@
 // Several pgbalancers: which of them this one is, what does not fit together, what a reload changes.
 #include "common/own_machine.h"
-#include "config/own_number.h"
+#include "config/config_reader.h"
 #include "unit/config_text.h"
 
 #include "config.h"

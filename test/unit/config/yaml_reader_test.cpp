@@ -1,5 +1,5 @@
 // The same parameters in YAML: equal to what the other syntax gives, sugar, and what is refused.
-#include "config/yaml_reader.h"
+#include "config/config_reader.h"
 #include "unit/config_text.h"
 
 #include "unit/test.h"

@@ -1,5 +1,4 @@
 // What the classifier makes of every kind of statement, and that texts of one fingerprint have one Classification.
-#include "sql/attribute_hash.h"
 #include "sql/classifier.h"
 #include "sql/fingerprint.h"
 #include "sql/token_scanner.h"

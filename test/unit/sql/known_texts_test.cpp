@@ -1,5 +1,5 @@
 // KnownTexts: what it takes for the same statement has the same fingerprint, whatever surrounds the numbers.
-#include "sql/known_texts.h"
+#include "sql/statement_cache.h"
 
 #include <map>
 #include <random>

@@ -1,5 +1,5 @@
 // How many parameters a text has.
-#include "sql/parameter_count.h"
+#include "sql/statement_text.h"
 
 #include "unit/test.h"
 

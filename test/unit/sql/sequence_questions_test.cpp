@@ -1,5 +1,5 @@
 // currval() and lastval() in a text, answered with numbers that are known.
-#include "sql/sequence_questions.h"
+#include "sql/sequence_calls.h"
 
 #include <string>
 

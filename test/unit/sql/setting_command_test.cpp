@@ -1,6 +1,6 @@
 // SET, RESET and SHOW with their values, in every spelling; and what the classifier says of pgbalancer's own settings.
 #include "sql/classifier.h"
-#include "sql/setting_command.h"
+#include "sql/parsed_commands.h"
 
 #include <string>
 #include <utility>

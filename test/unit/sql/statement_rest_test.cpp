@@ -1,5 +1,5 @@
 // What is left of a Query when its first statements have been answered.
-#include "sql/statement_rest.h"
+#include "sql/statement_text.h"
 
 #include <string>
 

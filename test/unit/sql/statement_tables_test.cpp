@@ -1,7 +1,6 @@
 // Which tables a statement reads and changes, by its parse tree or by its words, and what lies behind the names.
 #include "sql/catalog_facts.h"
 #include "sql/classifier.h"
-#include "sql/word_classifier.h"
 
 #include <algorithm>
 #include <cstdio>

@@ -1,0 +1,199 @@
+#include "config/discovery.h"
+
+#include "common/number_text.h"
+#include "common/words.h"
+#include "config/value_text.h"
+
+#include <algorithm>
+#include <array>
+#include <optional>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr std::string_view kPatroni = "patroni:";
+
+Error complaint(std::string text) { return {.message = std::move(text)}; }
+
+// Checks only the basic form. Other faults of the URL appear when a request is made.
+Status check_url(std::string_view url) {
+    const size_t scheme = url.starts_with("https://") ? 8 : url.starts_with("http://") ? 7 : 0;
+    const std::string_view rest = url.substr(scheme);
+    if (scheme == 0 || rest.empty() || rest.starts_with('/') || rest.starts_with(':')) {
+        return complaint("\"" + std::string(url) +
+                         "\" is not a valid URL: it must begin with http:// or https:// and a host name");
+    }
+    if (rest.find('@') != std::string_view::npos) {
+        return complaint("a URL must not contain a login: use backend_discovery_user and backend_discovery_password");
+    }
+    if (std::ranges::any_of(rest, [](char c) { return c <= ' ' || c == 0x7f || c == '?' || c == '#'; })) {
+        return complaint("\"" + std::string(url) + "\" must contain only a host name, a port and a path");
+    }
+    return Ok{};
+}
+
+} // namespace
+
+Result<std::vector<std::string>> discovery_urls(std::string_view text) {
+    if (!text.starts_with(kPatroni)) {
+        return complaint("the value must begin with \"patroni:\"");
+    }
+    auto urls = parse_list(text.substr(kPatroni.size()));
+    if (!urls || urls->empty()) {
+        return complaint("a list of URLs must follow \"patroni:\"");
+    }
+    for (std::string &url : *urls) {
+        if (Status good = check_url(url); !good) {
+            return good.error();
+        }
+        while (url.ends_with('/')) {
+            url.pop_back();
+        }
+    }
+    return std::move(*urls);
+}
+
+namespace {
+
+class Numbering {
+  public:
+    Numbering(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> described) : members_(members) {
+        for (const BackendConfig &backend : described) {
+            described_[static_cast<size_t>(backend.id)] = true;
+        }
+    }
+
+    // Gives each unnumbered member the number of a configured node that `fits` it and is not taken yet.
+    template <class Fits> void match(std::span<const BackendConfig> described, Fits fits) {
+        for (DiscoveredNode &member : members_) {
+            const auto found = std::ranges::find_if(described, [&](const BackendConfig &backend) {
+                return owner_[static_cast<size_t>(backend.id)] == nullptr && fits(backend, member);
+            });
+            if (!settled(member) && found != described.end()) {
+                give(member, found->id);
+            }
+        }
+    }
+
+    void keep() {
+        for (DiscoveredNode &member : members_) {
+            if (!settled(member) && member.number >= 0 && is_free(member.number)) {
+                give(member, member.number);
+            }
+        }
+    }
+
+    // Gives each remaining member the lowest free number or, if none is free, the number of a member that is gone.
+    void find_new() {
+        for (DiscoveredNode &member : members_) {
+            if (settled(member)) {
+                continue;
+            }
+            member.number = -1;
+            for (int number = 0; number < kMostNodes && !settled(member) && !member.host.empty(); number++) {
+                if (is_free(number)) {
+                    give(member, number);
+                }
+            }
+            for (int number = 0; number < kMostNodes && !settled(member) && !member.host.empty(); number++) {
+                DiscoveredNode *owner = owner_[static_cast<size_t>(number)];
+                if (owner != nullptr && owner->host.empty() && !described_[static_cast<size_t>(number)]) {
+                    owner->number = -1;
+                    give(member, number);
+                }
+            }
+        }
+        std::erase_if(members_, [](const DiscoveredNode &member) { return member.number < 0; });
+    }
+
+  private:
+    bool is_free(int number) const {
+        return !described_[static_cast<size_t>(number)] && owner_[static_cast<size_t>(number)] == nullptr;
+    }
+    bool settled(const DiscoveredNode &member) const {
+        return member.number >= 0 && owner_[static_cast<size_t>(member.number)] == &member;
+    }
+    void give(DiscoveredNode &member, int number) {
+        member.number = number;
+        owner_[static_cast<size_t>(number)] = &member;
+    }
+
+    std::vector<DiscoveredNode> &members_;
+    std::array<bool, kMostNodes> described_{};
+    std::array<DiscoveredNode *, kMostNodes> owner_{};
+};
+
+} // namespace
+
+std::string name_of_node(const BackendConfig &backend) {
+    return backend.application_name.empty() ? "server" + std::to_string(backend.id) : backend.application_name;
+}
+
+std::string members_text(std::span<const DiscoveredNode> members) {
+    std::string text;
+    for (const DiscoveredNode &member : members) {
+        text += std::to_string(member.number) + "\t" + std::to_string(member.port) + "\t" + member.host + "\t" +
+                member.name + "\t" + member.tags + "\n";
+    }
+    return text;
+}
+
+std::vector<DiscoveredNode> parse_members(std::string_view text) {
+    std::vector<DiscoveredNode> members;
+    while (!text.empty()) {
+        std::string_view line = take_until(text, '\n');
+        const auto number = parse_number<int>(take_until(line, '\t'));
+        const auto port = parse_number<int>(take_until(line, '\t'));
+        const std::string_view host = take_until(line, '\t');
+        const std::string_view name = take_until(line, '\t');
+        const bool known = std::ranges::find(members, name, &DiscoveredNode::name) != members.end();
+        if (number && port && *number >= -1 && *number<kMostNodes && * port> 0 && *port <= 65535 && !name.empty() &&
+            !known) {
+            members.push_back({.number = *number,
+                               .name = std::string(name),
+                               .host = std::string(host),
+                               .port = static_cast<uint16_t>(*port),
+                               .tags = std::string(line)});
+        }
+    }
+    return members;
+}
+
+std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, std::span<const DiscoveredNode> listed,
+                                           bool complete) {
+    // An answer without any host never removes nodes.
+    complete =
+        complete && std::ranges::any_of(listed, [](const DiscoveredNode &member) { return !member.host.empty(); });
+    for (DiscoveredNode &member : known) {
+        const auto found = std::ranges::find(listed, member.name, &DiscoveredNode::name);
+        if (found == listed.end() && complete) {
+            member.host.clear();
+        } else if (found != listed.end() && !found->host.empty()) {
+            member.host = found->host;
+            member.port = found->port;
+            member.tags = found->tags;
+        }
+    }
+    for (const DiscoveredNode &member : listed) {
+        if (!member.host.empty() && std::ranges::find(known, member.name, &DiscoveredNode::name) == known.end()) {
+            known.push_back(member);
+            known.back().number = -1;
+        }
+    }
+    return known;
+}
+
+void number_members(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> described) {
+    Numbering numbering(members, described);
+    numbering.match(described, [](const BackendConfig &backend, const DiscoveredNode &member) {
+        return name_of_node(backend) == member.name;
+    });
+    numbering.match(described, [](const BackendConfig &backend, const DiscoveredNode &member) {
+        return !backend.hostname.empty() && backend.hostname == member.host && backend.port == member.port;
+    });
+    numbering.keep();
+    numbering.find_new();
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,264 @@
+#include "config/parameters.h"
+
+#include "common/number_text.h"
+#include "common/words.h"
+#include "config/config_loader.h"
+#include "config/foreign_parameters.h"
+
+#include <algorithm>
+#include <set>
+#include <vector>
+
+namespace pgbalancer {
+
+size_t edit_distance(std::string_view a, std::string_view b) {
+    const auto same = [&](size_t i, size_t j) { return lower(a[i]) == lower(b[j]); };
+    // Three rows of the distance matrix: the one before the last is needed for swaps.
+    std::vector<size_t> before(b.size() + 1), last(b.size() + 1), row(b.size() + 1);
+    for (size_t j = 0; j <= b.size(); j++) {
+        row[j] = j;
+    }
+    for (size_t i = 1; i <= a.size(); i++) {
+        std::swap(before, last);
+        std::swap(last, row);
+        row[0] = i;
+        for (size_t j = 1; j <= b.size(); j++) {
+            const size_t replaced = last[j - 1] + (same(i - 1, j - 1) ? 0 : 1);
+            row[j] = std::min({last[j] + 1, row[j - 1] + 1, replaced});
+            if (i > 1 && j > 1 && same(i - 1, j - 2) && same(i - 2, j - 1)) {
+                row[j] = std::min(row[j], before[j - 2] + 1);
+            }
+        }
+    }
+    return row[b.size()];
+}
+
+namespace {
+
+struct NumberedName {
+    std::string_view stem;
+    std::string_view digits; // may be empty
+};
+
+NumberedName split_number(std::string_view name) {
+    size_t end = name.size();
+    while (end > 0 && name[end - 1] >= '0' && name[end - 1] <= '9') {
+        end--;
+    }
+    return {name.substr(0, end), name.substr(end)};
+}
+
+const Parameter *find_row(std::string_view name, bool numbered) {
+    for (const Parameter &row : parameter_table()) {
+        if ((row.numbered() != Numbered::no) == numbered && same_word(row.name, name)) {
+            return &row;
+        }
+    }
+    return nullptr;
+}
+
+// Combines a row with the number that was written, or with 0 as an example.
+ParameterRef with_number(const Parameter &row, std::string_view digits) {
+    const bool numbered = row.numbered() != Numbered::no;
+    return {&row, numbered ? parse_number_of(row.numbered(), digits).value_or(0) : kNoNumber};
+}
+
+// Returns pgbalancer's name for another program's parameter, or an empty string if no parameter takes its values.
+std::string name_here(const ForeignParameter &foreign, std::string_view name) {
+    const bool has_row = foreign.here.empty() || find_row(foreign.here, false) != nullptr;
+    const Parameter *numbered = has_row ? nullptr : find_row(foreign.here, true);
+    return numbered == nullptr ? std::string(foreign.here) : with_number(*numbered, split_number(name).digits).name();
+}
+
+std::set<int> numbers_in(const Config &config, Numbered kind) {
+    std::set<int> numbers;
+    for (const BackendConfig &backend : config.backends) {
+        if (kind == Numbered::node && !backend.removed) {
+            numbers.insert(backend.id);
+        }
+    }
+    for (const PeerConfig &peer : config.peers) {
+        if (kind == Numbered::peer) {
+            numbers.insert(peer.id);
+        }
+    }
+    return numbers;
+}
+
+template <class FoundPart, class AnyConfig>
+std::optional<FoundPart> part_of(AnyConfig &config, const ParameterRef &ref) {
+    FoundPart part{.config = config};
+    const auto has_number = [&ref](const auto &one) { return one.id == ref.number; };
+    switch (ref.parameter->numbered()) {
+    case Numbered::no: return part;
+    case Numbered::node: {
+        const auto found = std::ranges::find_if(
+            config.backends, [&](const BackendConfig &backend) { return has_number(backend) && !backend.removed; });
+        part.backend = found == config.backends.end() ? nullptr : &*found;
+        return part.backend == nullptr ? std::nullopt : std::optional(part);
+    }
+    case Numbered::peer: {
+        const auto found = std::ranges::find_if(config.peers, has_number);
+        part.peer = found == config.peers.end() ? nullptr : &*found;
+        return part.peer == nullptr ? std::nullopt : std::optional(part);
+    }
+    }
+    return std::nullopt;
+}
+
+} // namespace
+
+// A name counts as near if a typo could explain the difference. Another program's parameter is never taken for a typo.
+std::string nearest_name(std::string_view unknown) {
+    if (const ForeignParameter *foreign = find_foreign_parameter(unknown)) {
+        return name_here(*foreign, unknown);
+    }
+    const auto [stem, digits] = split_number(unknown);
+    size_t best_distance = std::max<size_t>(1, std::min<size_t>(4, unknown.size() / 4)) + 1;
+    std::string best;
+    for (const Parameter &row : parameter_table()) {
+        if (digits.empty() && common_parameter(row) != nullptr) { // without a number, the global parameter is meant
+            continue;
+        }
+        const std::string_view name = row.numbered() != Numbered::no ? stem : unknown;
+        const size_t longer = std::max(name.size(), row.name.size()), shorter = std::min(name.size(), row.name.size());
+        if (longer - shorter >= best_distance) { // cheaper than the distance, which is at least this
+            continue;
+        }
+        if (const size_t distance = edit_distance(name, row.name); distance < best_distance) {
+            best_distance = distance;
+            best = with_number(row, digits).name();
+        }
+    }
+    return best;
+}
+
+int highest_number(Numbered kind) { return kind == Numbered::node ? kMaxNodeNumber : kMostPeers - 1; }
+
+std::optional<int> parse_number_of(Numbered kind, std::string_view digits) {
+    const auto number = parse_number<int>(digits);
+    const bool canonical = digits.size() == 1 || (!digits.empty() && digits[0] != '0');
+    return canonical && number && *number >= 0 && *number <= highest_number(kind) ? number : std::nullopt;
+}
+
+std::string ParameterRef::name() const {
+    std::string text{parameter->name};
+    if (parameter->numbered() != Numbered::no) {
+        text += std::to_string(number);
+    }
+    return text;
+}
+
+std::optional<ParameterRef> find_parameter(std::string_view name) {
+    if (const Parameter *row = find_row(name, false)) {
+        return ParameterRef{row};
+    }
+    const auto [stem, digits] = split_number(name);
+    const Parameter *row = find_row(stem, true);
+    const std::optional<int> number = row == nullptr ? std::nullopt : parse_number_of(row->numbered(), digits);
+    if (!number) {
+        return std::nullopt;
+    }
+    return ParameterRef{row, *number};
+}
+
+const Parameter *common_parameter(const Parameter &numbered) {
+    return numbered.numbered() == Numbered::no
+               ? nullptr
+               : find_row(numbered.follows.empty() ? numbered.name : numbered.follows, false);
+}
+
+std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs) {
+    std::vector<ParameterRef> refs;
+    Numbered listed = Numbered::no; // the rows of one kind are adjacent
+    for (const Parameter &row : parameter_table()) {
+        const Numbered kind = row.numbered();
+        if (kind == Numbered::no) {
+            refs.push_back({&row});
+        } else if (kind != listed) {
+            std::set<int> numbers;
+            for (const Config *config : configs) {
+                numbers.merge(numbers_in(*config, kind));
+            }
+            for (const int number : numbers) {
+                for (const Parameter &of_kind : parameter_table()) {
+                    if (of_kind.numbered() == kind) {
+                        refs.push_back({&of_kind, number});
+                    }
+                }
+            }
+        }
+        listed = kind;
+    }
+    return refs;
+}
+
+std::string unknown_parameter_message(std::string_view name) {
+    std::string message = "unknown parameter \"" + printable(name) + "\"";
+    const auto [stem, digits] = split_number(name);
+    if (const Parameter *row = find_row(stem, true)) {
+        const bool of_node = row->numbered() == Numbered::node;
+        message += digits.empty() ? (of_node ? ": the name must end in a node number"
+                                             : ": the name must end in the number of a pgbalancer")
+                                  : std::string(of_node ? ": node numbers" : ": pgbalancer numbers") +
+                                        " range from 0 to " + std::to_string(highest_number(row->numbered()));
+        return message + ", as in " + ParameterRef{row, 0}.name();
+    }
+    if (const std::string nearest = nearest_name(name); !nearest.empty()) {
+        return message + ", did you mean \"" + nearest + "\"?";
+    }
+    const ForeignParameter *foreign = find_foreign_parameter(name);
+    return foreign == nullptr
+               ? message
+               : message + " of " + std::string(name_of(foreign->program)) + ": " + std::string(foreign->reason);
+}
+
+std::optional<ConstPart> find_part(const Config &config, const ParameterRef &ref) {
+    return part_of<ConstPart>(config, ref);
+}
+
+std::optional<Part> find_part(Config &config, const ParameterRef &ref) { return part_of<Part>(config, ref); }
+
+const BackendConfig *find_backend(const Config &config, int node) {
+    const auto found = std::ranges::find_if(
+        config.backends, [node](const BackendConfig &backend) { return backend.id == node && !backend.removed; });
+    return found == config.backends.end() ? nullptr : &*found;
+}
+
+namespace {
+
+Secrets secrets_for(Viewer viewer) {
+    return viewer == Viewer::administrator ? Secrets::commands_plain : Secrets::masked;
+}
+
+} // namespace
+
+std::optional<std::string> parameter_value(const Config &config, std::string_view name, Viewer viewer) {
+    const auto ref = find_parameter(name);
+    if (!ref) {
+        return std::nullopt;
+    }
+    const auto part = find_part(config, *ref);
+    return part ? std::optional(parameter_text(*ref->parameter, *part, secrets_for(viewer))) : std::nullopt;
+}
+
+bool is_guarded(std::string_view name) {
+    const auto ref = find_parameter(name);
+    return ref && ref->parameter->change.guarded;
+}
+
+std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer viewer) {
+    std::vector<ParameterStatus> statuses;
+    for (const ParameterRef &ref : parameters_of({&config})) {
+        statuses.push_back({.name = ref.name(),
+                            .value = parameter_text(*ref.parameter, *find_part(config, ref), secrets_for(viewer)),
+                            .default_value = std::string(ref.parameter->default_text),
+                            .help = ref.parameter->help,
+                            .reloadable = ref.parameter->change.reloadable,
+                            .guarded = ref.parameter->change.guarded,
+                            .keeps_backslashes = keeps_backslashes(*ref.parameter)});
+    }
+    return statuses;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,55 @@
+// parsed_commands.h: parses the commands that pgbalancer answers or acts on, for the values that a Classification
+// omits: SET, RESET and SHOW, signals to backends, and commands on whole databases. Pure.
+//
+// Each read function returns nullopt unless the text is exactly one statement of its kind.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+struct SettingCommand {
+    enum class Does : uint8_t { set, reset, show };
+    Does does = Does::show;
+    std::string_view tag = "SHOW"; // the command tag of the reply
+    bool local = false;
+    std::string name;  // in lower case
+    std::string value; // as PostgreSQL would store it
+};
+
+// Returns nullopt unless the text is exactly one SET, RESET or SHOW statement.
+std::optional<SettingCommand> read_setting_command(std::string_view sql);
+
+// Returns the ticket in the text's hint (Classification::hint_ticket): pgbalancer.ticket for this text only.
+std::string_view hinted_ticket(std::string_view sql);
+
+// Whether pgbalancer, not a server, handles this setting or SHOW item. `name` must be in lower case.
+inline bool concerns_pooler(std::string_view name) { return name.starts_with("pgbalancer.") || name == "pool_ticket"; }
+
+// SELECT pg_cancel_backend(pid) or SELECT pg_terminate_backend(pid), with a constant or with $1.
+struct BackendSignal {
+    bool terminates = false;
+    std::optional<uint32_t> pid; // nullopt if the argument is $1
+    bool cast = false;           // the argument is cast to integer
+    std::string column;          // the name of the result column
+};
+std::optional<BackendSignal> read_backend_signal(std::string_view sql);
+
+// A statement that PostgreSQL refuses while other sessions are connected to the database.
+struct DatabaseCommand {
+    enum class Does : uint8_t {
+        drop,
+        drop_by_force,
+        rename,
+        move, // SET TABLESPACE
+        copy, // CREATE DATABASE with `database` as the template
+    };
+    Does does = Does::drop;
+    std::string database;
+};
+std::optional<DatabaseCommand> read_database_command(std::string_view sql);
+
+} // namespace pgbalancer

@@ -1,0 +1,184 @@
+#include "sql/parsed_commands.h"
+
+#include "common/number_text.h"
+#include "common/words.h"
+#include "sql/parse_tree.h"
+
+#include <span>
+
+namespace pgbalancer {
+
+namespace {
+
+// A longer text is not parsed, and does not count as a command for pgbalancer.
+constexpr size_t kLongestCommand = 4096;
+
+std::string text_of(const char *text) { return text == nullptr ? std::string() : std::string(text); }
+
+std::string text_of(const PgQuery__Node &argument) {
+    if (argument.node_case != PG_QUERY__NODE__NODE_A_CONST) {
+        return {};
+    }
+    const PgQuery__AConst &constant = *argument.a_const;
+    switch (constant.val_case) {
+    case PG_QUERY__A__CONST__VAL_SVAL: return text_of(constant.sval->sval);
+    case PG_QUERY__A__CONST__VAL_IVAL: return std::to_string(constant.ival->ival);
+    case PG_QUERY__A__CONST__VAL_FVAL: return text_of(constant.fval->fval);
+    default: return {};
+    }
+}
+
+SettingCommand command_of(const PgQuery__VariableSetStmt &stmt) {
+    const bool sets = stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_VALUE;
+    SettingCommand command{.does = sets ? SettingCommand::Does::set : SettingCommand::Does::reset,
+                           .tag = stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_RESET ? "RESET" : "SET",
+                           .local = stmt.is_local != 0,
+                           .name = lower_case(text_of(stmt.name)),
+                           .value = {}};
+    for (const PgQuery__Node *argument : std::span(stmt.args, stmt.n_args)) {
+        command.value += (command.value.empty() ? "" : ", ") + text_of(*argument);
+    }
+    return command;
+}
+
+std::optional<SettingCommand> setting_command_in(const PgQuery__Node *node) {
+    if (node->node_case == PG_QUERY__NODE__NODE_VARIABLE_SET_STMT) {
+        return command_of(*node->variable_set_stmt);
+    }
+    if (node->node_case == PG_QUERY__NODE__NODE_VARIABLE_SHOW_STMT) {
+        return SettingCommand{.name = lower_case(text_of(node->variable_show_stmt->name)), .value = {}};
+    }
+    return std::nullopt;
+}
+
+} // namespace
+
+std::optional<SettingCommand> read_setting_command(std::string_view sql) {
+    return sql.size() <= kLongestCommand ? read_only_statement(std::string(sql), setting_command_in) : std::nullopt;
+}
+
+namespace {
+
+// A longer text is not parsed and counts as none of these statements. The limit also bounds the depth of the tree.
+constexpr size_t kLongestText = 4096;
+
+bool is_kind(const PgQuery__Node *node, PgQuery__Node__NodeCase kind) {
+    return node != nullptr && node->node_case == kind;
+}
+
+std::string_view word_of(const PgQuery__Node *node) {
+    return is_kind(node, PG_QUERY__NODE__NODE_STRING) ? std::string_view(node->string->sval) : std::string_view();
+}
+
+// Returns the name without its schema, or "" if the schema is not pg_catalog.
+std::string_view builtin_name(std::span<PgQuery__Node *const> parts) {
+    const bool builtin = parts.size() == 1 || (parts.size() == 2 && word_of(parts[0]) == "pg_catalog");
+    return builtin ? word_of(parts.back()) : std::string_view();
+}
+
+// Returns the column of a SELECT that has one column and no other clause; otherwise null.
+const PgQuery__ResTarget *only_column(const PgQuery__Node *node) {
+    if (!is_kind(node, PG_QUERY__NODE__NODE_SELECT_STMT)) {
+        return nullptr;
+    }
+    const PgQuery__SelectStmt &stmt = *node->select_stmt;
+    const bool bare = stmt.n_from_clause == 0 && stmt.n_group_clause == 0 && stmt.n_sort_clause == 0 &&
+                      stmt.n_distinct_clause == 0 && stmt.n_window_clause == 0 && stmt.n_locking_clause == 0 &&
+                      stmt.into_clause == nullptr && stmt.where_clause == nullptr && stmt.having_clause == nullptr &&
+                      stmt.limit_count == nullptr && stmt.limit_offset == nullptr && stmt.with_clause == nullptr;
+    return bare && stmt.n_target_list == 1 && is_kind(stmt.target_list[0], PG_QUERY__NODE__NODE_RES_TARGET)
+               ? stmt.target_list[0]->res_target
+               : nullptr;
+}
+
+// Returns the value of a non-negative integer constant, which may be quoted; otherwise nullopt.
+std::optional<uint32_t> number_of(const PgQuery__Node *node) {
+    if (!is_kind(node, PG_QUERY__NODE__NODE_A_CONST)) {
+        return std::nullopt;
+    }
+    const PgQuery__AConst &constant = *node->a_const;
+    if (constant.val_case == PG_QUERY__A__CONST__VAL_IVAL && constant.ival->ival >= 0) {
+        return static_cast<uint32_t>(constant.ival->ival);
+    }
+    return constant.val_case == PG_QUERY__A__CONST__VAL_SVAL ? parse_number<uint32_t>(constant.sval->sval)
+                                                             : std::nullopt;
+}
+
+bool read_pid(const PgQuery__Node *argument, BackendSignal &signal) {
+    while (is_kind(argument, PG_QUERY__NODE__NODE_TYPE_CAST)) {
+        const PgQuery__TypeName &type = *argument->type_cast->type_name;
+        if (builtin_name({type.names, type.n_names}) != "int4" || type.n_array_bounds != 0) {
+            return false;
+        }
+        signal.cast = true;
+        argument = argument->type_cast->arg;
+    }
+    signal.pid = number_of(argument);
+    return signal.pid || (is_kind(argument, PG_QUERY__NODE__NODE_PARAM_REF) && argument->param_ref->number == 1);
+}
+
+const PgQuery__DefElem *option_named(std::span<PgQuery__Node *const> options, std::string_view name) {
+    for (const PgQuery__Node *option : options) {
+        if (is_kind(option, PG_QUERY__NODE__NODE_DEF_ELEM) && option->def_elem->defname == name) {
+            return option->def_elem;
+        }
+    }
+    return nullptr;
+}
+
+std::optional<BackendSignal> backend_signal_in(const PgQuery__Node *node) {
+    const PgQuery__ResTarget *column = only_column(node);
+    if (column == nullptr || !is_kind(column->val, PG_QUERY__NODE__NODE_FUNC_CALL)) {
+        return std::nullopt;
+    }
+    const PgQuery__FuncCall &call = *column->val->func_call;
+    const std::string_view function = builtin_name({call.funcname, call.n_funcname});
+    BackendSignal signal;
+    signal.terminates = function == "pg_terminate_backend";
+    signal.column = std::string_view(column->name).empty() ? function : column->name;
+    const bool with_timeout = signal.terminates && call.n_args == 2 && number_of(call.args[1]);
+    const bool plain = call.over == nullptr && call.agg_filter == nullptr && call.n_agg_order == 0 &&
+                       call.agg_distinct == 0 && (call.n_args == 1 || with_timeout);
+    if ((!signal.terminates && function != "pg_cancel_backend") || !plain || !read_pid(call.args[0], signal)) {
+        return std::nullopt;
+    }
+    return signal;
+}
+
+std::optional<DatabaseCommand> database_command_in(const PgQuery__Node *node) {
+    using Does = DatabaseCommand::Does;
+    if (is_kind(node, PG_QUERY__NODE__NODE_DROPDB_STMT)) {
+        const PgQuery__DropdbStmt &stmt = *node->dropdb_stmt;
+        const bool force = option_named({stmt.options, stmt.n_options}, "force") != nullptr;
+        return DatabaseCommand{force ? Does::drop_by_force : Does::drop, stmt.dbname};
+    }
+    if (is_kind(node, PG_QUERY__NODE__NODE_RENAME_STMT) &&
+        node->rename_stmt->rename_type == PG_QUERY__OBJECT_TYPE__OBJECT_DATABASE) {
+        return DatabaseCommand{Does::rename, node->rename_stmt->subname};
+    }
+    if (is_kind(node, PG_QUERY__NODE__NODE_ALTER_DATABASE_STMT)) {
+        const PgQuery__AlterDatabaseStmt &stmt = *node->alter_database_stmt;
+        if (option_named({stmt.options, stmt.n_options}, "tablespace") != nullptr) {
+            return DatabaseCommand{Does::move, stmt.dbname};
+        }
+    }
+    if (is_kind(node, PG_QUERY__NODE__NODE_CREATEDB_STMT)) {
+        const PgQuery__CreatedbStmt &stmt = *node->createdb_stmt;
+        const PgQuery__DefElem *option = option_named({stmt.options, stmt.n_options}, "template");
+        const bool named = option != nullptr && option->arg != nullptr;
+        return DatabaseCommand{Does::copy, std::string(named ? word_of(option->arg) : "template1")};
+    }
+    return std::nullopt;
+}
+
+} // namespace
+
+std::optional<BackendSignal> read_backend_signal(std::string_view sql) {
+    return sql.size() <= kLongestText ? read_only_statement(std::string(sql), backend_signal_in) : std::nullopt;
+}
+
+std::optional<DatabaseCommand> read_database_command(std::string_view sql) {
+    return sql.size() <= kLongestText ? read_only_statement(std::string(sql), database_command_in) : std::nullopt;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,200 @@
+#include "sql/sequence_calls.h"
+
+#include "sql/token_scanner.h"
+
+#include <algorithm>
+#include <iterator>
+#include <strings.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+struct Call {
+    std::string_view name;
+    const char *begin;     // start of the name, including any schema
+    const char *arguments; // position after the opening parenthesis
+    const char *end = nullptr;
+};
+
+// A sink for scan_tokens() that finds calls of currval, lastval, nextval and setval. A call inside the arguments of
+// another such call is not listed separately.
+class CallFinder {
+  public:
+    void word(const char *text, size_t size) { name(text, {text, size}); }
+    void quoted_word(const char *text, size_t size) { name(text - 1, {text, size}); }
+    void literal(LiteralKind) { forget(); }
+    void operation(const char *text, size_t size) {
+        const std::string_view what(text, size);
+        const Before before = before_;
+        if (what == "(") {
+            depth_++;
+            if (open_ == 0 && !name_.empty()) {
+                calls_.push_back({name_, begin_, text + 1});
+                open_ = depth_;
+            }
+        } else if (what == ")") {
+            if (open_ != 0 && depth_ == open_) {
+                calls_.back().end = text;
+                open_ = 0;
+            }
+            depth_ -= depth_ > 0 ? 1 : 0;
+        }
+        forget();
+        if (what == ".") {
+            before_ = before == Before::catalog ? Before::in_catalog : Before::in_other;
+        }
+    }
+    std::vector<Call> take() {
+        std::erase_if(calls_, [](const Call &call) { return call.end == nullptr; });
+        return std::move(calls_);
+    }
+
+  private:
+    enum class Before : uint8_t { nothing, catalog, in_catalog, in_other }; // the last tokens: a schema and its dot
+
+    void name(const char *begin, std::string_view text) {
+        static constexpr std::string_view kNames[] = {"currval", "lastval", "nextval", "setval"};
+        const auto is = [text](std::string_view known) {
+            return known.size() == text.size() && strncasecmp(known.data(), text.data(), known.size()) == 0;
+        };
+        const Before before = std::exchange(before_, is("pg_catalog") ? Before::catalog : Before::nothing);
+        const auto *const known = std::ranges::find_if(kNames, is);
+        name_ = known != std::end(kNames) && before != Before::in_other ? *known : std::string_view();
+        begin_ = before == Before::in_catalog ? begin_ : begin;
+    }
+    void forget() {
+        name_ = {};
+        before_ = Before::nothing;
+    }
+
+    std::vector<Call> calls_;
+    std::string_view name_;       // set if the last token may name one of the four functions
+    const char *begin_ = nullptr; // start of that name, or of its schema
+    int depth_ = 0;
+    int open_ = 0; // depth of the call that is not closed yet; 0 if there is none
+    Before before_ = Before::nothing;
+};
+
+std::vector<Call> calls_in(std::string_view sql, LexRules rules) {
+    CallFinder finder;
+    return scan_tokens(sql, rules, finder) ? finder.take() : std::vector<Call>();
+}
+
+// A subquery for the sequences that the open transaction has used, recognized by the locks that it holds on them.
+constexpr std::string_view kDrawnSince =
+    "(SELECT l.relation FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) "
+    "l.relation WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) "
+    "'RowExclusiveLock' AND c.relkind OPERATOR(pg_catalog.=) 'S')";
+
+// Returns the SQL that replaces the call, or "" to keep the call. The server supplies any value that is not known.
+std::string answer(const Call &call, const SequenceNumbers &numbers, AskedWhen when) {
+    const bool later = when == AskedWhen::later;
+    if (call.name == "lastval") {
+        if (!numbers.last) {
+            return {};
+        }
+        const std::string value = std::to_string(*numbers.last) + "::pg_catalog.int8";
+        return later ? std::string("(SELECT CASE WHEN EXISTS ")
+                           .append(kDrawnSince)
+                           .append(" THEN pg_catalog.lastval() ELSE " + value + " END AS lastval)")
+                     : "(SELECT " + value + " AS lastval)";
+    }
+    if (call.name != "currval" || numbers.current.empty()) {
+        return {};
+    }
+    const std::string argument(call.arguments, call.end);
+    std::string out = "(SELECT COALESCE((SELECT k.v FROM (VALUES ";
+    for (const SequenceNumber &known : numbers.current) {
+        out.append(&known == numbers.current.data() ? "(" : ", (");
+        out.append(std::to_string(known.sequence)).append("::pg_catalog.oid, ");
+        out.append(std::to_string(known.value)).append("::pg_catalog.int8)");
+    }
+    out.append(") k (s, v) WHERE k.s OPERATOR(pg_catalog.=) (").append(argument);
+    out.append(")::pg_catalog.regclass::pg_catalog.oid");
+    if (later) {
+        out.append(" AND k.s OPERATOR(pg_catalog.<>) ALL ").append(kDrawnSince);
+    }
+    out.append("), pg_catalog.currval(").append(argument);
+    return out.append(")) AS currval)");
+}
+
+} // namespace
+
+void SequenceNumbers::add(SequenceNumbers newer) {
+    if (newer.last) {
+        last = newer.last;
+    } else if (last) {
+        // lastval() follows one sequence, which setval() may have changed since. If two sequences have that value, it
+        // is unclear which one lastval() follows, so its value becomes unknown.
+        const auto is_last = [this](const SequenceNumber &known) { return known.value == *last; };
+        const auto found = std::ranges::find_if(current, is_last);
+        const bool one = found != current.end() && std::find_if(found + 1, current.end(), is_last) == current.end();
+        for (const SequenceNumber &number : newer.current) {
+            const bool may_be = std::ranges::any_of(current, [&](const SequenceNumber &known) {
+                return known.sequence == number.sequence && is_last(known);
+            });
+            if (may_be) {
+                last = one ? std::optional(number.value) : std::nullopt;
+                break;
+            }
+        }
+    }
+    for (SequenceNumber &number : newer.current) {
+        std::erase_if(current, [&number](const auto &known) { return known.sequence == number.sequence; });
+        current.push_back(number);
+    }
+}
+
+void SequenceNumbers::drop(const std::vector<uint32_t> &sequences) {
+    last.reset();
+    std::erase_if(current, [&sequences](const SequenceNumber &known) {
+        return std::ranges::find(sequences, known.sequence) != sequences.end();
+    });
+}
+
+std::string with_answers(std::string_view sql, LexRules rules, const SequenceNumbers &numbers, AskedWhen when) {
+    std::string out;
+    const char *rest = sql.data();
+    for (const Call &call : calls_in(sql, rules)) {
+        const std::string known = answer(call, numbers, when);
+        if (!known.empty()) {
+            out.append(rest, call.begin).append(known);
+            rest = call.end + 1;
+        }
+    }
+    return out.empty() ? out : out.append(rest, sql.data() + sql.size());
+}
+
+Asked asked_in(std::string_view text) {
+    const auto names = [text](std::string_view function) {
+        const auto same = [](char a, char b) { return (a | 0x20) == b; };
+        return std::search(text.begin(), text.end(), function.begin(), function.end(), same) != text.end();
+    };
+    return names("currval") ? Asked::any : names("lastval") ? Asked::last : Asked::nothing;
+}
+
+std::vector<std::string> sequences_named(std::string_view sql, LexRules rules) {
+    std::vector<std::string> names;
+    for (const Call &call : calls_in(sql, rules)) {
+        const std::string_view arguments(call.arguments, static_cast<size_t>(call.end - call.arguments));
+        const size_t begin = arguments.find('\'');
+        const size_t end = begin == std::string_view::npos ? begin : arguments.find('\'', begin + 1);
+        if (end == std::string_view::npos || (call.name != "nextval" && call.name != "setval")) {
+            continue;
+        }
+        std::string_view name = arguments.substr(begin + 1, end - begin - 1);
+        const bool quoted = name.ends_with('"');
+        name.remove_suffix(quoted ? 1 : 0);
+        name.remove_prefix(name.find_last_of(quoted ? '"' : '.') + 1); // npos + 1 is 0
+        names.emplace_back(name);
+        if (!quoted) {
+            std::ranges::transform(names.back(), names.back().begin(),
+                                   [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; });
+        }
+    }
+    return names;
+}
+
+} // namespace pgbalancer
