@@ -3,6 +3,7 @@
 
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "unit/test.h"
 
@@ -81,4 +82,92 @@ TEST(changes_belong_to_their_transaction) {
         const std::string found = after(without_blanks);
         assert_string_equal(found.c_str(), expected);
     }
+}
+
+// PART
+// Tickets: what is written is read, whatever else is refused with its cause, and how far they ask a standby to be.
+
+constexpr uint64_t kCluster = 0x6f7f9ab31c2d4e5f;
+
+TEST(what_is_written_is_read) {
+    const LogTicket cases[] = {{kCluster, 1, 1}, {kCluster, 0x3000148, 2}, {1, UINT64_MAX, UINT32_MAX}, {}};
+    for (const LogTicket &ticket : cases) {
+        const auto read = read_ticket(ticket_text(ticket), 0);
+        assert_true(read && *read == ticket);
+    }
+    assert_string_equal(ticket_text({kCluster, 0x3000148, 0x1f}).c_str(), "6f7f9ab31c2d4e5f-1f-3000148");
+    assert_string_equal(ticket_text({}).c_str(), "");
+}
+
+// The first words of the cause; nothing: it is taken.
+std::string refusal(std::string_view text, uint64_t cluster = kCluster) {
+    const auto read = read_ticket(text, cluster);
+    return read ? "" : read.error().sqlstate + read.error().message.substr(read.error().message.find("\": ") + 2, 13);
+}
+
+TEST(anything_else_is_refused) {
+    const std::string none = "22023 not a value ";
+    const std::string others = "22023 issued by an";
+    const std::pair<const char *, std::string> cases[] = {
+        {"", ""},
+        {"6f7f9ab31c2d4e5f-1-3000148", ""},
+        {"6F7F9AB31C2D4E5F-1-3000148", ""},
+        {"6f7f9ab31c2d4e50-1-3000148", others},
+        {"6f7f9ab31c2d4e5f-1-3000148-", none},
+        {"6f7f9ab31c2d4e5f-1-", none},
+        {"6f7f9ab31c2d4e5f-1", none},
+        {"6f7f9ab31c2d4e5f", none},
+        {"6f7f9ab31c2d4e5f-1-0", none},
+        {"6f7f9ab31c2d4e5f-0-1", none},
+        {"6f7f9ab31c2d4e5f-01-1", none},
+        {"6f7f9ab31c2d4e5f-1-0x1", none},
+        {"6f7f9ab31c2d4e5f-1--1", none},
+        {"6f7f9ab31c2d4e5f-100000000-1", none},
+        {"6f7f9ab31c2d4e5f-1-10000000000000000", none},
+        {" 6f7f9ab31c2d4e5f-1-1", none},
+        {"6f7f9ab31c2d4e5-1-1", none},
+        {"0000000000000000-1-1", none},
+        {"0/3000148", none},
+        {"--", none},
+    };
+    for (const auto &[text, expected] : cases) {
+        const std::string found = refusal(text);
+        assert_string_equal(found.c_str(), expected.c_str());
+    }
+    assert_string_equal(refusal("6f7f9ab31c2d4e50-1-1", 0).c_str(), ""); // nothing is known of the cluster
+}
+
+// Timeline 1 ended at 100, 2 at 200, 4 at 300; 3 was given up. The present one is 5.
+TimelineHistory history(uint32_t present) {
+    TimelineHistory known{.timeline = present, .count = 3, .ends = {}};
+    known.ends[0] = {.timeline = 1, .lsn = 100, .reason = {}};
+    known.ends[1] = {.timeline = 2, .lsn = 200, .reason = {}};
+    known.ends[2] = {.timeline = 4, .lsn = 300, .reason = {}};
+    return known;
+}
+
+TEST(a_former_timeline_counts_up_to_its_end) {
+    const struct {
+        uint32_t timeline;
+        uint64_t lsn;
+        uint64_t shown;
+    } cases[] = {
+        {5, 400, 400}, {5, 50, 50},    {4, 250, 250}, {4, 300, 300}, {4, 350, 300},   {2, 150, 150},
+        {2, 250, 200}, {1, 1000, 100}, {3, 150, 150}, {3, 250, 200}, {6, 10, kNoLsn},
+    };
+    for (const auto &c : cases) {
+        const uint64_t shown = lsn_to_show({kCluster, c.lsn, c.timeline}, 5, history(5));
+        assert_int_equal(shown, c.shown);
+    }
+    // What is known of another timeline's past, or nothing: all of it, which is more than enough.
+    assert_int_equal(lsn_to_show({kCluster, 250, 2}, 5, history(4)), 250);
+    assert_int_equal(lsn_to_show({kCluster, 250, 2}, 5, {}), 250);
+    assert_int_equal(lsn_to_show({kCluster, 250, 2}, 0, {}), kNoLsn);
+}
+
+TEST(the_newer_one_covers_the_other) {
+    const LogTicket older{kCluster, 500, 1};
+    const LogTicket newer{kCluster, 400, 2};
+    assert_true(newer.covers(older) && !older.covers(newer) && newer.covers(newer));
+    assert_true(older.covers({kCluster, 499, 1}) && older.covers({}) && !LogTicket{}.covers(older));
 }
