@@ -20,7 +20,7 @@ using namespace std::chrono_literals;
 namespace {
 
 // The longest wait for a silent server before the next server is tried, unless ldap.conf sets a timeout.
-constexpr std::chrono::milliseconds kTimeForOne = 10s;
+constexpr std::chrono::milliseconds kLdapServerTimeout = 10s;
 
 using LdapText = CHandle<char, ldap_memfree>;
 using LdapMessage = std::unique_ptr<LDAPMessage, decltype([](LDAPMessage *message) { ldap_msgfree(message); })>;
@@ -51,7 +51,7 @@ bool is_dn(const std::string &text) {
 
 // Returns prefix + user + suffix. In a distinguished name the user is escaped, so that it stays one value. Other forms
 // (Active Directory accepts alice@example.com and EXAMPLE\alice) need no escaping.
-std::optional<std::string> put_together(const LdapRule &rule, const std::string &user) {
+std::optional<std::string> simple_bind_name(const LdapRule &rule, const std::string &user) {
     const auto name = is_dn(rule.prefix + "x" + rule.suffix) ? escaped_in_dn(user) : std::optional(user);
     return name ? std::optional(rule.prefix + *name + rule.suffix) : std::nullopt;
 }
@@ -121,7 +121,7 @@ class ReadTimeout {
         time_ms_ = static_cast<int>(std::min<int64_t>(time.count(), INT32_MAX));
         ldap_set_option(ldap, LDAP_OPT_CONNECT_CB, &on_connection_);
     }
-    bool has_run_out() const { return has_run_out_; }
+    bool has_expired() const { return has_expired_; }
 
   private:
     static int on_open(LDAP *, Sockbuf *socket, LDAPURLDesc *, sockaddr *, ldap_conncb *callback) noexcept {
@@ -144,7 +144,7 @@ class ReadTimeout {
         pollfd socket{.fd = -1, .events = POLLIN, .revents = 0};
         ber_sockbuf_ctrl(layer->sbiod_sb, LBER_SB_OPT_GET_FD, &socket.fd);
         if (poll(&socket, 1, self->time_ms_) == 0) {
-            self->has_run_out_ = true;
+            self->has_expired_ = true;
             errno = ETIMEDOUT;
             return -1;
         }
@@ -159,20 +159,20 @@ class ReadTimeout {
                       .sbi_write = on_write,
                       .sbi_close = nullptr};
     int time_ms_ = 0;
-    bool has_run_out_ = false;
+    bool has_expired_ = false;
 };
 
 // One password check at one LDAP server, from connecting to the answer.
 class LdapConversation {
   public:
-    LdapConversation(std::string uri, std::chrono::milliseconds patience) : uri_(std::move(uri)), patience_(patience) {}
+    LdapConversation(std::string uri, std::chrono::milliseconds patience) : uri_(std::move(uri)), timeout_(patience) {}
 
     LoginAnswer ask(const LdapRule &rule, const LoginQuestion &question) {
         if (!connect(rule)) {
             return refuse();
         }
         const std::optional<std::string> name =
-            rule.searches ? find(rule, question.user) : put_together(rule, question.user);
+            rule.searches ? find(rule, question.user) : simple_bind_name(rule, question.user);
         if (!name) {
             return refuse();
         }
@@ -188,11 +188,11 @@ class LdapConversation {
             return {.right = true};
         }
         const auto spellings = is_dn(dn) ? names_in_entry(dn, name_attributes(rule)) : name_of_account();
-        return was_silent() ? refuse() : judge_spelling(question.user, spellings);
+        return was_unreachable() ? refuse() : check_user_spelling(question.user, spellings);
     }
 
     // Whether the server was unreachable, too slow or busy. The caller then tries the next server.
-    bool was_silent() const {
+    bool was_unreachable() const {
         return code_ == LDAP_SERVER_DOWN || code_ == LDAP_TIMEOUT || code_ == LDAP_CONNECT_ERROR ||
                code_ == LDAP_UNAVAILABLE || code_ == LDAP_BUSY;
     }
@@ -205,20 +205,20 @@ class LdapConversation {
         if (code == LDAP_SUCCESS) {
             return true;
         }
-        if (read_timeout_.has_run_out()) {
+        if (read_timeout_.has_expired()) {
             code_ = LDAP_TIMEOUT;
         }
         why_ = fmt::format("{}: {}", what, ldap_err2string(code_));
-        char *said = nullptr;
-        if (ldap_ && ldap_get_option(ldap_.get(), LDAP_OPT_DIAGNOSTIC_MESSAGE, &said) == LDAP_SUCCESS &&
-            said != nullptr) {
-            const LdapText text(said);
-            why_ += *said != '\0' ? fmt::format(" ({})", said) : "";
+        char *diagnostic = nullptr;
+        if (ldap_ && ldap_get_option(ldap_.get(), LDAP_OPT_DIAGNOSTIC_MESSAGE, &diagnostic) == LDAP_SUCCESS &&
+            diagnostic != nullptr) {
+            const LdapText text(diagnostic);
+            why_ += *diagnostic != '\0' ? fmt::format(" ({})", diagnostic) : "";
         }
         return false;
     }
 
-    // Sets this timeout option to patience_, unless ldap.conf has set it. Returns the timeout in force.
+    // Sets this timeout option to timeout_, unless ldap.conf has set it. Returns the timeout in force.
     std::chrono::milliseconds limit(int option) {
         timeval *known = nullptr;
         if (ldap_get_option(ldap_.get(), option, &known) == LDAP_SUCCESS && known != nullptr) {
@@ -227,9 +227,9 @@ class LdapConversation {
                 return std::chrono::ceil<std::chrono::milliseconds>(known->tv_sec * 1s + known->tv_usec * 1us);
             }
         }
-        const timeval time{.tv_sec = patience_ / 1s, .tv_usec = patience_ % 1s / 1us};
+        const timeval time{.tv_sec = timeout_ / 1s, .tv_usec = timeout_ % 1s / 1us};
         ldap_set_option(ldap_.get(), option, &time);
-        return patience_;
+        return timeout_;
     }
 
     bool connect(const LdapRule &rule) {
@@ -324,7 +324,7 @@ class LdapConversation {
     }
 
     std::string uri_;
-    std::chrono::milliseconds patience_;
+    std::chrono::milliseconds timeout_;
     ReadTimeout read_timeout_;
     LdapHandle ldap_;
     int code_ = LDAP_SUCCESS;
@@ -406,9 +406,9 @@ Status read_ldap_url(const std::string &url, LdapRule &rule) {
     return Ok{};
 }
 
-int whole_subtree() { return LDAP_SCOPE_SUBTREE; }
+int ldap_subtree_scope() { return LDAP_SCOPE_SUBTREE; }
 
-LoginAnswer ask_ldap(const LdapRule &rule, const LoginQuestion &question) {
+LoginAnswer check_with_ldap(const LdapRule &rule, const LoginQuestion &question) {
     // PostgreSQL also refuses these characters when the user's name becomes part of a search filter.
     if (rule.searches && question.user.find_first_of("*()\\/") != std::string::npos) {
         return {.right = false, .why_not = "invalid character in user name for LDAP authentication"};
@@ -417,12 +417,12 @@ LoginAnswer ask_ldap(const LdapRule &rule, const LoginQuestion &question) {
     if (!uris) {
         return {.right = false, .why_not = uris.error().message};
     }
-    const auto each = std::min(kTimeForOne, question.patience / std::max<int64_t>(std::ssize(*uris), 1));
+    const auto each = std::min(kLdapServerTimeout, question.patience / std::max<int64_t>(std::ssize(*uris), 1));
     LoginAnswer answer;
     for (const std::string &uri : *uris) {
         LdapConversation conversation(uri, each);
         answer = conversation.ask(rule, question);
-        if (answer.right || !conversation.was_silent()) {
+        if (answer.right || !conversation.was_unreachable()) {
             break;
         }
     }

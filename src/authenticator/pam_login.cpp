@@ -15,14 +15,14 @@ namespace pgbalancer {
 
 namespace {
 
-struct PamTalk {
+struct PamConversation {
     std::string password;
-    std::string said; // error messages and visible prompts from the modules, for the log
+    std::string messages; // error messages and visible prompts from the modules, for the log
 };
 
 // The PAM conversation. It answers every hidden prompt with the password, because the client is asked only once.
-int converse(int count, const pam_message **messages, pam_response **responses, void *data) noexcept {
-    auto &talk = *static_cast<PamTalk *>(data);
+int converse(int count, const pam_message **prompts, pam_response **responses, void *data) noexcept {
+    auto &state = *static_cast<PamConversation *>(data);
     if (count <= 0 || count > PAM_MAX_NUM_MSG) {
         return PAM_CONV_ERR;
     }
@@ -30,11 +30,11 @@ int converse(int count, const pam_message **messages, pam_response **responses, 
     auto *answers = static_cast<pam_response *>(calloc(static_cast<size_t>(count), sizeof(pam_response)));
     bool able = answers != nullptr;
     for (int i = 0; i < count && able; i++) {
-        const int style = messages[i]->msg_style;
+        const int style = prompts[i]->msg_style;
         if (style == PAM_PROMPT_ECHO_ON || style == PAM_ERROR_MSG) {
-            talk.said += (talk.said.empty() ? "" : "; ") + std::string(messages[i]->msg);
+            state.messages += (state.messages.empty() ? "" : "; ") + std::string(prompts[i]->msg);
         }
-        answers[i].resp = strdup(style == PAM_PROMPT_ECHO_OFF ? talk.password.c_str() : "");
+        answers[i].resp = strdup(style == PAM_PROMPT_ECHO_OFF ? state.password.c_str() : "");
         able = answers[i].resp != nullptr &&
                (style == PAM_PROMPT_ECHO_OFF || style == PAM_ERROR_MSG || style == PAM_TEXT_INFO);
     }
@@ -75,9 +75,9 @@ std::vector<std::string> spellings_of(const pam_handle_t *pam, const std::string
 
 } // namespace
 
-LoginAnswer ask_pam(const PamRule &rule, const LoginQuestion &question) {
-    PamTalk talk{.password = std::string(question.password.view()), .said = {}};
-    const pam_conv conversation{.conv = converse, .appdata_ptr = &talk};
+LoginAnswer check_with_pam(const PamRule &rule, const LoginQuestion &question) {
+    PamConversation state{.password = std::string(question.password.view()), .messages = {}};
+    const pam_conv conversation{.conv = converse, .appdata_ptr = &state};
     pam_handle_t *pam = nullptr;
     int code = pam_start(rule.service.c_str(), question.user.c_str(), &conversation, &pam);
     std::string step = "pam_start";
@@ -97,14 +97,14 @@ LoginAnswer ask_pam(const PamRule &rule, const LoginQuestion &question) {
     LoginAnswer answer{.right = code == PAM_SUCCESS, .why_not = {}};
     if (!answer.right) {
         answer.why_not = fmt::format("{} failed for service \"{}\": {}{}", step, rule.service, pam_strerror(pam, code),
-                                     talk.said.empty() ? "" : fmt::format(" ({})", talk.said));
+                                     state.messages.empty() ? "" : fmt::format(" ({})", state.messages));
     } else if (question.checks_spelling) {
-        answer = judge_spelling(question.user, spellings_of(pam, question.user));
+        answer = check_user_spelling(question.user, spellings_of(pam, question.user));
     }
     if (pam != nullptr) {
         pam_end(pam, code);
     }
-    wipe(talk.password.data(), talk.password.size());
+    wipe(state.password.data(), state.password.size());
     return answer;
 }
 

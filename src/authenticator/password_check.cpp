@@ -15,7 +15,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kLongestReason = 4096;
+constexpr size_t kMaxReasonBytes = 4096;
 
 // Writes fields, each followed by a zero byte. Neither configuration values nor a client's strings contain that byte.
 class FieldWriter {
@@ -35,9 +35,9 @@ class FieldWriter {
     SecretText &out_;
 };
 
-class FieldTaker {
+class FieldParser {
   public:
-    explicit FieldTaker(std::string_view packet) : rest_(packet) {}
+    explicit FieldParser(std::string_view packet) : rest_(packet) {}
     void operator()(std::string &text) { text = next(); }
     void operator()(SecretText &text) { text = SecretText(next()); }
     void operator()(int &number) { number = static_cast<int>(next_number()); }
@@ -84,7 +84,7 @@ template <class Question, class Do> void each_field(Question &question, Do &&wit
 
 } // namespace
 
-LoginAnswer judge_spelling(const std::string &user, const std::vector<std::string> &spellings) {
+LoginAnswer check_user_spelling(const std::string &user, const std::vector<std::string> &spellings) {
     if (std::ranges::find(spellings, user) != spellings.end()) {
         return {.right = true};
     }
@@ -107,9 +107,9 @@ SecretText write_question(const LoginQuestion &question) {
     return packet;
 }
 
-std::optional<LoginQuestion> read_question(std::string_view packet) {
+std::optional<LoginQuestion> decode_check_request(std::string_view packet) {
     LoginQuestion question;
-    FieldTaker fields(packet);
+    FieldParser fields(packet);
     int kind = 0;
     fields(kind);
     if (kind != 0) {
@@ -119,8 +119,8 @@ std::optional<LoginQuestion> read_question(std::string_view packet) {
     return fields.complete() ? std::optional(std::move(question)) : std::nullopt;
 }
 
-std::string write_answer(const LoginAnswer &answer) {
-    return (answer.right ? "+" : "-") + answer.why_not.substr(0, kLongestReason);
+std::string encode_check_result(const LoginAnswer &answer) {
+    return (answer.right ? "+" : "-") + answer.why_not.substr(0, kMaxReasonBytes);
 }
 
 LoginAnswer read_answer(std::string_view packet) {
@@ -129,38 +129,39 @@ LoginAnswer read_answer(std::string_view packet) {
 
 namespace {
 
-constexpr size_t kLongestQuestion = 256 << 10;
+constexpr size_t kMaxRequestBytes = 256 << 10;
 
 // Disables core dumps, because they would contain the password. A limit of 1 also stops dumps to a pipe (core(5)).
-void leave_no_core() {
+void disable_core_dumps() {
     rlimit limit{};
     getrlimit(RLIMIT_CORE, &limit);
     limit.rlim_cur = std::min<rlim_t>(limit.rlim_max, 1);
     setrlimit(RLIMIT_CORE, &limit);
 }
 
-std::optional<LoginQuestion> receive_question(int socket) {
-    std::vector<char, WipingAllocator<char>> packet(kLongestQuestion);
+std::optional<LoginQuestion> receive_check_request(int socket) {
+    std::vector<char, WipingAllocator<char>> packet(kMaxRequestBytes);
     ssize_t size = -1;
     do {
         size = recv(socket, packet.data(), packet.size(), MSG_DONTWAIT); // sent before this process started
     } while (size < 0 && errno == EINTR);
-    return size <= 0 ? std::nullopt : read_question({packet.data(), static_cast<size_t>(size)});
+    return size <= 0 ? std::nullopt : decode_check_request({packet.data(), static_cast<size_t>(size)});
 }
 
 } // namespace
 
 int answer_login(int socket) {
-    leave_no_core();
-    const auto question = receive_question(socket);
+    disable_core_dumps();
+    const auto question = receive_check_request(socket);
     if (!question) {
         return 0; // no valid request: the worker has given up
     }
     using std::chrono::seconds;
     alarm(static_cast<unsigned>(std::chrono::ceil<seconds>(question->patience).count()) + 1);
     const auto *pam = std::get_if<PamRule>(&question->rule);
-    const std::string answer = write_answer(pam != nullptr ? ask_pam(*pam, *question)
-                                                           : ask_ldap(std::get<LdapRule>(question->rule), *question));
+    const std::string answer =
+        encode_check_result(pam != nullptr ? check_with_pam(*pam, *question)
+                                           : check_with_ldap(std::get<LdapRule>(question->rule), *question));
     (void)send(socket, answer.data(), answer.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
     return 0;
 }

@@ -83,7 +83,7 @@ class Scene {
     }
 
     void say(std::string_view bytes) {
-        said_ += bytes;
+        first_byte_ += bytes;
         if ((settings_ & kByteByByte) == 0) {
             client_.send(bytes);
             return;
@@ -144,7 +144,7 @@ class Scene {
         bool nonsense = false;           // it is no client: PostgreSQL tells it nothing
     };
     First first() const {
-        std::string_view rest = said_;
+        std::string_view rest = first_byte_;
         while (rest.size() >= 4) {
             const auto length = startup_length(rest);
             if (!length) {
@@ -175,10 +175,10 @@ class Scene {
     }
     bool may_be_in() const {
         const auto name = first().user;
-        const bool knows = answered_ || said_.find(kSecret) != std::string::npos;
+        const bool knows = answered_ || first_byte_.find(kSecret) != std::string::npos;
         return name && (*name == "trusted" || ((*name == "password" || *name == "md5" || *name == "scram") && knows));
     }
-    bool is_cancel_request() const { return said_.find("\x04\xd2\x16\x2e") != std::string::npos; }
+    bool is_cancel_request() const { return first_byte_.find("\x04\xd2\x16\x2e") != std::string::npos; }
     void check_neighbour() {
         const size_t before = neighbour_.heard().ready_count();
         require(before == 1, "the first client is in");
@@ -197,7 +197,7 @@ class Scene {
     WorkerHarness::Client &client_;
     KeyCache keys_{Key()};
     ScramClient scram_{PlainSecret{SecretText(kSecret)}, keys_};
-    std::string said_; // without right answers
+    std::string first_byte_; // without right answers
     bool answered_ = false;
 };
 

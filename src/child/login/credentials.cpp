@@ -54,14 +54,14 @@ CredentialProblems check_credentials(const Config &config) {
 bool has_rules_for_others(const Config &config) {
     FileProblems problems;
     const auto rules = config.enable_pool_hba ? HbaRules::load(config, problems) : std::nullopt;
-    return rules && rules->asks_others();
+    return rules && rules->has_external_rule();
 }
 
 // ---- pgbalancer hba-test ----
 
 namespace {
 
-class OneHostName final : HostNames::Asker {
+class HostNameLookup final : HostNames::Asker {
   public:
     std::string of(const PeerAddress &address) {
         const std::string *known = names_.find(address);
@@ -103,7 +103,7 @@ Result<HbaVerdict> judge_by_hba(const Config &config, const ImaginedClient &clie
     for (;;) {
         const auto [rule, match] = rules->decide(request);
         if (match == HbaMatch::needs_host_name) {
-            host_name = OneHostName().of(client.address);
+            host_name = HostNameLookup().of(client.address);
             request.host_name = &host_name;
         } else if (match == HbaMatch::needs_members) {
             auto answer = ask_role_members(config);

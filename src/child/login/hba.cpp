@@ -118,7 +118,7 @@ void HbaRules::reload(const Config &config, FileProblems &problems) {
     if (auto loaded = load_rules(config, problems)) {
         rules_ = std::move(loaded->rules_);
     }
-    if (auto maps = names_map() ? load_maps(config, problems) : IdentMaps()) {
+    if (auto maps = uses_map() ? load_maps(config, problems) : IdentMaps()) {
         maps_ = std::move(*maps);
     }
 }
@@ -171,11 +171,11 @@ std::optional<HbaRules> HbaRules::parse(std::string_view text, const std::string
     return problems.errors.size() == errors ? std::optional(std::move(out)) : std::nullopt;
 }
 
-bool HbaRules::names_map() const {
+bool HbaRules::uses_map() const {
     return std::ranges::any_of(rules_, [](const HbaRule &rule) { return !rule.map.empty(); });
 }
 
-bool HbaRules::asks_others() const {
+bool HbaRules::has_external_rule() const {
     return std::ranges::any_of(rules_, [](const HbaRule &rule) { return rule.external != nullptr; });
 }
 
@@ -205,7 +205,7 @@ AuthError hba_refusal(const HbaRequest &request, const HbaRule *rule) {
 
 namespace {
 
-IdentityCheck not_by(const char *kind, std::string_view user, std::string log_detail) {
+IdentityCheck identity_failure(const char *kind, std::string_view user, std::string log_detail) {
     return {.match = HbaMatch::no,
             .refusal = {.sqlstate = "28000",
                         .message = fmt::format("{} authentication failed for user \"{}\"", kind, user),
@@ -219,10 +219,11 @@ IdentityCheck check_name(const char *kind, std::string_view what, std::string_vi
     if (match != HbaMatch::no) {
         return {.match = match};
     }
-    return not_by(kind, request.user,
-                  fmt::format("{} is \"{}\", {}", what, name,
-                              rule.map.empty() ? "which differs from the user name"
-                                               : fmt::format("which map \"{}\" does not map to this user", rule.map)));
+    return identity_failure(kind, request.user,
+                            fmt::format("{} is \"{}\", {}", what, name,
+                                        rule.map.empty()
+                                            ? "which differs from the user name"
+                                            : fmt::format("which map \"{}\" does not map to this user", rule.map)));
 }
 
 struct CloseFile {
@@ -246,7 +247,7 @@ IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, 
     }
     const std::string_view name = rule.client_name_is_dn ? request.client_cert_dn : request.client_cert_cn;
     return name.empty()
-               ? not_by("certificate", request.user, "client certificate contains no user name")
+               ? identity_failure("certificate", request.user, "client certificate contains no user name")
                : check_name("certificate", rule.client_name_is_dn ? "the certificate's DN" : "the certificate's CN",
                             name, rule, request, maps);
 }
@@ -254,10 +255,10 @@ IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, 
 IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const Result<std::string> &account,
                          const IdentMaps &maps) {
     return account ? check_name("Peer", "the operating system user", *account, rule, request, maps)
-                   : not_by("Peer", request.user, account.error().message);
+                   : identity_failure("Peer", request.user, account.error().message);
 }
 
-Result<std::string> account_of_peer(int socket) {
+Result<std::string> peer_os_user(int socket) {
     ucred peer{};
     socklen_t size = sizeof peer;
     if (getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) != 0 || size != sizeof peer) {

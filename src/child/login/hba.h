@@ -92,12 +92,12 @@ class HbaRules {
     HbaDecision decide(const HbaRequest &request) const;
     size_t size() const { return rules_.size(); }
     // True if a rule uses an external password check (ldap or pam).
-    bool asks_others() const;
+    bool has_external_rule() const;
     const IdentMaps &maps() const { return maps_; }
 
   private:
     static std::optional<HbaRules> load_rules(const Config &config, FileProblems &problems);
-    bool names_map() const;
+    bool uses_map() const;
 
     std::vector<HbaRule> rules_;
     IdentMaps maps_;
@@ -123,9 +123,9 @@ class LdapOptions {
     std::string check() const;
 
     LdapRule ldap_;
-    bool names_parts_ = false;   // ldapprefix or ldapsuffix was given
-    bool names_search_ = false;  // an option of the search+bind mode was given
-    bool names_base_dn_ = false; // ldapbasedn, or a URL with a base DN, was given
+    bool has_prefix_or_suffix_ = false; // ldapprefix or ldapsuffix was given
+    bool has_search_option_ = false;    // an option of the search+bind mode was given
+    bool has_base_dn_ = false;          // ldapbasedn, or a URL with a base DN, was given
 };
 
 // Returns a line of pool_hba that is safe to show: the value of ldapbindpasswd is replaced with ***.
@@ -148,6 +148,6 @@ IdentityCheck check_peer(const HbaRule &rule, const HbaRequest &request, const R
 
 // Returns the operating system user of the process that connected to this Unix-domain socket. Only /etc/passwd is read,
 // because a network directory (LDAP, SSSD) could block all sessions of this worker.
-Result<std::string> account_of_peer(int socket);
+Result<std::string> peer_os_user(int socket);
 
 } // namespace pgbalancer

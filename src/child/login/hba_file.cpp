@@ -100,9 +100,9 @@ HbaFields split_hba_line(std::string_view line) {
 
 namespace {
 
-constexpr int kDeepestInclude = 10;
+constexpr int kMaxIncludeDepth = 10;
 // Limits the total number of includes. Files that include each other repeatedly multiply even within ten levels.
-constexpr int kMostIncludes = 1000;
+constexpr int kMaxIncludes = 1000;
 
 class RecordReader {
   public:
@@ -208,13 +208,13 @@ class RecordReader {
 
     void include(const std::string &named, const AuthRecord &at, bool may_be_missing, std::vector<AuthRecord> &out) {
         const std::string path = beside(named, at);
-        if (depth_ == kDeepestInclude) {
+        if (depth_ == kMaxIncludeDepth) {
             fail(at, fmt::format("could not open file \"{}\": maximum nesting depth exceeded", path), out);
             return;
         }
-        if (++includes_ > kMostIncludes) {
-            if (includes_ == kMostIncludes + 1) {
-                fail(at, fmt::format("more than {} files are included", kMostIncludes), out);
+        if (++includes_ > kMaxIncludes) {
+            if (includes_ == kMaxIncludes + 1) {
+                fail(at, fmt::format("more than {} files are included", kMaxIncludes), out);
             }
             return;
         }

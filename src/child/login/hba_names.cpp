@@ -91,7 +91,7 @@ class SyntaxTranslator {
 };
 
 // True if the expression has a non-greedy quantifier. Without one, the longest match wins, as POSIX requires.
-bool has_reluctant_quantifier(std::string_view expression) {
+bool has_non_greedy_quantifier(std::string_view expression) {
     for (const std::string_view quantifier : {"*?", "+?", "??", "}?"}) {
         if (expression.find(quantifier) != std::string_view::npos) {
             return true;
@@ -116,7 +116,7 @@ Result<AuthPattern> AuthPattern::compile(std::string_view expression) {
     options.set_encoding(re2::RE2::Options::EncodingLatin1);
     options.set_dot_nl(true);
     options.set_log_errors(false);
-    options.set_longest_match(!has_reluctant_quantifier(expression));
+    options.set_longest_match(!has_non_greedy_quantifier(expression));
     auto regex = std::make_unique<re2::RE2>(*translated, options);
     if (!regex->ok()) {
         return Error{regex->error()};

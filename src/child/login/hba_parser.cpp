@@ -32,12 +32,12 @@ std::string LdapOptions::set(std::string_view name, std::string_view value) {
         {"ldapsearchfilter", &LdapRule::filter},
     };
     // As in PostgreSQL, a URL's scope holds only if no other option follows it.
-    ldap_.scope = whole_subtree();
+    ldap_.scope = ldap_subtree_scope();
     const std::string text(value);
     if (name == "ldapurl") {
         const Status read = read_ldap_url(text, ldap_);
-        names_base_dn_ = names_base_dn_ || ldap_.searches;
-        names_search_ = names_search_ || ldap_.searches || !ldap_.attribute.empty() || !ldap_.filter.empty();
+        has_base_dn_ = has_base_dn_ || ldap_.searches;
+        has_search_option_ = has_search_option_ || ldap_.searches || !ldap_.attribute.empty() || !ldap_.filter.empty();
         return read ? std::string() : read.error().message;
     }
     if (name == "ldapport") {
@@ -55,18 +55,19 @@ std::string LdapOptions::set(std::string_view name, std::string_view value) {
                known != std::end(kTexts)) {
         ldap_.*(known->second) = text;
     }
-    names_parts_ = names_parts_ || name == "ldapprefix" || name == "ldapsuffix";
-    names_base_dn_ = names_base_dn_ || name == "ldapbasedn";
-    names_search_ = names_search_ || names_base_dn_ || name.starts_with("ldapbind") || name.starts_with("ldapsearch");
+    has_prefix_or_suffix_ = has_prefix_or_suffix_ || name == "ldapprefix" || name == "ldapsuffix";
+    has_base_dn_ = has_base_dn_ || name == "ldapbasedn";
+    has_search_option_ =
+        has_search_option_ || has_base_dn_ || name.starts_with("ldapbind") || name.starts_with("ldapsearch");
     return {};
 }
 
 // The user's DN is either built from ldapprefix and ldapsuffix or searched for. The options must choose one mode.
 std::string LdapOptions::check() const {
-    if (names_parts_) {
-        return names_search_ ? "cannot mix options for simple bind and search+bind modes" : "";
+    if (has_prefix_or_suffix_) {
+        return has_search_option_ ? "cannot mix options for simple bind and search+bind modes" : "";
     }
-    if (!names_base_dn_) {
+    if (!has_base_dn_) {
         return R"(authentication method "ldap" requires argument "ldapbasedn", "ldapprefix", or "ldapsuffix" to be set)";
     }
     return !ldap_.attribute.empty() && !ldap_.filter.empty()
@@ -76,7 +77,7 @@ std::string LdapOptions::check() const {
 
 std::string LdapOptions::finish(HbaRule &rule) {
     std::string error = check();
-    ldap_.searches = names_base_dn_;
+    ldap_.searches = has_base_dn_;
     rule.external = std::make_shared<const ExternalRule>(std::move(ldap_));
     return error;
 }

@@ -14,7 +14,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int64_t kForgottenMs = 6000; // one failure is forgotten per interval, which makes ten a minute
+constexpr int64_t kForgetIntervalMs = 6000; // one failure is forgotten per interval, which makes ten a minute
 constexpr int64_t kFreeFailures = 10;
 constexpr int64_t kStepMs = 100; // added delay for each failure beyond kFreeFailures
 
@@ -56,9 +56,9 @@ int64_t note_failed_login(const SharedState &shared, const PeerAddress &address,
         int64_t before = forgotten.load(std::memory_order_relaxed);
         int64_t after = 0;
         do {
-            after = std::min(std::max(before, now_ms) + kForgottenMs, now_ms + most * kForgottenMs);
+            after = std::min(std::max(before, now_ms) + kForgetIntervalMs, now_ms + most * kForgetIntervalMs);
         } while (!forgotten.compare_exchange_weak(before, after, std::memory_order_relaxed));
-        fewest = std::min(fewest, (after - now_ms + kForgottenMs - 1) / kForgottenMs);
+        fewest = std::min(fewest, (after - now_ms + kForgetIntervalMs - 1) / kForgetIntervalMs);
     }
     return std::clamp((fewest - kFreeFailures) * kStepMs, int64_t{0}, most_ms);
 }
@@ -87,7 +87,7 @@ void append_negotiation(std::string &out, const StartupMessage &startup) {
 
 // True if server_user_map maps this user only through `all`. The server usually checks a user name, by refusing a login
 // without a role of exactly that name. A name mapped through `all` never gets that check.
-bool is_mapped_as_anybody(const Config &config, const StartupMessage &startup) {
+bool is_mapped_only_by_all(const Config &config, const StartupMessage &startup) {
     const bool has_database = !startup.replication || startup.replication_value == "database";
     return config.server_user_for(has_database ? startup.database : std::string(), startup.user) != startup.user &&
            std::ranges::find(config.server_user_map, startup.user, &ServerUserEntry::user) ==
@@ -103,7 +103,7 @@ Login::Outcome Login::refuse(std::string sqlstate, std::string message, std::str
     return Outcome::refused;
 }
 
-Login::Outcome Login::refuse_account(AuthError why) {
+Login::Outcome Login::fail_authentication(AuthError why) {
     refusal_ = {{std::move(why)}, true};
     return Outcome::refused;
 }
@@ -127,7 +127,7 @@ Login::Outcome Login::take(std::string_view data, const Rules &rules, size_t &ta
         return Outcome::more;
     }
     taken = header.total();
-    return take_answer(data.substr(kHeaderBytes, header.body()), rules, out);
+    return take_password_message(data.substr(kHeaderBytes, header.body()), rules, out);
 }
 
 // ---- The first packet ----
@@ -171,13 +171,13 @@ Login::Outcome Login::take_encryption_request(EncryptionRequest request, bool mo
     if (++encryption_requests_ > kMaxEncryptionRequests) {
         return refuse("08P01", "too many encryption requests");
     }
-    const bool granted = request.of_ssl() && rules.offers_tls && !address_.is_local_socket();
+    const bool granted = request.is_ssl() && rules.offers_tls && !address_.is_local_socket();
     if (!granted) {
         out += 'N';
     }
     // Bytes that follow an encryption request are unencrypted, and an attacker may have injected them (CVE-2021-23214).
     if (more) {
-        return refuse("08P01", request.of_ssl() ? "received unencrypted data after SSL request"
+        return refuse("08P01", request.is_ssl() ? "received unencrypted data after SSL request"
                                                 : "received unencrypted data after GSSAPI encryption request");
     }
     return granted ? Outcome::encrypts : Outcome::more;
@@ -191,7 +191,7 @@ Login::Outcome Login::authenticate(const Rules &rules, std::string &out) {
     }
     if (const std::string_view missing = missing_encryption(rules.config.ssl, address_, encrypted_.get());
         !missing.empty()) {
-        return refuse_account({"28000", std::string(missing)});
+        return fail_authentication({"28000", std::string(missing)});
     }
     return decide(rules, out);
 }
@@ -201,7 +201,7 @@ Login::Outcome Login::go_on(const std::string *host_name, const Rules &rules, st
         host_name_ = *host_name;
     } else if (rules.members == nullptr) {
         // Refuse instead of skipping the rule: a later rule could admit a client that this rule would reject.
-        return refuse_account(
+        return fail_authentication(
             {.sqlstate = "57P03",
              .message = "role memberships are not loaded yet",
              .detail = "A rule in pool_hba.conf needs the role memberships from the primary.",
@@ -214,11 +214,11 @@ Login::Outcome Login::go_on(const std::string *host_name, const Rules &rules, st
 Login::Outcome Login::decide(const Rules &rules, std::string &out) {
     method_ = rules.config.client_auth_method;
     if (rules.config.enable_pool_hba) {
-        if (const Outcome outcome = follow_rules(rules); outcome != Outcome::more) {
+        if (const Outcome outcome = apply_hba_rules(rules); outcome != Outcome::more) {
             return outcome;
         }
     } else if (method_ == ClientAuthMethod::trust && !trust_allowed(address_, rules.config.allow_trust_remote)) {
-        return refuse_account(
+        return fail_authentication(
             {"28000", "trust authentication is allowed only for local clients", {}, "allow_trust_remote is off"});
     }
     if (external_) {
@@ -228,10 +228,10 @@ Login::Outcome Login::decide(const Rules &rules, std::string &out) {
     if (rules.asks_servers && method_ != ClientAuthMethod::trust && secret(rules) == nullptr) {
         return Outcome::fetches;
     }
-    return ask(rules, out);
+    return request_password(rules, out);
 }
 
-Login::Outcome Login::follow_rules(const Rules &rules) {
+Login::Outcome Login::apply_hba_rules(const Rules &rules) {
     static const EncryptedClient kNone;
     const EncryptedClient &client = encrypted_ ? *encrypted_ : kNone;
     const HbaRequest request{.address = address_,
@@ -248,20 +248,20 @@ Login::Outcome Login::follow_rules(const Rules &rules) {
                              .members = rules.members};
     const auto [rule, match] = rules.hba.decide(request);
     if (match == HbaMatch::no || (match == HbaMatch::yes && rule->method == HbaMethod::reject)) {
-        return refuse_account(hba_refusal(request, rule));
+        return fail_authentication(hba_refusal(request, rule));
     }
     IdentityCheck identity{.match = match};
     if (match == HbaMatch::yes) {
         identity = rule->method == HbaMethod::peer
-                       ? check_peer(*rule, request, account_of_peer(rules.socket), rules.hba.maps())
+                       ? check_peer(*rule, request, peer_os_user(rules.socket), rules.hba.maps())
                        : check_certificate(*rule, request, rules.hba.maps());
     }
     switch (identity.match) {
-    case HbaMatch::no: return refuse_account(std::move(identity.refusal));
+    case HbaMatch::no: return fail_authentication(std::move(identity.refusal));
     case HbaMatch::needs_host_name: return Outcome::asks_host_name;
     case HbaMatch::needs_members:
         return rules.members != nullptr && rules.members->too_many()
-                   ? refuse_account({"53400", kTooManyMembers, {}, {}})
+                   ? fail_authentication({"53400", kTooManyMembers, {}, {}})
                    : Outcome::awaits_members;
     case HbaMatch::yes: break;
     }
@@ -278,10 +278,10 @@ Login::Outcome Login::follow_rules(const Rules &rules) {
 
 Login::Outcome Login::go_on(const FetchedSecret &fetched, const Rules &rules, std::string &out) {
     fetched_ = std::make_unique<FetchedSecret>(fetched);
-    return ask(rules, out);
+    return request_password(rules, out);
 }
 
-Login::Outcome Login::ask(const Rules &rules, std::string &out) {
+Login::Outcome Login::request_password(const Rules &rules, std::string &out) {
     decision_ = decide_client_auth(method_, startup_.user, secret(rules));
     if (fetched_ && !fetched_->secret) {
         decision_.log_detail = fetched_->why_not;
@@ -289,7 +289,7 @@ Login::Outcome Login::ask(const Rules &rules, std::string &out) {
     if (method_ == ClientAuthMethod::md5 && secret(rules) == nullptr) {
         const SecretKinds &listed = rules.passwords.kinds();
         if (fetched_ ? !fetched_->hashes_are_md5
-                     : rules.keys.asks_by_scram(startup_.user, listed.verifiers, listed.others)) {
+                     : rules.keys.chooses_scram(startup_.user, listed.verifiers, listed.others)) {
             decision_.exchange = AuthExchange::sasl_scram;
         }
     }
@@ -315,7 +315,7 @@ Login::Outcome Login::ask(const Rules &rules, std::string &out) {
     return Outcome::more;
 }
 
-Login::Outcome Login::take_answer(std::string_view body, const Rules &rules, std::string &out) {
+Login::Outcome Login::take_password_message(std::string_view body, const Rules &rules, std::string &out) {
     if (scram_) {
         const bool first = !std::exchange(scram_started_, true);
         auto answer = first ? scram_->on_initial_response(body) : scram_->on_response(body);
@@ -327,18 +327,20 @@ Login::Outcome Login::take_answer(std::string_view body, const Rules &rules, std
             if (decision_.doomed && !answer.error.log_detail.empty()) {
                 answer.error.log_detail = decision_.log_detail;
             }
-            return refuse_account(std::move(answer.error));
-        case ScramServer::Outcome::accepted: append_authentication(out, kSaslFinal, answer.data); return prove();
+            return fail_authentication(std::move(answer.error));
+        case ScramServer::Outcome::accepted:
+            append_authentication(out, kSaslFinal, answer.data);
+            return finish_authentication();
         }
     }
     const auto read = read_password_message(body);
     if (!read) {
-        return refuse_account(read.error());
+        return fail_authentication(read.error());
     }
     const std::string_view password = *read;
     if (external_) {
         password_ = std::make_unique<const SecretText>(password);
-        checks_spelling_ = is_mapped_as_anybody(rules.config, startup_);
+        checks_spelling_ = is_mapped_only_by_all(rules.config, startup_);
         return Outcome::checks;
     }
     const std::string &user = startup_.user;
@@ -347,7 +349,8 @@ Login::Outcome Login::take_answer(std::string_view body, const Rules &rules, std
         expected != nullptr && !decision_.doomed &&
         (decision_.exchange == AuthExchange::md5_password ? md5_response_matches(*expected, user, salt_, password)
                                                           : password_matches(*expected, user, password, rules.keys));
-    return right ? prove() : refuse_account(password_authentication_failed(user, decision_.log_detail));
+    return right ? finish_authentication()
+                 : fail_authentication(password_authentication_failed(user, decision_.log_detail));
 }
 
 LoginQuestion Login::question() const {
@@ -362,16 +365,16 @@ LoginQuestion Login::question() const {
 Login::Outcome Login::go_on(const LoginAnswer &answer) {
     const std::string method = std::holds_alternative<PamRule>(*external_) ? "PAM" : "LDAP";
     return answer.right ? Outcome::proven
-                        : refuse_account({.sqlstate = "28000",
-                                          .message = fmt::format("{} authentication failed for user \"{}\"", method,
-                                                                 startup_.user),
-                                          .log_detail = answer.why_not});
+                        : fail_authentication({.sqlstate = "28000",
+                                               .message = fmt::format("{} authentication failed for user \"{}\"",
+                                                                      method, startup_.user),
+                                               .log_detail = answer.why_not});
 }
 
 // Finishes a login whose password was correct. As in PostgreSQL, the right to log in is checked after the password.
-Login::Outcome Login::prove() {
+Login::Outcome Login::finish_authentication() {
     if (fetched_ && !fetched_->may_log_in) {
-        return refuse_account({"28000", fmt::format("role \"{}\" is not permitted to log in", startup_.user)});
+        return fail_authentication({"28000", fmt::format("role \"{}\" is not permitted to log in", startup_.user)});
     }
     return Outcome::proven;
 }

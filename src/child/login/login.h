@@ -120,9 +120,9 @@ class Login {
     const Refusal &refusal() const { return refusal_; }
 
     // The client counts as logging in from take_slot() until leave_door() or the destruction of this object.
-    void enter(std::unique_ptr<const DoorPlace> place) { place_ = std::move(place); }
-    void leave_door() { place_.reset(); }
-    int64_t came_ms() const { return place_ ? place_->since_ms() : 0; }
+    void enter(std::unique_ptr<const DoorPlace> slot) { slot_ = std::move(slot); }
+    void leave_door() { slot_.reset(); }
+    int64_t came_ms() const { return slot_ ? slot_->since_ms() : 0; }
     // The refusal must not be sent to the client before `until_ms`.
     void postpone_refusal(int64_t until_ms) { refusal_due_ms_ = until_ms; }
     int64_t refusal_due_ms() const { return refusal_due_ms_; }
@@ -132,16 +132,16 @@ class Login {
   private:
     Outcome take_first_packet(std::string_view data, const Rules &rules, size_t &taken, std::string &out);
     Outcome take_encryption_request(EncryptionRequest request, bool more, const Rules &rules, std::string &out);
-    Outcome ask(const Rules &rules, std::string &out);
+    Outcome request_password(const Rules &rules, std::string &out);
     Outcome decide(const Rules &rules, std::string &out);
-    Outcome follow_rules(const Rules &rules); // on Outcome::more, `method_` or `external_` says what to ask for
-    Outcome take_answer(std::string_view body, const Rules &rules, std::string &out);
-    Outcome prove();
+    Outcome apply_hba_rules(const Rules &rules); // on Outcome::more, `method_` or `external_` says what to ask for
+    Outcome take_password_message(std::string_view body, const Rules &rules, std::string &out);
+    Outcome finish_authentication();
     const Secret *secret(const Rules &rules) const {
         return fetched_ ? fetched_->secret ? &*fetched_->secret : nullptr : rules.passwords.find(startup_.user);
     }
     Outcome refuse(std::string sqlstate, std::string message, std::string log_detail = {});
-    Outcome refuse_account(AuthError why);
+    Outcome fail_authentication(AuthError why);
 
     PeerAddress address_;
     std::unique_ptr<const EncryptedClient> encrypted_; // null if the client does not use TLS
@@ -154,7 +154,7 @@ class Login {
     ClientAuthDecision decision_;
     Refusal refusal_;
     // Allocated separately to keep a Login smaller than a Session. Otherwise each login would leave a gap in the heap.
-    std::unique_ptr<const DoorPlace> place_;
+    std::unique_ptr<const DoorPlace> slot_;
     std::unique_ptr<const FetchedSecret> fetched_;
     std::unique_ptr<ScramServer> scram_;
     int64_t refusal_due_ms_ = 0;

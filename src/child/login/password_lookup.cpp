@@ -27,9 +27,9 @@ const FetchedSecrets::Entry *FetchedSecrets::find_entry(std::string_view databas
 FetchedSecrets::Entry &FetchedSecrets::entry(std::string_view database, std::string_view user) {
     const auto place = entries_.try_emplace(key_of_user(database, user));
     Entry &entry = place.first->second;
-    if (place.second && ++strangers_ > kStrangers) {
+    if (place.second && ++unknown_users_ > kMaxUnknownUsers) {
         std::erase_if(entries_, [&entry](const auto &known) { return !known.second.last && &known.second != &entry; });
-        strangers_ = 1;
+        unknown_users_ = 1;
     }
     return entry;
 }
@@ -37,9 +37,9 @@ FetchedSecrets::Entry &FetchedSecrets::entry(std::string_view database, std::str
 const FetchedSecret *FetchedSecrets::under_storm(std::string_view database, std::string_view user,
                                                  int64_t now_ms) const {
     const Entry *known = find_entry(database, user);
-    const bool storm =
-        known != nullptr && known->paid_until_ms - now_ms >= kBurst && now_ms - known->answered_ms < kBurst;
-    return storm ? &known->answer : nullptr;
+    const bool limited =
+        known != nullptr && known->budget_used_until_ms - now_ms >= kBurstMs && now_ms - known->answered_ms < kBurstMs;
+    return limited ? &known->answer : nullptr;
 }
 
 const FetchedSecret &FetchedSecrets::take(std::string_view database, std::string_view user, const FetchedSecret &answer,
@@ -47,7 +47,7 @@ const FetchedSecret &FetchedSecrets::take(std::string_view database, std::string
     Entry &known = entry(database, user);
     known.answer = answer;
     known.answered_ms = now_ms;
-    known.paid_until_ms = std::max(known.paid_until_ms, now_ms) + kPace;
+    known.budget_used_until_ms = std::max(known.budget_used_until_ms, now_ms) + kQueryIntervalMs;
     if (answer.secret) {
         known.last = answer.secret;
         last_was_md5_ = std::holds_alternative<Md5Secret>(*answer.secret);
@@ -71,32 +71,33 @@ void FetchedSecrets::forget(std::string_view database, std::string_view user) {
 
 void FetchedSecrets::ask_again() {
     for (auto &[name, known] : entries_) {
-        known.paid_until_ms = 0;
+        known.budget_used_until_ms = 0;
     }
 }
 
 FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user) {
-    const auto nobody = [](std::string why) { return FetchedSecret{.secret = {}, .why_not = std::move(why)}; };
+    const auto no_secret = [](std::string why) { return FetchedSecret{.secret = {}, .why_not = std::move(why)}; };
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK) {
-        const std::string said = tidy_message(PQresultErrorMessage(&answer));
-        return nobody("auth_query failed: " + (said.empty() ? "the statement is not a query that returns rows" : said));
+        const std::string message = tidy_message(PQresultErrorMessage(&answer));
+        return no_secret("auth_query failed: " +
+                         (message.empty() ? "the statement is not a query that returns rows" : message));
     }
     const int columns = PQnfields(&answer);
     if (columns != 2 && columns != 3) {
-        return nobody(fmt::format("auth_query must return two or three columns, not {}", columns));
+        return no_secret(fmt::format("auth_query must return two or three columns, not {}", columns));
     }
     if (PQntuples(&answer) == 0 || (PQntuples(&answer) == 1 && PQgetisnull(&answer, 0, 0) != 0)) {
-        return nobody("auth_query returned no row for the user");
+        return no_secret("auth_query returned no row for the user");
     }
     if (PQntuples(&answer) > 1 || user != PQgetvalue(&answer, 0, 0)) {
-        return nobody("auth_query returned a row for a different user, or more than one row");
+        return no_secret("auth_query returned a row for a different user, or more than one row");
     }
     if (PQgetisnull(&answer, 0, 1) != 0) {
-        return nobody("auth_query returned no password: the user has none, or the password has expired");
+        return no_secret("auth_query returned no password: the user has none, or the password has expired");
     }
     Result<Secret> secret = parse_secret(PQgetvalue(&answer, 0, 1));
     if (!secret) {
-        return nobody("auth_query returned an unusable password: " + secret.error().message);
+        return no_secret("auth_query returned an unusable password: " + secret.error().message);
     }
     const std::string_view may_log_in = columns == 3 ? PQgetvalue(&answer, 0, 2) : "t";
     return {.secret = std::move(*secret), .why_not = {}, .may_log_in = may_log_in == "t"};

@@ -48,21 +48,21 @@ class FetchedSecrets {
     size_t size() const { return entries_.size(); }
 
   private:
-    static constexpr int64_t kPace = 100;       // milliseconds between two queries for one user
-    static constexpr int64_t kBurst = 1000;     // queries may run this many milliseconds ahead of that pace
-    static constexpr size_t kStrangers = 10000; // limit on unknown user names, which clients can invent at will
+    static constexpr int64_t kQueryIntervalMs = 100;  // milliseconds between two queries for one user
+    static constexpr int64_t kBurstMs = 1000;         // queries may run this many milliseconds ahead of that pace
+    static constexpr size_t kMaxUnknownUsers = 10000; // limit on unknown user names, which clients can invent at will
 
     struct Entry {
         FetchedSecret answer;
         std::optional<Secret> last;
         int64_t answered_ms = 0;
-        int64_t paid_until_ms = 0;
+        int64_t budget_used_until_ms = 0;
     };
     Entry &entry(std::string_view database, std::string_view user);
     const Entry *find_entry(std::string_view database, std::string_view user) const;
 
     std::unordered_map<std::string, Entry> entries_; // keyed by database, zero byte, user
-    size_t strangers_ = 0;                           // upper bound on the number of entries without a password
+    size_t unknown_users_ = 0;                       // upper bound on the number of entries without a password
     bool last_was_md5_ = false;
 };
 

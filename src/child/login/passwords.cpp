@@ -39,16 +39,16 @@ std::string_view take_line(std::string_view &rest) {
 struct PasswordEntry {
     std::string user;
     std::optional<Secret> secret; // unset if the user has no password
-    std::string doubt = {};       // a warning if the line is probably a mistake
+    std::string warning = {};     // a warning if the line is probably a mistake
 };
 
-bool says_nothing(std::string_view line) {
+bool is_blank_or_comment(std::string_view line) {
     const std::string_view text = without_outer_blanks(line);
     return text.empty() || text.front() == '#';
 }
 
 // Returns a warning if the line is valid but probably a mistake. All text after the colon counts as the password.
-std::string doubt_about(std::string_view user, std::string_view secret) {
+std::string warning_about(std::string_view user, std::string_view secret) {
     if (!is_utf8(user) || !is_utf8(secret)) {
         return "this line is not valid UTF-8; save the file as UTF-8";
     }
@@ -83,8 +83,8 @@ Result<PasswordEntry> read_line(std::string_view line) {
     if (!secret) {
         return make_error("user \"{}\": {}", user, secret.error().message);
     }
-    const std::string doubt = is_pgpass_line(line) ? kLikePgpass : doubt_about(user, is_plain ? text : "");
-    return PasswordEntry{.user = std::string(user), .secret = std::move(*secret), .doubt = doubt};
+    const std::string warning = is_pgpass_line(line) ? kLikePgpass : warning_about(user, is_plain ? text : "");
+    return PasswordEntry{.user = std::string(user), .secret = std::move(*secret), .warning = warning};
 }
 
 Result<PasswordEntry> read_userlist_line(std::string_view line) {
@@ -95,7 +95,7 @@ Result<PasswordEntry> read_userlist_line(std::string_view line) {
     if (entry->secret.empty()) {
         return PasswordEntry{.user = std::move(entry->user),
                              .secret = {},
-                             .doubt = "the password is empty, so this user cannot log in with a password"};
+                             .warning = "the password is empty, so this user cannot log in with a password"};
     }
     Result<Secret> secret = parse_secret(entry->secret.view());
     return secret ? Result(PasswordEntry{.user = std::move(entry->user), .secret = std::move(*secret)})
@@ -124,7 +124,7 @@ std::optional<PasswordFile> PasswordFile::parse(std::string_view text, std::stri
     for (int number = 1; !text.empty(); number++) {
         const std::string place = fmt::format("{}:{}: ", name, number);
         const std::string_view line = take_line(text);
-        if (of_pgbouncer ? is_userlist_comment(line) : says_nothing(line)) {
+        if (of_pgbouncer ? is_userlist_comment(line) : is_blank_or_comment(line)) {
             continue;
         }
         auto entry = of_pgbouncer ? read_userlist_line(line) : read_line(line);
@@ -136,8 +136,8 @@ std::optional<PasswordFile> PasswordFile::parse(std::string_view text, std::stri
             bad = true;
             continue;
         }
-        if (!entry->doubt.empty()) {
-            problems.warnings.push_back(fmt::format("{}user \"{}\": {}", place, entry->user, entry->doubt));
+        if (!entry->warning.empty()) {
+            problems.warnings.push_back(fmt::format("{}user \"{}\": {}", place, entry->user, entry->warning));
         }
         if (entry->secret) {
             file.kinds_.count(*entry->secret);
@@ -168,8 +168,8 @@ constexpr std::string_view kRecovered = "recovered";
 
 } // namespace
 
-KeyCache::KeyCache(const Key &tree_key, size_t capacity)
-    : tree_key_(tree_key), cache_key_(random_key()), capacity_(capacity < 1 ? 1 : capacity) {}
+KeyCache::KeyCache(const Key &shared_key, size_t capacity)
+    : shared_key_(shared_key), cache_key_(random_key()), capacity_(capacity < 1 ? 1 : capacity) {}
 
 size_t KeyCache::DigestHash::operator()(const std::string_view &digest) const {
     size_t hash = 0; // any eight bytes of a keyed digest make a good hash
@@ -211,12 +211,12 @@ const ScramKeys &KeyCache::keys(std::string_view password, std::string_view salt
 }
 
 std::string KeyCache::salt_for(std::string_view user) const {
-    return std::string(hmac_sha256(tree_key_.view(), {"salt", user}).view().substr(0, kScramSaltBytes));
+    return std::string(hmac_sha256(shared_key_.view(), {"salt", user}).view().substr(0, kScramSaltBytes));
 }
 
-bool KeyCache::asks_by_scram(std::string_view user, size_t verifiers, size_t others) const {
+bool KeyCache::chooses_scram(std::string_view user, size_t verifiers, size_t others) const {
     uint32_t drawn = 0;
-    memcpy(&drawn, hmac_sha256(tree_key_.view(), {"method", user}).bytes.data(), sizeof drawn);
+    memcpy(&drawn, hmac_sha256(shared_key_.view(), {"method", user}).bytes.data(), sizeof drawn);
     return uint64_t{drawn} * (verifiers + others) < uint64_t{verifiers} << 32;
 }
 

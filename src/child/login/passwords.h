@@ -98,7 +98,7 @@ class KeyCache {
     // `shared_key` is a random key that the supervisor creates once for all workers. The salts for unknown users and
     // for users with clear-text passwords derive from it, so repeated logins do not reveal which users exist. (These
     // salts change when pgbalancer restarts; the salt of a verifier in pool_passwd does not.)
-    explicit KeyCache(const Key &tree_key, size_t capacity = kDefaultCapacity);
+    explicit KeyCache(const Key &shared_key, size_t capacity = kDefaultCapacity);
     KeyCache(const KeyCache &) = delete;
     KeyCache &operator=(const KeyCache &) = delete;
 
@@ -110,7 +110,7 @@ class KeyCache {
 
     // Chooses SCRAM (true) or md5 for a user without a password. The choice is fixed per name and follows the ratio of
     // `verifiers` to `others`, so the method does not reveal whether the user exists.
-    bool asks_by_scram(std::string_view user, size_t verifiers, size_t others) const;
+    bool chooses_scram(std::string_view user, size_t verifiers, size_t others) const;
 
     // Returns the SCRAM verifier for a user whose entry is a clear-text password.
     ScramVerifier verifier_for(std::string_view user, const PlainSecret &secret);
@@ -144,7 +144,7 @@ class KeyCache {
     ScramKeys *find(const Key &digest);
     ScramKeys &insert(const Key &digest, const ScramKeys &keys);
 
-    Key tree_key_;
+    Key shared_key_;
     Key cache_key_; // random, and different for each cache
     size_t capacity_;
     Order order_;

@@ -91,16 +91,16 @@ bool SocketRing::receive(std::span<Transfer> transfers) {
 }
 
 bool TurnReceives::add(Endpoint &from) {
-    if (ring_ == nullptr || delivers_ || count_ == kMost || from.reads_much_) {
+    if (ring_ == nullptr || delivers_ || count_ == kMost || from.last_read_was_large_) {
         return false;
     }
-    from.is_read_with_others_ = true;
+    from.in_read_batch_ = true;
     readable_[count_++] = &from;
     return true;
 }
 
 void TurnReceives::forget(Endpoint &endpoint) {
-    if (std::exchange(endpoint.is_read_with_others_, false)) {
+    if (std::exchange(endpoint.in_read_batch_, false)) {
         *std::ranges::find(readable_, &endpoint) = nullptr;
     }
 }
@@ -110,7 +110,7 @@ void TurnReceives::receive_one() {
     delivers_ = true;
     count_ = 0;
     if (Endpoint *from = std::exchange(readable_[0], nullptr)) {
-        from->hand_over({.fd = -1, .bytes = nullptr, .size = 0, .result = -EINTR}, {});
+        from->deliver_received({.fd = -1, .bytes = nullptr, .size = 0, .result = -EINTR}, {});
     }
     delivers_ = false;
 }
@@ -121,8 +121,8 @@ void TurnReceives::receive_all() {
     size_t asked = 0;
     for (const Endpoint *from : readable) {
         receives_[asked] = {.fd = from == nullptr ? -1 : from->descriptor(),
-                            .bytes = room_.get() + asked * kPlaceBytes,
-                            .size = kPlaceBytes,
+                            .bytes = room_.get() + asked * kBytesPerSocket,
+                            .size = kBytesPerSocket,
                             .result = -EINTR};
         asked++;
     }
@@ -136,7 +136,7 @@ void TurnReceives::receive_all() {
             continue;
         }
         readable[i] = nullptr;
-        from->hand_over(receives_[i], {room_.get() + kMost * kPlaceBytes, kOpenedBytes});
+        from->deliver_received(receives_[i], {room_.get() + kMost * kBytesPerSocket, kDecryptedBytes});
     }
     delivers_ = false;
 }

@@ -60,7 +60,7 @@ class SocketRing {
 // reads by itself the next time. One per worker, for clients and servers.
 class TurnReceives {
   public:
-    TurnReceives() : room_(new char[kPlaceBytes * kMost + kOpenedBytes]) {}
+    TurnReceives() : room_(new char[kBytesPerSocket * kMost + kDecryptedBytes]) {}
     TurnReceives(const TurnReceives &) = delete;
     TurnReceives &operator=(const TurnReceives &) = delete;
 
@@ -80,11 +80,12 @@ class TurnReceives {
     void forget(Endpoint &endpoint);
 
     // Buffer size per socket. Not a power of two, or all buffers would compete for the same CPU cache lines.
-    static constexpr ssize_t kPlaceBytes = 8192 + 128;
+    static constexpr ssize_t kBytesPerSocket = 8192 + 128;
 
   private:
     static constexpr size_t kMost = SocketRing::kMost;
-    static constexpr size_t kOpenedBytes = kPlaceBytes + 16384; // decrypted input: one buffer plus one TLS record
+    static constexpr size_t kDecryptedBytes =
+        kBytesPerSocket + 16384; // decrypted input: one buffer plus one TLS record
     void receive_one();
     void receive_all();
 

@@ -88,7 +88,7 @@ class EncryptedStream {
     // Like read(), but decrypts bytes that the caller has received. The output span must hold those plus one record.
     virtual ssize_t open(std::span<const char>, std::span<char>) { return -1; }
     // Returns the records that TLS itself generated in reply to input. The caller must send them.
-    virtual std::string answers() { return {}; }
+    virtual std::string take_replies() { return {}; }
 
     // Describes the last failure. An empty string means that the peer has closed the connection.
     virtual std::string problem() const = 0;
@@ -152,7 +152,7 @@ class Endpoint {
     // These behave like recv() and send(), through TLS if the connection is encrypted.
     ssize_t receive(std::span<char> room) {
         const ssize_t n = tls_ == nullptr ? recv(fd_.get(), room.data(), room.size(), 0) : receive_encrypted(room);
-        reads_much_ = n > TurnReceives::kPlaceBytes;
+        last_read_was_large_ = n > TurnReceives::kBytesPerSocket;
         return n;
     }
     ssize_t transmit(std::span<const iovec> parts) {
@@ -160,7 +160,7 @@ class Endpoint {
                    ? send(fd_.get(), parts[0].iov_base, parts[0].iov_len, MSG_NOSIGNAL)
                    : transmit_parts(parts);
     }
-    bool reads_much() const { return reads_much_; }
+    bool reads_much() const { return last_read_was_large_; }
     ssize_t receive_encrypted(std::span<char> room);
     ssize_t transmit_parts(std::span<const iovec> parts);
     // True if closing the socket now loses no written bytes. Otherwise wait until the socket is writable.
@@ -172,8 +172,8 @@ class Endpoint {
     // Handles the outcome of a batched send. `result` is as in SocketRing::Transfer.
     void on_sent(std::string_view bytes, ssize_t result, CounterShm *written);
     // Passes a batched read to on_received(). TLS records are first decrypted into `room`.
-    void hand_over(const SocketRing::Transfer &received, std::span<char> room);
-    void send_answers();
+    void deliver_received(const SocketRing::Transfer &received, std::span<char> room);
+    void send_tls_replies();
     TurnSends *turn_sends_ = nullptr; // null if sends are not batched
     UniqueFd fd_;
     std::unique_ptr<EncryptedStream> tls_; // null if the connection is not encrypted
@@ -182,9 +182,9 @@ class Endpoint {
     bool broken_ = false;
     bool frozen_ = false;
     bool waits_ = false; // turn_sends_ holds bytes for this endpoint
-    bool is_read_with_others_ = false;
-    bool reads_much_ = false; // the last read was too large for a batched read
-    bool sealed_ = false;     // output is turned into TLS records before it is batched, pending or sent
+    bool in_read_batch_ = false;
+    bool last_read_was_large_ = false; // the last read was too large for a batched read
+    bool sealed_ = false;              // output is turned into TLS records before it is batched, pending or sent
 };
 
 // Gathers the output for one endpoint at a time. Bytes that stay valid until the flush are not copied. A worker has one
@@ -219,8 +219,8 @@ class Outgoing {
     void add_part(Endpoint &to, std::string_view bytes);
     void send_gathered();
     std::span<iovec> seal(Endpoint &to, std::span<iovec> parts);
-    bool leave_to_turn(Endpoint &to, std::span<const iovec> parts);
-    void begin_anew();
+    bool add_to_batch(Endpoint &to, std::span<const iovec> parts);
+    void reset();
 
     static constexpr size_t kMaxParts = 64; // far below IOV_MAX
     static constexpr size_t kArenaBytes = 16384;

@@ -151,7 +151,7 @@ class BatchReader {
     enum class Step : uint8_t {
         message,    // type() and body() describe the next message
         incomplete, // the next message has not fully arrived
-        unfit,      // the batch exceeds kMaxBytes, or the message is not valid from a client
+        invalid,    // the batch exceeds kMaxBytes, or the message is not valid from a client
     };
 
     explicit BatchReader(std::string_view data) : data_(data) {}
@@ -172,11 +172,11 @@ class BatchReader {
 inline BatchReader::Step BatchReader::next() {
     const std::string_view rest = data_.substr(pos_);
     if (rest.size() < kHeaderBytes) {
-        return pos_ + kHeaderBytes > kMaxBytes ? Step::unfit : Step::incomplete;
+        return pos_ + kHeaderBytes > kMaxBytes ? Step::invalid : Step::incomplete;
     }
     const MessageHeader header = read_header(rest.data());
     if (check_frontend_header(header) != FrontendCheck::ok || header.total() > kMaxBytes - pos_) {
-        return Step::unfit;
+        return Step::invalid;
     }
     if (rest.size() < header.total()) {
         return Step::incomplete;

@@ -93,11 +93,11 @@ const Field *find_field(std::string_view name) {
 }
 
 template <class Value>
-Status take(std::optional<Value> read, Value &wish, std::string_view name, std::string_view text) {
+Status take(std::optional<Value> read, Value &option, std::string_view name, std::string_view text) {
     if (!read) {
         return Error{fmt::format("invalid value for parameter \"{}\": \"{}\"", name, text), "22023"};
     }
-    wish = *read;
+    option = *read;
     return Ok{};
 }
 

@@ -159,8 +159,8 @@ bool ProxiedClients::trusts(const PeerAddress &address) const {
 }
 
 void ProxiedClients::complain(const PeerAddress &address, const std::string &why) {
-    if (complaints_.allow()) {
-        const uint64_t others = complaints_.suppressed();
+    if (warnings_.allow()) {
+        const uint64_t others = warnings_.suppressed();
         log_at(LogLevel::warning, "client {} (listed in proxy_protocol_networks): {}{}", address.text(), why,
                others == 0 ? "" : fmt::format(" ({} earlier errors were not logged)", others));
     }

@@ -59,7 +59,7 @@ class ProxiedClients {
   private:
     std::vector<AddressRange> trusted_;
     std::unordered_map<uint32_t, PeerSocket> clients_;
-    LogThrottle complaints_{60'000};
+    LogThrottle warnings_{60'000};
 };
 
 } // namespace pgbalancer

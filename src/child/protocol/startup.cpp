@@ -38,7 +38,7 @@ Status take_parameter(StartupMessage &out, std::string_view name, std::string_vi
 
 // Moves the pgbalancer.* settings from `settings` to `client_options`. A ticket's cluster is not checked: it is unknown
 // here.
-Status read_wishes(StartupMessage &message) {
+Status extract_client_options(StartupMessage &message) {
     for (const auto &[name, value] : message.settings) {
         if (is_pooler_setting(name)) {
             if (Status set = set_wish(message.wishes, name, value, 0); !set) {
@@ -124,7 +124,7 @@ Result<StartupMessage> read_startup_message(uint32_t version, std::string_view b
         out.settings.insert(out.settings.begin(), options->begin(), options->end());
     }
     if (!out.replication) {
-        if (const Status read = read_wishes(out); !read) {
+        if (const Status read = extract_client_options(out); !read) {
             return read.error();
         }
     }
@@ -133,7 +133,7 @@ Result<StartupMessage> read_startup_message(uint32_t version, std::string_view b
 
 } // namespace
 
-bool EncryptionRequest::of_ssl() const { return code == kSslRequestCode; }
+bool EncryptionRequest::is_ssl() const { return code == kSslRequestCode; }
 
 Error unsupported_protocol(uint32_t version) {
     return {

@@ -19,7 +19,7 @@ constexpr uint32_t kMaxStartupBytes = 10000; // without the length word
 
 struct EncryptionRequest {
     uint32_t code; // SSLRequest or GSSENCRequest
-    bool of_ssl() const;
+    bool is_ssl() const;
 };
 struct CancelRequest {
     uint32_t pid;

@@ -82,7 +82,7 @@ int choose_protocol(SSL *, const unsigned char **chosen, unsigned char *size, co
 }
 
 // Verifies the client's certificate but never fails the handshake. The login checks SSL_get_verify_result() later.
-int verify_and_go_on(X509_STORE_CTX *chain, void *) noexcept {
+int verify_without_failing(X509_STORE_CTX *chain, void *) noexcept {
     (void)X509_verify_cert(chain);
     return 1;
 }
@@ -161,7 +161,7 @@ TlsAcceptorRef TlsAcceptor::reload(const Config &config, const TlsAcceptorRef &f
     if (!config.ssl_dh_params_file.empty()) {
         made->set_dh_parameters(config.ssl_dh_params_file, before, errors);
     }
-    made->judge_certificate(config.ssl_cert, warnings);
+    made->check_own_certificate(config.ssl_cert, warnings);
     return made;
 }
 
@@ -175,7 +175,7 @@ void TlsAcceptor::set_client_certificates(bool required) {
     }
     SSL_CTX_set_verify(context_.get(), SSL_VERIFY_PEER | (required ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0), nullptr);
     if (!required) {
-        SSL_CTX_set_cert_verify_callback(context_.get(), verify_and_go_on, nullptr);
+        SSL_CTX_set_cert_verify_callback(context_.get(), verify_without_failing, nullptr);
     }
 }
 
@@ -225,7 +225,7 @@ void TlsAcceptor::set_dh_parameters(const std::string &path, const TlsAcceptor &
     }
 }
 
-void TlsAcceptor::judge_certificate(const std::string &path, std::vector<std::string> &warnings) {
+void TlsAcceptor::check_own_certificate(const std::string &path, std::vector<std::string> &warnings) {
     X509 *certificate = SSL_CTX_get0_certificate(context_.get());
     end_point_ = end_point_of(certificate);
     begins_s_ = seconds_of(X509_get0_notBefore(certificate));

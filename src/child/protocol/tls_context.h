@@ -44,7 +44,7 @@ class TlsAcceptor {
     void set_algorithms(const Config &config, const TlsAcceptor &former, std::vector<std::string> &errors);
     void set_dh_parameters(const std::string &path, const TlsAcceptor &former, std::vector<std::string> &errors);
     void set_client_certificates(bool required);
-    void judge_certificate(const std::string &path, std::vector<std::string> &warnings);
+    void check_own_certificate(const std::string &path, std::vector<std::string> &warnings);
 
     TlsContext context_;
     // The values in force. The next reload falls back to them if its own are invalid.
@@ -80,9 +80,9 @@ class TlsConnector {
 
     // True for sslmode allow and prefer, where a refused login is retried with the opposite encryption.
     bool has_choice() const { return how_.mode == SslMode::allow || how_.mode == SslMode::prefer; }
-    bool begins_encrypted() const { return how_.mode > SslMode::allow || (how_.mode == SslMode::allow && insists_); }
+    bool begins_encrypted() const { return how_.mode > SslMode::allow || (how_.mode == SslMode::allow && needs_tls_); }
     // Records a successful encrypted login. With sslmode allow, later connections then start with TLS.
-    void note_encrypted() const { insists_ = true; }
+    void note_encrypted() const { needs_tls_ = true; }
 
   private:
     TlsConnector(const ServerTls &how, const std::string &host) : how_(how), host_(host) {}
@@ -90,7 +90,7 @@ class TlsConnector {
     ServerTls how_;
     std::string host_;
     TlsContext context_;
-    mutable bool insists_ = false;
+    mutable bool needs_tls_ = false;
 };
 
 // The connectors of all nodes, by node index.

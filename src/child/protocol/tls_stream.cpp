@@ -210,10 +210,10 @@ ssize_t TlsStream::read(std::span<char> room) {
         errno = 0;
         const int result = SSL_read_ex(ssl_.get(), room.data() + total, room.size() - total, &size);
         if (result != 1) {
-            const ssize_t said = outcome(result);
+            const ssize_t failure = outcome(result);
             // If an error or end of file follows the bytes read, the next call reports it.
-            unread_ = total > 0 && !(said < 0 && errno == EAGAIN);
-            return total > 0 ? static_cast<ssize_t>(total) : said;
+            unread_ = total > 0 && !(failure < 0 && errno == EAGAIN);
+            return total > 0 ? static_cast<ssize_t>(total) : failure;
         }
         total += size;
         unread_ = SSL_has_pending(ssl_.get()) == 1 || (records_ != nullptr && records_->has_arrived());
@@ -347,7 +347,7 @@ TlsOpening::Step TlsOpening::go_on() {
     if (stream_ != nullptr) {
         return shake_hands();
     }
-    return asked_ ? read_answer() : ask();
+    return asked_ ? read_response() : send_request();
 }
 
 TlsOpening::Step TlsOpening::fail(std::string why, Step how) {
@@ -355,7 +355,7 @@ TlsOpening::Step TlsOpening::fail(std::string why, Step how) {
     return how;
 }
 
-TlsOpening::Step TlsOpening::ask() {
+TlsOpening::Step TlsOpening::send_request() {
     std::string request;
     MessageWriter w(request);
     w.begin_untyped().u32(kSslRequestCode).end();
@@ -367,7 +367,7 @@ TlsOpening::Step TlsOpening::ask() {
     return Step::wants_to_read;
 }
 
-TlsOpening::Step TlsOpening::read_answer() {
+TlsOpening::Step TlsOpening::read_response() {
     char answer = 0;
     // Read only one byte. Later bytes must go to OpenSSL, so that unencrypted data is never accepted as a reply.
     const ssize_t n = recv(fd_, &answer, 1, 0);
@@ -424,7 +424,7 @@ union RecordType {
 
 } // namespace
 
-TlsRecord judge_record(uint8_t type, std::string_view content) {
+TlsRecord classify_record(uint8_t type, std::string_view content) {
     if (type == kData) {
         return TlsRecord::nothing; // an empty data record
     }
@@ -439,14 +439,14 @@ TlsRecord judge_record(uint8_t type, std::string_view content) {
     return level == kWarning || what == kUserCanceled ? TlsRecord::nothing : TlsRecord::refused;
 }
 
-std::string describe_refused(uint8_t type, uint8_t said) {
+std::string describe_refused(uint8_t type, uint8_t first) {
     if (type == kAlert) {
-        return fmt::format("TLS alert {}", SSL_alert_desc_string_long(said));
+        return fmt::format("TLS alert {}", SSL_alert_desc_string_long(first));
     }
     if (type == kData) {
         return "could not decrypt a TLS record";
     }
-    return type == kHandshake && said == kKeyUpdate
+    return type == kHandshake && first == kKeyUpdate
                ? "a TLS key update requires ssl_ktls = off"
                : fmt::format("a TLS record of type {} requires ssl_ktls = off", type);
 }
@@ -464,22 +464,23 @@ ssize_t KernelTls::read(std::span<char> room) {
         record_ = errno == EBADMSG ? kData : 0;
         return n;
     }
-    const cmsghdr *said = CMSG_FIRSTHDR(&message);
-    if (said == nullptr || said->cmsg_level != SOL_TLS || said->cmsg_type != TLS_GET_RECORD_TYPE) {
+    const cmsghdr *control = CMSG_FIRSTHDR(&message);
+    if (control == nullptr || control->cmsg_level != SOL_TLS || control->cmsg_type != TLS_GET_RECORD_TYPE) {
         return n; // end of file without close_notify
     }
-    const uint8_t record = *CMSG_DATA(said);
+    const uint8_t record = *CMSG_DATA(control);
     if (record == kData && n > 0) {
         return n;
     }
     const std::string_view content(room.data(), static_cast<size_t>(n));
-    switch (judge_record(record, content)) {
+    switch (classify_record(record, content)) {
     case TlsRecord::end: return 0;
     case TlsRecord::nothing: errno = EAGAIN; return -1;
     case TlsRecord::refused: break;
     }
     record_ = record;
-    said_ = content.empty() ? uint8_t{0} : static_cast<uint8_t>(record == kAlert ? content.back() : content.front());
+    first_byte_ =
+        content.empty() ? uint8_t{0} : static_cast<uint8_t>(record == kAlert ? content.back() : content.front());
     errno = EPROTO;
     return -1;
 }
@@ -498,7 +499,7 @@ ssize_t KernelTls::write(std::span<const iovec> parts) {
     return sendmsg(fd_, &message, MSG_NOSIGNAL);
 }
 
-std::string KernelTls::problem() const { return record_ == 0 ? std::string() : describe_refused(record_, said_); }
+std::string KernelTls::problem() const { return record_ == 0 ? std::string() : describe_refused(record_, first_byte_); }
 
 // The kernel reports bytes as sent once it has encrypted them. Bytes that did not fit into the socket buffer are lost
 // if the socket is closed or shut down. A writable socket has no such bytes.

@@ -80,7 +80,7 @@ class TlsStream final : public EncryptedStream {
     bool begin_sealing() override;
     [[nodiscard]] bool seal(std::span<const iovec> parts, std::string &records) override;
     ssize_t open(std::span<const char> arrived, std::span<char> room) override;
-    std::string answers() override { return records_->take_rest(); }
+    std::string take_replies() override { return records_->take_rest(); }
     void say_goodbye() override;
 
     bool agreed_on_protocol() const; // true if ALPN selected "postgresql"
@@ -124,8 +124,8 @@ class TlsOpening {
     const std::string &problem() const { return problem_; }
 
   private:
-    Step ask();
-    Step read_answer();
+    Step send_request();
+    Step read_response();
     Step shake_hands();
     Step fail(std::string why, Step how = Step::failed);
 
@@ -156,8 +156,8 @@ class KernelTls final : public EncryptedStream {
 
   private:
     int fd_;
-    uint8_t record_ = 0; // type of the record that ended the connection, or 0
-    uint8_t said_ = 0;   // that record's alert code or first byte
+    uint8_t record_ = 0;     // type of the record that ended the connection, or 0
+    uint8_t first_byte_ = 0; // that record's alert code or first byte
     EncryptionTerms terms_;
 };
 
@@ -167,7 +167,7 @@ enum class TlsRecord : uint8_t {
     end,     // the peer has sent close_notify
     refused, // close the connection; describe_refused() says why
 };
-TlsRecord judge_record(uint8_t type, std::string_view content);
+TlsRecord classify_record(uint8_t type, std::string_view content);
 std::string describe_refused(uint8_t type, uint8_t first);
 
 // Returns a message that says why kernel TLS is unavailable, or an empty string if it is available. `openssl` is

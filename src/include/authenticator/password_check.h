@@ -48,7 +48,7 @@ struct LoginQuestion {
     std::string user = {};
     SecretText password = {};
     std::chrono::milliseconds patience{0}; // how long the worker waits for the answer
-    bool checks_spelling = false;          // also check the spelling of `user`; see judge_spelling()
+    bool checks_spelling = false;          // also check the spelling of `user`; see check_user_spelling()
 };
 
 struct LoginAnswer {
@@ -59,12 +59,12 @@ struct LoginAnswer {
 // Decides the login of a user whose password is correct. A directory accepts `Anna` and ` anna` for `anna`, but rules
 // and limits compare names exactly, so only one spelling may log in. `user` must equal one of `spellings`, the
 // account's stored names. If none of them matches even ignoring case, `user` must be lower-case ASCII without spaces.
-LoginAnswer judge_spelling(const std::string &user, const std::vector<std::string> &spellings);
+LoginAnswer check_user_spelling(const std::string &user, const std::vector<std::string> &spellings);
 
 SecretText write_question(const LoginQuestion &question);
-std::optional<LoginQuestion> read_question(std::string_view packet);
+std::optional<LoginQuestion> decode_check_request(std::string_view packet);
 
-std::string write_answer(const LoginAnswer &answer);
+std::string encode_check_result(const LoginAnswer &answer);
 LoginAnswer read_answer(std::string_view packet);
 
 // ---- The short-lived process that checks one password ----
@@ -76,14 +76,14 @@ int answer_login(int socket);
 // Copies the parts of an RFC 4516 URL into `rule`. Error messages match PostgreSQL's. Does not block.
 Status read_ldap_url(const std::string &url, LdapRule &rule);
 // Returns LDAP_SCOPE_SUBTREE, the search scope that applies unless a URL sets another.
-int whole_subtree();
+int ldap_subtree_scope();
 
 // Works like PostgreSQL's method ldap. Blocks until a server answers, for up to the request's timeout. The settings of
 // ldap.conf(5) and its environment variables apply: certificates, referrals, timeouts.
-LoginAnswer ask_ldap(const LdapRule &rule, const LoginQuestion &question);
+LoginAnswer check_with_ldap(const LdapRule &rule, const LoginQuestion &question);
 
 // Works like PostgreSQL's method pam. Blocks for as long as a PAM module takes. Any state that the modules create stays
 // in the process.
-LoginAnswer ask_pam(const PamRule &rule, const LoginQuestion &question);
+LoginAnswer check_with_pam(const PamRule &rule, const LoginQuestion &question);
 
 } // namespace pgbalancer

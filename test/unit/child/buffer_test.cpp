@@ -9,40 +9,32 @@ using namespace pgbalancer;
 
 TEST(an_empty_buffer_has_no_memory) {
     Buffer buffer;
-    const bool at_first = buffer.empty() && buffer.view().data() == nullptr;
+    assert_true(buffer.empty() && buffer.view().data() == nullptr);
     buffer.append({});
-    const bool after_nothing = buffer.empty() && buffer.view().data() == nullptr;
+    assert_true(buffer.empty() && buffer.view().data() == nullptr);
     buffer.append("abc");
-    const bool filled = buffer.size() == 3 && buffer.view() == "abc";
+    assert_true(buffer.size() == 3 && buffer.view() == "abc");
     buffer.consume(3);
-    const bool drained = buffer.empty() && buffer.view().data() == nullptr;
+    assert_true(buffer.empty() && buffer.view().data() == nullptr);
     buffer.append("de");
     buffer.clear();
-    const bool cleared = buffer.empty() && buffer.view().data() == nullptr;
+    assert_true(buffer.empty() && buffer.view().data() == nullptr);
     buffer.append("fg");
-    const bool again = buffer.view() == "fg";
-    assert_true(at_first);
-    assert_true(after_nothing);
-    assert_true(filled);
-    assert_true(drained);
-    assert_true(cleared);
-    assert_true(again);
+    assert_true(buffer.view() == "fg");
 }
 
-TEST(what_was_consumed_makes_room) {
+TEST(consumed_bytes_make_room) {
     Buffer buffer;
     buffer.append(std::string(2000, 'a'));
     const char *const place = buffer.view().data();
     buffer.consume(1500);
     buffer.append(std::string(1500, 'b')); // fits only when the rest moves to the front
-    const bool same_place = buffer.view().data() == place;
-    const bool content = buffer.view() == std::string(500, 'a') + std::string(1500, 'b');
-    assert_true(same_place);
-    assert_true(content);
+    assert_true(buffer.view().data() == place);
+    assert_true(buffer.view() == std::string(500, 'a') + std::string(1500, 'b'));
 }
 
 // Against a string, with sizes around those at which it grows.
-TEST(it_is_a_queue_of_bytes) {
+TEST(a_buffer_behaves_like_a_string) {
     Buffer buffer;
     std::string model;
     uint32_t random = 12345;

@@ -55,7 +55,7 @@ std::string records_of(std::map<std::string, std::string> texts) {
     return out;
 }
 
-TEST(files_are_brought_in_where_they_are_named) {
+TEST(included_files_are_read_in_place) {
     const struct {
         std::map<std::string, std::string> texts;
         const char *records;

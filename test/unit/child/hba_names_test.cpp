@@ -28,7 +28,7 @@ IdentMaps maps_of(std::string_view text, std::string *errors = nullptr) {
     return maps;
 }
 
-TEST(names_that_only_look_right_are_told) {
+TEST(badly_encoded_names_cause_a_warning) {
     FileProblems problems;
     AuthFilesOnDisk files;
     IdentMaps::parse(read_auth_records("# \xe4\nm j\xf6 ann\nm \"a\xc2\xa0"
@@ -43,7 +43,7 @@ TEST(names_that_only_look_right_are_told) {
 }
 
 // As PostgreSQL 18 decides
-TEST(maps_say_who_is_who) {
+TEST(maps_match_system_users_to_roles) {
     const struct {
         std::string_view text;
         std::string_view system_user, role;
@@ -105,7 +105,7 @@ TEST(lines_of_maps_that_are_wrong_are_named) {
     }
 }
 
-TEST(certificates) {
+TEST(a_certificate_must_satisfy_the_rule) {
     using ClientCert = HbaRule::ClientCert;
     const IdentMaps maps = maps_of("m shop ann\nm /CN=shop$ joe");
     const struct {
@@ -148,11 +148,11 @@ TEST(certificates) {
     }
 }
 
-TEST(the_system_knows_whose_process_it_is) {
+TEST(peer_authentication_uses_the_socket_owner) {
     int pair[2];
     const bool made = socketpair(AF_UNIX, SOCK_STREAM, 0, pair) == 0;
-    const auto account = account_of_peer(pair[0]);
-    const auto nobody = account_of_peer(-1);
+    const auto account = peer_os_user(pair[0]);
+    const auto nobody = peer_os_user(-1);
     close(pair[0]);
     close(pair[1]);
     const std::string own = getpwuid(geteuid())->pw_name;

@@ -61,8 +61,7 @@ TEST(lines_are_split_as_postgresql_does) {
         {"\"\"\"", "\"\"\" unterminated"},
     };
     for (const auto &[line, expected] : cases) {
-        const std::string got = fields_of(line);
-        assert_string_equal(got.c_str(), expected);
+        assert_string_equal(fields_of(line).c_str(), expected);
     }
 }
 
@@ -175,23 +174,27 @@ HbaRequest request(const Client &client) {
     return out;
 }
 
-// Does the one rule match the client?
-bool matches(std::string_view rule, const Client &client) {
-    const Parsed parsed = parse(rule);
-    return parsed.rules && parsed.rules->decide(request(client)).rule != nullptr;
+struct MatchCase {
+    const char *rule;
+    Client client;
+    bool matches;
+};
+
+void check_matches(const std::vector<MatchCase> &cases) {
+    for (const MatchCase &c : cases) {
+        const Parsed parsed = parse(c.rule);
+        if ((parsed.rules && parsed.rules->decide(request(c.client)).rule != nullptr) != c.matches) {
+            fail_msg("%s", c.rule);
+        }
+    }
 }
 
 TEST(rules_match_connections) {
-    struct Case {
-        std::string_view rule;
-        Client client;
-        bool match;
-    };
     const Client local{"", "d", "u"};
     const Client four{"10.1.2.3", "d", "u"};
     const Client six{"2001:db8::1", "d", "u"};
     const Client four_tls{"10.1.2.3", "d", "u", Replication::none, true};
-    const Case cases[] = {
+    check_matches({
         {"local all all trust", local, true},
         {"local all all trust", four, false},
         {"host all all all trust", local, false},
@@ -234,25 +237,13 @@ TEST(rules_match_connections) {
         {"host all all samenet trust", {"192.168.7.8", "d", "u"}, true},
         {"host all all samenet trust", {"192.168.8.8", "d", "u"}, false},
         {"host all all samenet trust", {"fd00::1234", "d", "u"}, true},
-    };
-    for (const Case &c : cases) {
-        const bool match = matches(c.rule, c.client);
-        if (match != c.match) {
-            print_error("%s\n", std::string(c.rule).c_str());
-        }
-        assert_int_equal(match, c.match);
-    }
+    });
 }
 
 TEST(rules_match_names) {
     constexpr auto kPhysical = Replication::physical;
     constexpr auto kLogical = Replication::logical;
-    struct Case {
-        std::string_view rule;
-        Client client;
-        bool match;
-    };
-    const Case cases[] = {
+    check_matches({
         {"local d u trust", {"", "d", "u"}, true},
         {"local d u trust", {"", "D", "u"}, false},
         {"local d u trust", {"", "d", "U"}, false},
@@ -283,14 +274,7 @@ TEST(rules_match_names) {
         {"local all all trust", {"", "d", "u", kLogical}, true},
         {"local replication all trust", {"", "replication", "u"}, false},
         {"local \"replication\" all trust", {"", "replication", "u"}, true},
-    };
-    for (const Case &c : cases) {
-        const bool match = matches(c.rule, c.client);
-        if (match != c.match) {
-            print_error("%s\n", std::string(c.rule).c_str());
-        }
-        assert_int_equal(match, c.match);
-    }
+    });
 }
 
 // "line" of the rule that decides, 0 for none; with what must be known first.
@@ -301,7 +285,7 @@ std::string decision(const HbaRules &rules, const HbaRequest &request) {
                                                                                                   : "");
 }
 
-TEST(what_is_not_known_is_asked_for_only_if_it_matters) {
+TEST(a_lookup_is_requested_only_if_a_rule_needs_it) {
     RoleMembers members;
     members.add("ann", "staff");
     members.add("ann", "ann");
@@ -429,7 +413,7 @@ TEST(a_file_cut_anywhere_is_read_or_refused) {
 }
 
 // What stands behind the connection's own fields. The texts are PostgreSQL 18's, where it refuses the line, too.
-TEST(methods_and_options) {
+TEST(methods_and_options_are_checked) {
     const std::pair<std::string_view, const char *> cases[] = {
         {"host all all all foo", "invalid authentication method \"foo\""},
         {"host all all all peer", "peer authentication is only supported on local sockets"},
@@ -476,7 +460,7 @@ TEST(methods_and_options) {
     }
 }
 
-TEST(a_name_is_what_it_is_written_as) {
+TEST(a_method_name_parses_to_its_method) {
     for (const HbaMethod method : {HbaMethod::reject, HbaMethod::trust, HbaMethod::password, HbaMethod::md5,
                                    HbaMethod::scram_sha_256, HbaMethod::peer, HbaMethod::cert}) {
         const std::string line = (method == HbaMethod::cert ? "hostssl a b all " : "local a b ") +
@@ -529,10 +513,10 @@ TEST(the_files_and_the_interfaces_are_read) {
     folder.write("more/names", "joe, \"all\" # and\nann\n");
     FileProblems problems;
     const auto without_maps = HbaRules::load(config, problems);
-    const size_t warnings = problems.warnings.size();
+    assert_int_equal(problems.warnings.size(), 1);
     config.pool_ident_file = folder.write("maps", "m joe ann\n");
     const auto rules = HbaRules::load(config, problems);
-    const size_t errors = problems.errors.size();
+    assert_int_equal(problems.errors.size(), 0);
     folder.write("maps", "m joe\n");
     const auto bad_maps = HbaRules::load(config, problems);
     config.pool_hba_file += "x";
@@ -541,8 +525,6 @@ TEST(the_files_and_the_interfaces_are_read) {
         const HbaRule *rule = rules ? rules->decide(request(client)).rule : nullptr;
         return rule == nullptr ? "" : std::filesystem::path(rule->file).filename().string();
     };
-    assert_int_equal(errors, 0);
-    assert_int_equal(warnings, 1);
     assert_true(without_maps.has_value());
     assert_false(without_maps->maps().allow("m", "joe", "ann", nullptr) == HbaMatch::yes);
     assert_true(rules->maps().allow("m", "joe", "ann", nullptr) == HbaMatch::yes);
@@ -555,28 +537,26 @@ TEST(the_files_and_the_interfaces_are_read) {
     assert_int_equal(problems.errors.size(), 2);
 }
 
-// PART
-// Rules of method ldap: what is made of them, shown of them, and handed on.
+// ---- Rules of method ldap ----
 
 // A URL's scope counts only if no option follows, as in PostgreSQL.
-TEST(options_follow_each_other) {
+TEST(ldap_options_apply_in_order) {
     LdapOptions options;
     const std::string wrong = options.set("ldapurl", "ldaps://one.example.com:1636/dc=example?uid?base?(a=b)");
     const std::string also = options.set("ldapbinddn", "cn=reader") + options.set("ldapserver", "two");
     HbaRule rule;
-    const std::string mixed = options.finish(rule);
+    assert_string_equal(options.finish(rule).c_str(), "cannot use ldapsearchattribute together with ldapsearchfilter");
     const auto &ldap = std::get<LdapRule>(*rule.external);
     assert_string_equal((wrong + also).c_str(), "");
-    assert_string_equal(mixed.c_str(), "cannot use ldapsearchattribute together with ldapsearchfilter");
     assert_string_equal(ldap.servers.c_str(), "two");
     assert_string_equal(ldap.scheme.c_str(), "ldaps");
     assert_string_equal(ldap.base_dn.c_str(), "dc=example");
     assert_int_equal(ldap.port, 1636);
-    assert_int_equal(ldap.scope, whole_subtree());
+    assert_int_equal(ldap.scope, ldap_subtree_scope());
     assert_true(ldap.searches);
 }
 
-TEST(a_question_arrives_as_it_was_asked) {
+TEST(a_check_request_survives_encoding) {
     LoginQuestion question{.rule = LdapRule{.scheme = "ldaps",
                                             .servers = "a b",
                                             .port = 7,
@@ -590,21 +570,20 @@ TEST(a_question_arrives_as_it_was_asked) {
                            .password = SecretText(std::string(65000, 'p')),
                            .patience = std::chrono::milliseconds(1500)};
     const SecretText packet = write_question(question);
-    const auto read = read_question(packet.view());
+    const auto read = decode_check_request(packet.view());
     const bool same = read && write_question(*read).view() == packet.view() && read->user == question.user &&
                       std::get<LdapRule>(read->rule).scope == 2 && read->patience == question.patience;
     const SecretText pam = write_question({.rule = PamRule{.service = "s", .uses_host_name = true}, .user = "u"});
-    const auto read_pam = read_question(pam.view());
-    const bool same_pam = read_pam && std::get<PamRule>(read_pam->rule).service == "s" && read_pam->user == "u";
+    const auto read_pam = decode_check_request(pam.view());
+    assert_true(read_pam && std::get<PamRule>(read_pam->rule).service == "s" && read_pam->user == "u");
     size_t taken_for_whole = 0;
     for (size_t size = 0; size < 200; size++) {
-        taken_for_whole += read_question(packet.view().substr(0, size)) ? 1 : 0;
+        taken_for_whole += decode_check_request(packet.view().substr(0, size)) ? 1 : 0;
     }
     assert_true(same);
-    assert_true(same_pam);
     assert_int_equal(taken_for_whole, 0);
-    assert_true(read_answer(write_answer({.right = true})).right);
-    assert_false(read_answer(write_answer({.right = false, .why_not = "+"})).right);
+    assert_true(read_answer(encode_check_result({.right = true})).right);
+    assert_false(read_answer(encode_check_result({.right = false, .why_not = "+"})).right);
     assert_false(read_answer({}).right);
 }
 

@@ -63,7 +63,6 @@ class Conversation {
             }
         }
     }
-    // Who is not listed is asked for at a server, which has answered this.
     // What a rule has asked for. Null: the members of roles, if they are known by now.
     void look_up(const std::string *host_name, const RoleMembers *members = nullptr) {
         rules_.members = members;
@@ -196,8 +195,7 @@ TEST(packets_are_answered) {
 TEST(nothing_may_come_with_an_encryption_request) {
     Conversation conversation;
     conversation.say_at_once(short_packet(80877103) + startup_packet("trusted"));
-    const std::string heard = conversation.heard();
-    assert_string_equal(heard.c_str(), "N 08P01");
+    assert_string_equal(conversation.heard().c_str(), "N 08P01");
 }
 
 TEST(tls_is_agreed_to_once) {
@@ -220,31 +218,28 @@ TEST(tls_is_agreed_to_once) {
     assert_string_equal(heard.c_str(), " encrypts,N encrypts, 08P01, 0A000, 0A000");
 }
 
-TEST(the_hash_of_a_password_proves_who_knows_it) {
+TEST(a_correct_md5_response_logs_in) {
     Conversation conversation;
     conversation.say(startup_packet("hashed"));
-    const std::string asked = conversation.heard();
+    assert_string_equal(conversation.heard().c_str(), "R5 …");
     Md5Salt salt{};
     std::copy_n(conversation.asked().begin(), salt.size(), salt.begin());
     const auto answer = md5_response(*parse_secret("TEXTsecret"), "hashed", salt);
     conversation.say(password(answer ? answer->view() : std::string_view()));
-    const std::string heard = conversation.heard();
-    assert_string_equal(asked.c_str(), "R5 …");
-    assert_string_equal(heard.c_str(), "R5 proven");
+    assert_string_equal(conversation.heard().c_str(), "R5 proven");
 }
 
 // Else the method would tell which names there are.
-TEST(who_has_no_password_is_asked_like_the_others) {
+TEST(an_unknown_user_gets_the_same_method_as_the_others) {
     for (const auto &[md5, expected] : {std::pair(true, "R5 …"), std::pair(false, "R10 …")}) {
         Conversation conversation;
         conversation.say(startup_packet("unknown"));
         conversation.fetch({.secret = {}, .why_not = "unknown", .hashes_are_md5 = md5});
-        const std::string heard = conversation.heard();
-        assert_string_equal(heard.c_str(), expected);
+        assert_string_equal(conversation.heard().c_str(), expected);
     }
 }
 
-TEST(what_a_server_says_of_a_user_decides) {
+TEST(the_auth_query_result_decides_the_login) {
     const auto says = [](bool may_log_in) {
         return FetchedSecret{.secret = *parse_secret("secret"), .why_not = {}, .may_log_in = may_log_in};
     };
@@ -282,17 +277,15 @@ TEST(too_many_memberships_are_refused_at_once) {
     }
     const auto shared = std::make_unique<RoleMembersShm>();
     uint64_t version = 0;
-    const bool too_many = !shared->write(members) && shared->read(members, version);
+    assert_true(!shared->write(members) && shared->read(members, version));
     Conversation conversation;
     conversation.say(startup_packet("ann"));
     (void)conversation.heard();
     conversation.look_up(nullptr, &members);
-    const std::string heard = conversation.heard();
-    assert_true(too_many);
-    assert_string_equal(heard.c_str(), " 53400!");
+    assert_string_equal(conversation.heard().c_str(), " 53400!");
 }
 
-TEST(nobody_slips_past_a_rule_that_is_not_understood_yet) {
+TEST(a_rule_that_needs_a_lookup_is_never_skipped) {
     RoleMembers members;
     members.add("ann", "staff");
     members.sort();
@@ -330,8 +323,7 @@ TEST(nobody_slips_past_a_rule_that_is_not_understood_yet) {
     }
 }
 
-// PART
-// Who is at the door: counted over all workers and by address, and how late failures are told.
+// ---- Login limits ----
 
 SharedState make_state(uint32_t workers = 2) {
     auto state = SharedState::create({.workers = workers, .max_pool = 1, .sessions_per_worker = 4, .nodes = 1});
@@ -354,17 +346,14 @@ TEST(clients_are_counted_by_address) {
         return count("192.0.2.1") + count("192.0.2.2") + count("192.0.2.3") + count("2001:db8::3") +
                count("2001:db8:0:1::1") + std::to_string(shared.logging_in_total());
     };
-    const std::string full = all();
+    assert_string_equal(all().c_str(), "2 1 0 2 0 5");
     shared.clear_worker(1); // it has died
-    const std::string half = all();
+    assert_string_equal(all().c_str(), "1 1 0 1 0 3");
     places.erase(places.begin()); // and its clients with it
-    const std::string fewer = all();
-    assert_string_equal(full.c_str(), "2 1 0 2 0 5");
-    assert_string_equal(half.c_str(), "1 1 0 1 0 3");
-    assert_string_equal(fewer.c_str(), "0 1 0 1 0 2");
+    assert_string_equal(all().c_str(), "0 1 0 1 0 2");
 }
 
-TEST(who_fails_often_hears_of_it_later) {
+TEST(repeated_failures_delay_the_error) {
     const SharedState shared = make_state();
     const PeerAddress one = address("192.0.2.1");
     int64_t now = 1000000;
@@ -381,22 +370,19 @@ TEST(who_fails_often_hears_of_it_later) {
 }
 
 // Ever so many failures are forgotten as soon as a few.
-TEST(nothing_is_held_against_an_address_for_long) {
+TEST(failures_are_soon_forgotten) {
     const SharedState shared = make_state();
     const PeerAddress one = address("192.0.2.1");
     for (int i = 0; i < 10000; i++) {
         (void)note_failed_login(shared, one, 1000, 2000);
     }
-    const int64_t at_once = note_failed_login(shared, one, 1000, 2000);
-    const int64_t later = note_failed_login(shared, one, 1000 + 200 * 1000, 2000);
-    const int64_t never = note_failed_login(shared, one, 1000, 0);
-    assert_int_equal(at_once, 2000);
-    assert_int_equal(later, 0);
-    assert_int_equal(never, 0);
+    assert_int_equal(note_failed_login(shared, one, 1000, 2000), 2000);
+    assert_int_equal(note_failed_login(shared, one, 1000 + 200 * 1000, 2000), 0);
+    assert_int_equal(note_failed_login(shared, one, 1000, 0), 0);
 }
 
 // With some thousand addresses that fail, next to nobody else is taken for one of them.
-TEST(addresses_hardly_ever_share_their_fate) {
+TEST(addresses_rarely_share_a_counter) {
     const SharedState shared = make_state();
     const auto numbered = [](int network, int i) {
         return address(

@@ -35,7 +35,7 @@ TEST(the_primary_is_asked_unless_it_is_silent) {
     }
 }
 
-TEST(what_a_wrong_configuration_brings_is_not_waited_for) {
+TEST(configuration_errors_are_not_transient) {
     for (const std::string_view passing : {"", "08006", "53300", "57P03", "57P01", "40001"}) {
         assert_true(may_pass(passing));
     }
@@ -44,7 +44,7 @@ TEST(what_a_wrong_configuration_brings_is_not_waited_for) {
     }
 }
 
-TEST(a_client_is_told_before_its_own_time_is_over) {
+TEST(a_lookup_times_out_before_the_login) {
     using namespace std::chrono_literals;
     const struct {
         std::chrono::milliseconds connect, hold, login;
@@ -111,8 +111,7 @@ TEST(only_the_users_own_password_counts) {
         {4, {{"u", "p", "t", "t"}}, "auth_query must return two or three columns, not 4"},
     };
     for (const auto &c : cases) {
-        const std::string got = read(c.columns, c.rows);
-        assert_string_equal(got.c_str(), c.read);
+        assert_string_equal(read(c.columns, c.rows).c_str(), c.read);
     }
 }
 
@@ -122,7 +121,7 @@ std::string text_of(const Secret *secret) {
     return secret == nullptr ? "none" : std::string(format_secret(*secret).view());
 }
 
-TEST(each_login_is_asked_for_unless_they_are_many) {
+TEST(queries_for_one_user_are_rate_limited) {
     FetchedSecrets secrets;
     int asked = 0;
     int64_t oldest_ms = 0;
@@ -163,7 +162,7 @@ TEST(a_password_is_kept_for_server_connections) {
     assert_string_equal(found.c_str(), "TEXTold TEXTits own md5b4f0fa1ee4ed5b1d0e8a4d2b4b1cbd24 none");
 }
 
-TEST(names_that_nobody_has_do_not_pile_up) {
+TEST(unknown_user_names_do_not_pile_up) {
     FetchedSecrets secrets;
     secrets.take("", "real", says("p"), 1);
     size_t most = 0;
@@ -171,7 +170,6 @@ TEST(names_that_nobody_has_do_not_pile_up) {
         secrets.take("", "x" + std::to_string(i), {.secret = {}, .why_not = "unknown"}, 1);
         most = std::max(most, secrets.size());
     }
-    const std::string kept = text_of(secrets.find("", "real"));
-    assert_string_equal(kept.c_str(), "TEXTp");
+    assert_string_equal(text_of(secrets.find("", "real")).c_str(), "TEXTp");
     assert_in_range(most, 100, 10'002);
 }

@@ -1,4 +1,4 @@
-// pool_passwd: entries, every error at once, the file itself.
+// pool_passwd, the md5 and clear-text exchanges, the cache of SCRAM keys, and the choice of an exchange.
 #include "child/login/passwords.h"
 
 #include <arpa/inet.h>
@@ -60,12 +60,11 @@ TEST(entries_are_read) {
     assert_int_equal(file->size(), 5);
     assert_true(problems.errors.empty());
     for (const auto &[user, expected] : cases) {
-        const std::string got = entry(*file, user);
-        assert_string_equal(got.c_str(), expected.c_str());
+        assert_string_equal(entry(*file, user).c_str(), expected.c_str());
     }
 }
 
-TEST(what_was_meant_otherwise_is_told) {
+TEST(probable_mistakes_cause_a_warning) {
     constexpr std::string_view kHash = "md538f591e5ee08fc954ca8f09e3078a243";
     const struct {
         std::string line;
@@ -98,7 +97,7 @@ TEST(what_was_meant_otherwise_is_told) {
     }
 }
 
-TEST(all_errors_are_told_at_once_and_no_secret) {
+TEST(all_errors_are_reported_without_secrets) {
     constexpr char kText[] = "ok:TEXThush\n"
                              "hush\n"
                              ":hush\n"
@@ -174,17 +173,16 @@ TEST(a_readable_file_is_warned_about) {
     }
 }
 
-TEST(the_first_user_of_a_file_with_a_byte_order_mark) {
+TEST(a_byte_order_mark_is_skipped) {
     FileProblems problems;
     const TemporaryFile on_disk("\xef\xbb\xbf"
                                 "a:TEXTpencil\nb:TEXTpencil\n",
                                 0600);
     const auto file = PasswordFile::load(on_disk.path, problems);
-    const bool found = file && file->find("a") != nullptr && file->size() == 2;
-    assert_true(found);
+    assert_true(file && file->find("a") != nullptr && file->size() == 2);
 }
 
-TEST(what_is_not_a_file_is_an_error) {
+TEST(only_a_regular_file_is_read) {
     char directory[] = "/tmp/pgbalancer_passwd_XXXXXX";
     const bool made = mkdtemp(directory) != nullptr;
     const std::string fifo = std::string(directory) + "/fifo";
@@ -217,8 +215,7 @@ TEST(a_large_file_is_read_whole) {
     assert_string_equal(last.c_str(), "plain secret9999");
 }
 
-// PART
-// Clear-text and md5 logins: packets, right and wrong answers for every kind of entry.
+// ---- The md5 and clear-text exchanges ----
 
 constexpr Md5Salt kSalt{0, 1, 0xFE, 0xFF};
 
@@ -238,43 +235,32 @@ TEST(a_password_message_is_one_string) {
         {{"\0\0", 2}, "08P01 invalid password packet size"},
     };
     for (const auto &[body, expected] : cases) {
-        const std::string got = packet(body);
-        assert_string_equal(got.c_str(), expected);
+        assert_string_equal(packet(body).c_str(), expected);
     }
 }
 
 TEST(clear_text_is_checked_against_every_kind) {
-    Key tree_key;
-    KeyCache cache(tree_key);
+    KeyCache cache{Key()};
     for (const char *notation : {kMd5, kVerifier, kPlain}) {
         const Result<Secret> secret = parse_secret(notation);
-        const bool right = password_matches(*secret, "md5_u", "pencil", cache);
-        const bool wrong = password_matches(*secret, "md5_u", "pencil ", cache);
-        const bool prefix = password_matches(*secret, "md5_u", "penci", cache);
-        const bool empty = password_matches(*secret, "md5_u", "", cache);
-        const bool notation_itself = password_matches(*secret, "md5_u", notation, cache);
-        assert_true(right);
-        assert_false(wrong);
-        assert_false(prefix);
-        assert_false(empty);
-        assert_false(notation_itself);
+        assert_true(password_matches(*secret, "md5_u", "pencil", cache));
+        assert_false(password_matches(*secret, "md5_u", "pencil ", cache));
+        assert_false(password_matches(*secret, "md5_u", "penci", cache));
+        assert_false(password_matches(*secret, "md5_u", "", cache));
+        assert_false(password_matches(*secret, "md5_u", notation, cache));
     }
 }
 
-TEST(clear_text_is_compared_prepared) {
-    Key tree_key;
-    KeyCache cache(tree_key);
+TEST(clear_text_is_compared_after_saslprep) {
+    KeyCache cache{Key()};
     const Result<Secret> plain = parse_secret("I\xc2\xadX e\xcc\x81");
-    const bool right = password_matches(*plain, "u", "IX \xc3\xa9", cache);
-    assert_true(right);
+    assert_true(password_matches(*plain, "u", "IX \xc3\xa9", cache));
 }
 
 TEST(md5_belongs_to_its_user) {
-    Key tree_key;
-    KeyCache cache(tree_key);
+    KeyCache cache{Key()};
     const Result<Secret> md5 = parse_secret(kMd5);
-    const bool other_user = password_matches(*md5, "someone", "pencil", cache);
-    assert_false(other_user);
+    assert_false(password_matches(*md5, "someone", "pencil", cache));
 }
 
 TEST(md5_responses_agree_whatever_the_entry) {
@@ -304,23 +290,16 @@ TEST(md5_responses_are_checked) {
         flipped[size] ^= 1;
         wrong_accepted += md5_response_matches(*md5, "md5_u", kSalt, flipped) ? 1 : 0;
     }
-    const bool against_md5 = md5_response_matches(*md5, "md5_u", kSalt, right);
-    const bool against_plain = md5_response_matches(*plain, "md5_u", kSalt, right);
-    const bool against_verifier = md5_response_matches(*verifier, "md5_u", kSalt, right);
-    const bool other_salt = md5_response_matches(*md5, "md5_u", Md5Salt{}, right);
-    const bool other_user = md5_response_matches(*plain, "someone", kSalt, right);
-    const bool unsalted = md5_response_matches(*md5, "md5_u", kSalt, kMd5);
+    assert_true(md5_response_matches(*md5, "md5_u", kSalt, right));
+    assert_true(md5_response_matches(*plain, "md5_u", kSalt, right));
+    assert_false(md5_response_matches(*verifier, "md5_u", kSalt, right));
+    assert_false(md5_response_matches(*md5, "md5_u", Md5Salt{}, right));
+    assert_false(md5_response_matches(*plain, "someone", kSalt, right));
+    assert_false(md5_response_matches(*md5, "md5_u", kSalt, kMd5));
     assert_int_equal(wrong_accepted, 0);
-    assert_true(against_md5);
-    assert_true(against_plain);
-    assert_false(against_verifier);
-    assert_false(other_salt);
-    assert_false(other_user);
-    assert_false(unsalted);
 }
 
-// PART
-// Keys are derived once, found again, forgotten in order, and never believed without proof.
+// ---- The cache of SCRAM keys ----
 
 // Cheap derivations: what is tested is the cache.
 constexpr int kFew = 2;
@@ -332,12 +311,7 @@ Key key_of(char c) {
 }
 
 ScramVerifier verifier_from(const ScramKeys &keys, std::string salt) {
-    ScramVerifier verifier;
-    verifier.iterations = kFew;
-    verifier.salt = std::move(salt);
-    verifier.stored_key = keys.stored_key;
-    verifier.server_key = keys.server_key;
-    return verifier;
+    return verifier_of(keys, std::move(salt), kFew);
 }
 
 // RFC 7677 section 3: user, pencil
@@ -355,24 +329,22 @@ TEST(keys_agree_with_the_rfc) {
     assert_string_equal(server.c_str(), "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
 }
 
-TEST(keys_are_found_by_all_that_makes_them) {
+TEST(keys_are_cached_by_password_salt_and_iterations) {
     KeyCache cache(key_of('t'));
     const Key first = cache.keys("pencil", "salt", kFew).stored_key;
     const Key again = cache.keys("pencil", "salt", kFew).stored_key;
-    const size_t after_same = cache.size();
+    assert_int_equal(cache.size(), 1);
     const Key other_password = cache.keys("pencils", "alt", kFew).stored_key; // the same bytes, split elsewhere
     const Key other_salt = cache.keys("pencil", "salz", kFew).stored_key;
     const Key other_count = cache.keys("pencil", "salt", kFew + 1).stored_key;
-    const size_t after_others = cache.size();
+    assert_int_equal(cache.size(), 4);
     assert_true(same_bytes(first, again));
-    assert_int_equal(after_same, 1);
     assert_false(same_bytes(first, other_password));
     assert_false(same_bytes(first, other_salt));
     assert_false(same_bytes(first, other_count));
-    assert_int_equal(after_others, 4);
 }
 
-TEST(the_least_recently_used_goes_first) {
+TEST(the_least_recently_used_key_is_evicted) {
     KeyCache cache(key_of('t'), 3);
     // A verifier's ClientKey stays or goes without being derived anew: it shows who was evicted.
     const ScramKeys keys = derive_scram_keys("pencil", "salt", kFew);
@@ -380,21 +352,18 @@ TEST(the_least_recently_used_goes_first) {
     cache.remember_client_key(verifier, keys.client_key);
     cache.keys("a", "s", kFew);
     cache.keys("b", "s", kFew);
-    const bool used = cache.client_key(verifier) != nullptr; // moves it to the front
-    cache.keys("c", "s", kFew);                              // evicts a
-    cache.keys("d", "s", kFew);                              // evicts b
-    const bool kept = cache.client_key(verifier) != nullptr;
+    assert_true(cache.client_key(verifier) != nullptr); // moves it to the front
+    cache.keys("c", "s", kFew);                         // evicts a
+    cache.keys("d", "s", kFew);                         // evicts b
+    assert_true(cache.client_key(verifier) != nullptr);
     cache.keys("e", "s", kFew);
     cache.keys("f", "s", kFew);
     cache.keys("g", "s", kFew);
-    const bool gone = cache.client_key(verifier) == nullptr;
-    assert_true(used);
-    assert_true(kept);
-    assert_true(gone);
+    assert_true(cache.client_key(verifier) == nullptr);
     assert_int_equal(cache.size(), 3);
 }
 
-TEST(salts_depend_on_the_user_and_the_tree_only) {
+TEST(salts_depend_only_on_the_user_and_the_shared_key) {
     const KeyCache one_worker(key_of('t'));
     const KeyCache another_worker(key_of('t'));
     const KeyCache another_tree(key_of('u'));
@@ -409,25 +378,18 @@ TEST(a_password_is_matched_and_only_the_right_one_is_kept) {
     KeyCache cache(key_of('t'));
     const ScramKeys keys = derive_scram_keys("pencil", "salt", kFew);
     const ScramVerifier verifier = verifier_from(keys, "salt");
-    const bool wrong = cache.matches(verifier, "pen");
-    const size_t after_wrong = cache.size();
-    const bool key_after_wrong = cache.client_key(verifier) != nullptr;
-    const bool right = cache.matches(verifier, "pencil");
+    assert_false(cache.matches(verifier, "pen"));
+    assert_int_equal(cache.size(), 0);
+    assert_false(cache.client_key(verifier) != nullptr);
+    assert_true(cache.matches(verifier, "pencil"));
     const size_t after_right = cache.size();
-    const bool right_again = cache.matches(verifier, "pencil");
+    assert_true(cache.matches(verifier, "pencil"));
     const Key *remembered = cache.client_key(verifier);
-    const bool key_is_right = remembered != nullptr && same_bytes(*remembered, keys.client_key);
+    assert_true(remembered != nullptr && same_bytes(*remembered, keys.client_key));
     // The password was changed: what is cached for the old verifier must not let it in.
     const ScramVerifier changed = verifier_from(derive_scram_keys("crayon", "salt", kFew), "salt");
-    const bool old_password = cache.matches(changed, "pencil");
-    assert_false(wrong);
-    assert_int_equal(after_wrong, 0);
-    assert_false(key_after_wrong);
-    assert_true(right);
-    assert_true(right_again);
+    assert_false(cache.matches(changed, "pencil"));
     assert_int_equal(after_right, 2); // the keys and the ClientKey
-    assert_true(key_is_right);
-    assert_false(old_password);
 }
 
 // The worker has logged in to a server with the password, before pool_passwd got the server's verifier instead.
@@ -446,8 +408,7 @@ TEST(a_client_key_outlasts_the_logins_of_ten_thousand_users) {
     for (int user = 0; user <= 10000; user++) {
         cache.remember_client_key(verifier_from(keys, std::to_string(user)), keys.client_key);
     }
-    const bool known = cache.client_key(verifier_from(keys, "0")) != nullptr;
-    assert_true(known);
+    assert_true(cache.client_key(verifier_from(keys, "0")) != nullptr);
 }
 
 TEST(a_client_key_must_belong_to_its_verifier) {
@@ -455,55 +416,37 @@ TEST(a_client_key_must_belong_to_its_verifier) {
     const ScramKeys keys = derive_scram_keys("pencil", "salt", kFew);
     const ScramVerifier verifier = verifier_from(keys, "salt");
     cache.remember_client_key(verifier, keys.server_key);
-    const bool believed = cache.client_key(verifier) != nullptr;
+    assert_false(cache.client_key(verifier) != nullptr);
     cache.remember_client_key(verifier, keys.client_key);
     cache.remember_client_key(verifier, keys.client_key);
-    const bool known = cache.client_key(verifier) != nullptr;
+    assert_true(cache.client_key(verifier) != nullptr);
     ScramVerifier other = verifier;
     other.salt = "talc";
-    const bool other_known = cache.client_key(other) != nullptr;
-    assert_false(believed);
-    assert_true(known);
-    assert_false(other_known);
+    assert_false(cache.client_key(other) != nullptr);
     assert_int_equal(cache.size(), 1);
 }
 
-TEST(precomputing_is_bounded_and_goes_on_where_it_stopped) {
+TEST(precomputing_is_bounded_and_resumes) {
     FileProblems problems;
     const auto file =
         PasswordFile::parse("a:TEXT1\nb:TEXT2\nc:TEXT3\nd:md538f591e5ee08fc954ca8f09e3078a243\n", "f", problems);
     KeyCache cache(key_of('t'));
-    const size_t first = cache.precompute(*file, 2);
-    const size_t second = cache.precompute(*file, 2);
-    const size_t third = cache.precompute(*file, 2);
-    const size_t entries = cache.size();
+    assert_int_equal(cache.precompute(*file, 2), 2);
+    assert_int_equal(cache.precompute(*file, 2), 1);
+    assert_int_equal(cache.precompute(*file, 2), 0);
+    assert_int_equal(cache.size(), 3);
     const ScramVerifier verifier = cache.verifier_for("a", std::get<PlainSecret>(*file->find("a")));
     const size_t entries_after_use = cache.size();
-    assert_int_equal(first, 2);
-    assert_int_equal(second, 1);
-    assert_int_equal(third, 0);
-    assert_int_equal(entries, 3);
     assert_int_equal(entries_after_use, 3);
     assert_int_equal(verifier.iterations, kDefaultScramIterations);
     assert_true(verifier.salt == cache.salt_for("a"));
 }
 
-// PART
-// Who is asked for what: every method with every kind of entry, towards clients and towards servers.
+// ---- The choice of an exchange ----
 
 using Method = ClientAuthMethod;
 
-const char *name_of(AuthExchange exchange) {
-    switch (exchange) {
-    case AuthExchange::none: return "none";
-    case AuthExchange::cleartext_password: return "cleartext";
-    case AuthExchange::md5_password: return "md5";
-    case AuthExchange::sasl_scram: return "scram";
-    }
-    return "?";
-}
-
-TEST(who_lacks_what_ssl_asks_of_all) {
+TEST(the_ssl_mode_requires_encryption_or_a_certificate) {
     const PeerAddress remote = *PeerAddress::from_text("192.0.2.1");
     sockaddr_un path{.sun_family = AF_UNIX, .sun_path = {}};
     const PeerAddress local = *PeerAddress::from_sockaddr(reinterpret_cast<sockaddr *>(&path), sizeof path);
@@ -530,46 +473,46 @@ TEST(clients_are_asked_for_what_their_entry_can_check) {
     struct Case {
         Method method;
         const Secret *secret;
-        const char *exchange;
+        AuthExchange exchange;
         const char *doomed; // the log's detail, or empty
     };
     const char *no_entry = "User \"u\" has no entry in pool_passwd.";
     const Case cases[] = {
-        {Method::trust, nullptr, "none", ""},
-        {Method::trust, &md5, "none", ""},
-        {Method::password, nullptr, "cleartext", no_entry},
-        {Method::password, &plain, "cleartext", ""},
-        {Method::password, &md5, "cleartext", ""},
-        {Method::password, &verifier, "cleartext", ""},
-        {Method::md5, nullptr, "md5", no_entry},
-        {Method::md5, &plain, "md5", ""},
-        {Method::md5, &md5, "md5", ""},
-        {Method::md5, &verifier, "scram", ""},
-        {Method::scram_sha_256, nullptr, "scram", no_entry},
-        {Method::scram_sha_256, &plain, "scram", ""},
-        {Method::scram_sha_256, &md5, "scram", "User \"u\" has an md5 password hash, which scram-sha-256 cannot use."},
-        {Method::scram_sha_256, &verifier, "scram", ""},
+        {Method::trust, nullptr, AuthExchange::none, ""},
+        {Method::trust, &md5, AuthExchange::none, ""},
+        {Method::password, nullptr, AuthExchange::cleartext_password, no_entry},
+        {Method::password, &plain, AuthExchange::cleartext_password, ""},
+        {Method::password, &md5, AuthExchange::cleartext_password, ""},
+        {Method::password, &verifier, AuthExchange::cleartext_password, ""},
+        {Method::md5, nullptr, AuthExchange::md5_password, no_entry},
+        {Method::md5, &plain, AuthExchange::md5_password, ""},
+        {Method::md5, &md5, AuthExchange::md5_password, ""},
+        {Method::md5, &verifier, AuthExchange::sasl_scram, ""},
+        {Method::scram_sha_256, nullptr, AuthExchange::sasl_scram, no_entry},
+        {Method::scram_sha_256, &plain, AuthExchange::sasl_scram, ""},
+        {Method::scram_sha_256, &md5, AuthExchange::sasl_scram,
+         "User \"u\" has an md5 password hash, which scram-sha-256 cannot use."},
+        {Method::scram_sha_256, &verifier, AuthExchange::sasl_scram, ""},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         const ClientAuthDecision decision = decide_client_auth(c.method, "u", c.secret);
-        assert_string_equal(name_of(decision.exchange), c.exchange);
+        assert_int_equal(decision.exchange, c.exchange);
         assert_string_equal(decision.log_detail.c_str(), c.doomed);
         assert_int_equal(decision.doomed, *c.doomed != '\0');
     }
 }
 
-TEST(servers_are_answered_with_what_there_is) {
+TEST(a_server_request_needs_a_suitable_secret) {
     const Secret plain = PlainSecret{SecretText("pencil")};
     const Secret md5 = Md5Secret{SecretText(std::string(32, '0'))};
     const Secret verifier = ScramVerifier{};
     using Request = ServerAuthRequest;
-    struct Case {
+    const struct {
         Request request;
         const Secret *secret;
         bool have_client_key;
         bool possible;
-    };
-    const Case cases[] = {
+    } cases[] = {
         {Request::cleartext_password, nullptr, false, false},
         {Request::md5_password, nullptr, false, false},
         {Request::sasl_scram, nullptr, false, false},
@@ -585,7 +528,7 @@ TEST(servers_are_answered_with_what_there_is) {
         {Request::sasl_scram, &verifier, false, false},
         {Request::sasl_scram, &verifier, true, true},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         const Status status = decide_server_auth(c.request, c.secret, c.have_client_key);
         assert_int_equal(static_cast<bool>(status), c.possible);
         if (!c.possible) {
@@ -598,31 +541,14 @@ TEST(servers_are_answered_with_what_there_is) {
 }
 
 TEST(trust_is_for_this_host) {
-    struct Case {
-        const char *address;
-        bool trusted;
-    };
-    const Case cases[] = {
-        {"127.0.0.1", true},
-        {"127.255.255.255", true},
-        {"::1", true},
-        {"::ffff:127.0.0.1", true},
-        {"128.0.0.1", false},
-        {"10.0.0.1", false},
-        {"126.255.255.255", false},
-        {"::", false},
-        {"::2", false},
-        {"fe80::1", false},
-        {"1::1", false},
-        {"::ffff:10.0.0.1", false},
-        {"0.0.0.0", false},
-        {"::127.0.0.1", false},
-    };
-    for (const Case &c : cases) {
-        const auto address = PeerAddress::from_text(c.address);
-        assert_true(address.has_value());
-        assert_int_equal(trust_allowed(*address, false), c.trusted);
-        assert_true(trust_allowed(*address, true));
+    for (const char *local : {"127.0.0.1", "127.255.255.255", "::1", "::ffff:127.0.0.1"}) {
+        const auto address = PeerAddress::from_text(local);
+        assert_true(address && trust_allowed(*address, false) && trust_allowed(*address, true));
+    }
+    for (const char *remote : {"128.0.0.1", "10.0.0.1", "126.255.255.255", "::", "::2", "fe80::1", "1::1",
+                               "::ffff:10.0.0.1", "0.0.0.0", "::127.0.0.1"}) {
+        const auto address = PeerAddress::from_text(remote);
+        assert_true(address && !trust_allowed(*address, false) && trust_allowed(*address, true));
     }
     assert_true(trust_allowed(PeerAddress{}, false)); // a Unix-domain socket
 }
@@ -669,7 +595,6 @@ TEST(only_numeric_addresses_are_read) {
           std::string_view("10.0.0.256"), std::string_view("::1%lo"), std::string_view("1::1::1"),
           std::string_view("10.0.0.1\0", 9),
           std::string_view("0000000000000000000000000000000000000000000000000000000000001::")}) {
-        const bool read = PeerAddress::from_text(text).has_value();
-        assert_false(read);
+        assert_false(PeerAddress::from_text(text).has_value());
     }
 }

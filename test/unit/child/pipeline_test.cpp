@@ -1,4 +1,4 @@
-// ExpectationQueue: a queue that also takes at the front and gives up from the middle, however it has wrapped around.
+// The queue of replies that a server owes, and the look-ahead over a batch.
 #include "child/protocol/pipeline.h"
 
 #include <deque>
@@ -25,7 +25,7 @@ bool same(ExpectationQueue &queue, const std::deque<Expectation> &model) {
     return model.empty() || queue.front() == model.front();
 }
 
-TEST(it_is_a_queue) {
+TEST(the_ring_behaves_like_a_deque) {
     ExpectationQueue queue;
     std::deque<Expectation> model;
     uint32_t random = 99;
@@ -57,29 +57,25 @@ TEST(it_is_a_queue) {
         different += same(queue, model) ? 0 : 1;
     }
     queue.clear();
-    const bool cleared = queue.empty() && queue.size() == 0;
+    assert_true(queue.empty() && queue.size() == 0);
     queue.push({Reply::sync, Purpose::client, 7});
-    const bool again = queue.size() == 1 && queue.front().note == 7;
+    assert_true(queue.size() == 1 && queue.front().note == 7);
     assert_int_equal(different, 0);
     assert_true(most > 64);
-    assert_true(cleared);
-    assert_true(again);
 }
 
-TEST(the_first_may_be_put_at_the_front_of_nothing) {
+TEST(push_front_works_on_an_empty_ring) {
     ExpectationQueue queue;
     queue.push_front({Reply::query, Purpose::client, 1});
     queue.push_front({Reply::bind, Purpose::client, 2});
-    const bool right = queue.size() == 2 && queue.at(0).note == 2 && queue.at(1).note == 1;
-    assert_true(right);
+    assert_true(queue.size() == 2 && queue.at(0).note == 2 && queue.at(1).note == 1);
 }
 
-TEST(what_ends_with_ready_for_query) {
-    struct Case {
+TEST(only_some_replies_end_with_ready_for_query) {
+    const struct {
         Reply last;
         bool ends;
-    };
-    const Case cases[] = {
+    } cases[] = {
         {Reply::query, true},
         {Reply::function_call, true},
         {Reply::sync, true},
@@ -92,7 +88,7 @@ TEST(what_ends_with_ready_for_query) {
         {Reply::close_locally, false},
         {Reply::copy_end, false},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         ExpectationQueue queue;
         queue.push({Reply::sync, Purpose::client, 0});
         queue.push({Reply::execute, Purpose::client, 0});
@@ -102,8 +98,7 @@ TEST(what_ends_with_ready_for_query) {
     }
 }
 
-// PART
-// The look-ahead over a batch sees whole messages, in order, and nothing that has not come yet.
+// ---- BatchReader ----
 
 using Step = BatchReader::Step;
 
@@ -139,7 +134,7 @@ TEST(messages_come_one_after_another) {
     assert_string_equal(steps("").c_str(), ".");
 }
 
-TEST(cut_anywhere_it_waits_for_the_rest) {
+TEST(a_cut_batch_is_incomplete) {
     const size_t ends[] = {6, 13, 18};
     const std::string whole = "Pp6 Bbb13 E18 ";
     for (size_t size = 0; size < kBatch.size(); size++) {
@@ -153,12 +148,12 @@ TEST(cut_anywhere_it_waits_for_the_rest) {
     }
 }
 
-TEST(what_no_client_may_send_is_unfit) {
+TEST(an_invalid_message_ends_the_batch) {
     assert_string_equal(steps(kBatch.substr(0, 6) + message('?', "")).c_str(), "Pp6 !");
     assert_string_equal(steps(std::string("B\0\0\0\3", 5)).c_str(), "!");
 }
 
-TEST(too_much_is_unfit_as_soon_as_it_is_known) {
+TEST(a_long_batch_is_rejected_by_its_header) {
     const std::string largest = message('B', std::string(BatchReader::kMaxBytes - 2 * kHeaderBytes, 'x'));
     const std::string fits = largest + message('S', "");
     const std::string over = largest + message('H', "") + message('S', "");

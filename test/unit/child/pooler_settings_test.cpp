@@ -23,7 +23,7 @@ std::string set(std::string_view name, std::string_view value) {
     return set_wish(again, name, shown, 0) && again == wishes ? shown : "not what it was: " + shown;
 }
 
-TEST(values) {
+TEST(setting_values_are_parsed_and_shown) {
     const std::pair<const char *, std::pair<const char *, const char *>> cases[] = {
         {"pgbalancer.report_route", {"tr", "on"}},
         {"PgBalancer.Report_Ticket", {"1", "on"}},
@@ -79,17 +79,15 @@ TEST(changes_belong_to_their_transaction) {
     for (const auto &[steps, expected] : cases) {
         std::string without_blanks(steps);
         std::erase(without_blanks, ' ');
-        const std::string found = after(without_blanks);
-        assert_string_equal(found.c_str(), expected);
+        assert_string_equal(after(without_blanks).c_str(), expected);
     }
 }
 
-// PART
-// Tickets: what is written is read, whatever else is refused with its cause, and how far they ask a standby to be.
+// ---- Tickets ----
 
 constexpr uint64_t kCluster = 0x6f7f9ab31c2d4e5f;
 
-TEST(what_is_written_is_read) {
+TEST(a_ticket_survives_formatting) {
     const LogTicket cases[] = {{kCluster, 1, 1}, {kCluster, 0x3000148, 2}, {1, UINT64_MAX, UINT32_MAX}, {}};
     for (const LogTicket &ticket : cases) {
         const auto read = read_ticket(ticket_text(ticket), 0);
@@ -105,7 +103,7 @@ std::string refusal(std::string_view text, uint64_t cluster = kCluster) {
     return read ? "" : read.error().sqlstate + read.error().message.substr(read.error().message.find("\": ") + 2, 13);
 }
 
-TEST(anything_else_is_refused) {
+TEST(invalid_tickets_are_refused) {
     const std::string none = "22023 not a value ";
     const std::string others = "22023 issued by an";
     const std::pair<const char *, std::string> cases[] = {
@@ -131,8 +129,7 @@ TEST(anything_else_is_refused) {
         {"--", none},
     };
     for (const auto &[text, expected] : cases) {
-        const std::string found = refusal(text);
-        assert_string_equal(found.c_str(), expected.c_str());
+        assert_string_equal(refusal(text).c_str(), expected.c_str());
     }
     assert_string_equal(refusal("6f7f9ab31c2d4e50-1-1", 0).c_str(), ""); // nothing is known of the cluster
 }
@@ -165,7 +162,7 @@ TEST(a_former_timeline_counts_up_to_its_end) {
     assert_int_equal(lsn_to_show({kCluster, 250, 2}, 0, {}), kNoLsn);
 }
 
-TEST(the_newer_one_covers_the_other) {
+TEST(a_newer_ticket_covers_an_older_one) {
     const LogTicket older{kCluster, 500, 1};
     const LogTicket newer{kCluster, 400, 2};
     assert_true(newer.covers(older) && !older.covers(newer) && newer.covers(newer));

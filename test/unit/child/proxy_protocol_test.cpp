@@ -74,7 +74,7 @@ TEST(headers_are_read_wherever_they_are_cut) {
     }
 }
 
-TEST(what_is_none_is_refused_at_once) {
+TEST(other_protocols_are_refused_at_once) {
     const std::string cases[] = {
         "\0"s, "\x16", "GET / HTTP/1.1\r\n", "PROXIED", "PROXY\tTCP4", "proxy TCP4", "\r\n\r\nGET", "Q",
     };
@@ -83,7 +83,7 @@ TEST(what_is_none_is_refused_at_once) {
     }
 }
 
-TEST(nonsense_is_refused) {
+TEST(invalid_headers_are_refused) {
     const std::string cases[] = {
         "PROXY TCP4 192.0.2.1 10.0.0.9 56324 5432\n",
         "PROXY TCP4 192.0.2.1 10.0.0.9 56324 5432\r\r",
@@ -120,7 +120,7 @@ TEST(nonsense_is_refused) {
 }
 
 // Another machine's 127.0.0.1 would be let in as somebody on this one.
-TEST(a_proxys_own_machine_is_not_this_one) {
+TEST(a_remote_proxys_loopback_address_is_ignored) {
     const struct {
         const char *proxy;
         const char *client;

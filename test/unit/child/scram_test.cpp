@@ -110,15 +110,14 @@ TEST(a_wrong_login_gets_one_answer) {
         "User \"alice\" has an md5 password hash, which scram-sha-256 cannot use.",
     };
     for (size_t i = 0; i < 3; i++) {
-        const std::string got = shown(runs[i].last);
-        assert_string_equal(got.c_str(), "28P01 password authentication failed for user \"alice\"");
+        assert_string_equal(shown(runs[i].last).c_str(), "28P01 password authentication failed for user \"alice\"");
         assert_string_equal(runs[i].last.error.log_detail.c_str(), details[i]);
         assert_true(runs[i].last.data.empty());
     }
 }
 
 // An unknown user, an md5 user and a clear-text user see a challenge of the same shape and the same salt each time.
-TEST(a_challenge_does_not_tell_who_exists) {
+TEST(a_challenge_does_not_reveal_which_users_exist) {
     KeyCache cache{Key()};
     KeyCache other_worker{Key()};
     const Secret plain = secret_of("TEXTpencil");
@@ -231,8 +230,7 @@ TEST(malformed_first_messages_are_described_as_postgresql_does) {
     const Secret secret = secret_of(kVerifier);
     for (const auto &[body, expected] : cases) {
         ScramServer server("alice", &secret, cache);
-        const std::string got = shown(server.on_initial_response(body));
-        assert_string_equal(got.c_str(), expected.c_str());
+        assert_string_equal(shown(server.on_initial_response(body)).c_str(), expected.c_str());
     }
 }
 
@@ -275,8 +273,7 @@ TEST(malformed_final_messages_are_described_as_postgresql_does) {
         if (const size_t at = sent.find("{N}"); at != std::string::npos) {
             sent.replace(at, 3, value_of(challenge, 'r'));
         }
-        const std::string got = shown(server.on_response(sent));
-        assert_string_equal(got.c_str(), expected.c_str());
+        assert_string_equal(shown(server.on_response(sent)).c_str(), expected.c_str());
     }
 }
 
@@ -302,11 +299,10 @@ TEST(messages_out_of_turn_are_refused) {
     ScramServer server("alice", &secret, cache);
     const auto challenge = server.on_initial_response(initial_body("n,,n=,r=abc"));
     const std::string final_message = by_formula("pencil", "n=,r=abc", challenge.data, "biws").final_message;
-    const std::string first = shown(server.on_response(final_message));
+    assert_string_equal(shown(server.on_response(final_message)).c_str(), "accepted");
     const std::string replayed = shown(server.on_response(final_message));
     assert_string_equal(too_early.c_str(), "08P01 unexpected SASL response");
     assert_string_equal(after_refusal.c_str(), "08P01 unexpected SASL initial response");
-    assert_string_equal(first.c_str(), "accepted");
     assert_string_equal(replayed.c_str(), "08P01 unexpected SASL response");
 }
 
@@ -402,15 +398,14 @@ TEST(a_verified_client_lets_us_log_in_to_the_server) {
     assert_string_equal(not_tried_either.error.c_str(), "the stored SCRAM-SHA-256 verifier differs from the server's");
 }
 
-TEST(a_failed_client_teaches_nothing) {
+TEST(a_failed_login_caches_no_client_key) {
     KeyCache application{Key()};
     KeyCache ours{Key()};
     const Secret wrong = secret_of("TEXTpen");
     const Secret verifier = secret_of(kVerifier);
     const Login client = log_in(wrong, application, &verifier, ours);
-    const bool learned = ours.client_key(std::get<ScramVerifier>(verifier)) != nullptr;
+    assert_false(ours.client_key(std::get<ScramVerifier>(verifier)) != nullptr);
     assert_false(client.accepted);
-    assert_false(learned);
 }
 
 // Keys of its own making do not make a server: it must know what the verifier holds.
@@ -486,8 +481,7 @@ TEST(the_mechanism_is_chosen_from_the_list) {
         {"", none},
     };
     for (const auto &[list, expected] : cases) {
-        const std::string got = on_mechanisms(list);
-        assert_string_equal(got.c_str(), expected.c_str());
+        assert_string_equal(on_mechanisms(list).c_str(), expected.c_str());
     }
 }
 

@@ -70,12 +70,11 @@ TEST(codes_tell_packets_apart) {
     constexpr uint32_t kCancel = 80877102;
     constexpr uint32_t kSsl = 80877103;
     constexpr uint32_t kGss = 80877104;
-    struct Case {
+    const struct {
         uint32_t code;
         std::string_view body;
         const char *expected;
-    };
-    const Case cases[] = {
+    } cases[] = {
         {kSsl, ""sv, "encryption"},
         {kGss, ""sv, "encryption"},
         {kSsl, "x"sv, "encryption"},
@@ -93,9 +92,8 @@ TEST(codes_tell_packets_apart) {
         {0, "user\0bob\0\0"sv, "0A000"},
         {UINT32_MAX, "user\0bob\0\0"sv, "0A000"},
     };
-    for (const Case &c : cases) {
-        const std::string got = read(packet(c.code, c.body));
-        assert_string_equal(got.c_str(), c.expected);
+    for (const auto &c : cases) {
+        assert_string_equal(read(packet(c.code, c.body)).c_str(), c.expected);
     }
 }
 
@@ -129,8 +127,7 @@ TEST(startup_messages_are_read) {
         {"user\0"s + long_name + "\0database\0"s + long_name + "\0\0"s, "3.0 user=" + cut + " database=" + cut},
     };
     for (const auto &[body, expected] : cases) {
-        const std::string got = read_body(body);
-        assert_string_equal(got.c_str(), expected.c_str());
+        assert_string_equal(read_body(body).c_str(), expected.c_str());
     }
 }
 
@@ -153,63 +150,33 @@ TEST(malformed_layouts_are_refused) {
         {"user\0bob\0database\0\0"sv, "08P01"},
     };
     for (const auto &[body, expected] : cases) {
-        const std::string got = read_body(body);
-        assert_string_equal(got.c_str(), expected);
+        assert_string_equal(read_body(body).c_str(), expected);
     }
 }
 
 TEST(no_packet_cut_short_is_taken) {
     const std::string_view body = "user\0bob\0database\0d\0options\0-c a=b\0_pq_.x\0y\0geqo\0\0\0"sv;
-    const std::string whole = read_body(body);
+    assert_string_equal(read_body(body).c_str(), "3.0 user=bob database=d a=b geqo= unknown:_pq_.x");
     size_t refused = 0;
     for (size_t size = 0; size < body.size(); size++) {
         refused += read_body(body.substr(0, size)) == "08P01" ? 1 : 0;
     }
-    assert_string_equal(whole.c_str(), "3.0 user=bob database=d a=b geqo= unknown:_pq_.x");
     assert_int_equal(refused, body.size());
 }
 
 // parse_bool() and "database"
 TEST(replication_is_read_as_a_boolean) {
-    struct Case {
-        std::string_view value;
-        const char *expected;
+    const auto read_with = [](const std::string &value) {
+        return read_body("user\0bob\0replication\0"s + value + "\0\0"s);
     };
-    const Case cases[] = {
-        {"true", "walsender"},
-        {"TRUE", "walsender"},
-        {"t", "walsender"},
-        {"Tr", "walsender"},
-        {"yes", "walsender"},
-        {"y", "walsender"},
-        {"on", "walsender"},
-        {"ON", "walsender"},
-        {"1", "walsender"},
-        {"database", "walsender"},
-        {"false", "no-walsender"},
-        {"fal", "no-walsender"},
-        {"no", "no-walsender"},
-        {"N", "no-walsender"},
-        {"off", "no-walsender"},
-        {"of", "no-walsender"},
-        {"0", "no-walsender"},
-        {"o", nullptr},
-        {"", nullptr},
-        {"truely", nullptr},
-        {"2", nullptr},
-        {"10", nullptr},
-        {"Database", nullptr},
-        {" true", nullptr},
-        {"onn", nullptr},
-        {"offf", nullptr},
-        {"physical", nullptr},
-    };
-    for (const Case &c : cases) {
-        const std::string got = read_body("user\0bob\0replication\0"s + std::string(c.value) + "\0\0"s);
-        const std::string expected =
-            c.expected == nullptr ? "22023"
-                                  : "3.0 user=bob database=bob " + std::string(c.expected) + "=" + std::string(c.value);
-        assert_string_equal(got.c_str(), expected.c_str());
+    for (const std::string on : {"true", "TRUE", "t", "Tr", "yes", "y", "on", "ON", "1", "database"}) {
+        assert_string_equal(read_with(on).c_str(), ("3.0 user=bob database=bob walsender=" + on).c_str());
+    }
+    for (const std::string off : {"false", "fal", "no", "N", "off", "of", "0"}) {
+        assert_string_equal(read_with(off).c_str(), ("3.0 user=bob database=bob no-walsender=" + off).c_str());
+    }
+    for (const char *invalid : {"o", "", "truely", "2", "10", "Database", " true", "onn", "offf", "physical"}) {
+        assert_string_equal(read_with(invalid).c_str(), "22023");
     }
 }
 
@@ -217,8 +184,7 @@ TEST(a_walsenders_options_are_passed_on_as_they_are) {
     const std::string bytes = packet(kVersion3, "user\0bob\0options\0-i anything\0replication\0true\0geqo\0off\0\0"sv);
     const auto first = read_first_packet(bytes);
     const auto *startup = first ? std::get_if<StartupMessage>(&*first) : nullptr;
-    const bool as_it_is = startup != nullptr && startup->raw_options == "-i anything" && startup->settings.size() == 1;
-    assert_true(as_it_is);
+    assert_true(startup != nullptr && startup->raw_options == "-i anything" && startup->settings.size() == 1);
 }
 
 // As pg_split_opts() and ParseLongOption() read them

@@ -1,5 +1,5 @@
-// TlsRecords: an encrypted endpoint whose records are sent and received with others' loses, doubles and reorders
-// nothing.
+// TlsStream: an endpoint with batched records loses, repeats and reorders nothing. KernelTls: its requirements and
+// control records.
 #include "child/protocol/tls_context.h"
 #include "child/protocol/tls_stream.h"
 #include "common/unique_fd.h"
@@ -46,7 +46,7 @@ class FarEnd {
         }
         return out;
     }
-    bool is_told_the_end() { return (SSL_get_shutdown(ssl_.get()) & SSL_RECEIVED_SHUTDOWN) != 0; }
+    bool got_close_notify() { return (SSL_get_shutdown(ssl_.get()) & SSL_RECEIVED_SHUTDOWN) != 0; }
 
   private:
     std::unique_ptr<SSL_CTX, decltype([](SSL_CTX *context) { SSL_CTX_free(context); })> context_;
@@ -84,7 +84,7 @@ TlsConnectorRef connector() {
     return TlsConnector::reload({.mode = SslMode::require}, "db", nullptr, errors);
 }
 
-TEST(it_speaks_as_openssl_does) {
+TEST(batched_records_match_a_plain_openssl_peer) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
     for (unsigned seed = 0; seed < 20; seed++) {
@@ -153,7 +153,7 @@ TEST(it_speaks_as_openssl_does) {
 }
 
 // TLS 1.3 answers it by itself, before the next byte: under the old key.
-TEST(a_new_key_is_answered_in_its_place) {
+TEST(a_key_update_is_answered_in_order) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
     TurnSends sends;
@@ -168,13 +168,12 @@ TEST(a_new_key_is_answered_in_its_place) {
     out.add_copy(peer, "after");
     out.flush();
     sends.deliver();
-    const std::string heard = peer.far.read();
+    assert_string_equal(peer.far.read().c_str(), "before after");
     assert_string_equal(peer.read().c_str(), "change");
-    assert_string_equal(heard.c_str(), "before after");
 }
 
 // Who asks for another handshake, in TLS 1.2, waits until he is refused.
-TEST(a_refusal_does_not_wait_for_the_next_byte) {
+TEST(a_renegotiation_is_refused_at_once) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
     for (const bool together : {true, false}) {
@@ -193,64 +192,53 @@ TEST(a_refusal_does_not_wait_for_the_next_byte) {
         }
         receives.deliver();
         sends.deliver();
-        const bool told = peers[0].has_sent() && peers[1].has_sent();
-        assert_true(told);
+        assert_true(peers[0].has_sent() && peers[1].has_sent());
     }
 }
 
-TEST(a_goodbye_is_sent_at_once) {
+TEST(close_notify_is_sent_at_once) {
     const test::OwnCertificate own;
     const TlsConnectorRef way = connector();
     TurnSends sends;
     EncryptedPeer peer(*way, own);
     peer.join_turn(sends);
     peer.say_goodbye();
-    const std::string heard = peer.far.read();
-    const bool told = peer.far.is_told_the_end();
-    assert_string_equal(heard.c_str(), "");
-    assert_true(told);
+    assert_string_equal(peer.far.read().c_str(), "");
+    assert_true(peer.far.got_close_notify());
 }
 
-// PART
-// KernelTls: what is missing for it, and what follows from records that are no data.
+// ---- KernelTls ----
 
 bool contains(const std::string &text, const char *part) { return text.find(part) != std::string::npos; }
 
 // OpenSSL_version_num() is 0xMNN00PP0.
-TEST(it_takes_a_library_and_a_kernel) {
-    const bool old = contains(missing_for_kernel_tls(0x30000130, ENOTCONN), "OpenSSL 3.5.7");
-    const bool almost = contains(missing_for_kernel_tls(0x30500060, ENOTCONN), "OpenSSL 3.5.7");
-    const bool fine = missing_for_kernel_tls(0x30500070, ENOTCONN).empty();
-    const bool later = missing_for_kernel_tls(0x40000000, ENOTCONN).empty();
-    const bool no_module = contains(missing_for_kernel_tls(0x30500070, ENOENT), "modprobe tls");
-    const bool refused = contains(missing_for_kernel_tls(0x30500070, EPERM), "Operation not permitted");
-    assert_true(old);
-    assert_true(almost);
-    assert_true(fine);
-    assert_true(later);
-    assert_true(no_module);
-    assert_true(refused);
+TEST(kernel_tls_needs_a_recent_openssl_and_the_module) {
+    assert_true(contains(missing_for_kernel_tls(0x30000130, ENOTCONN), "OpenSSL 3.5.7"));
+    assert_true(contains(missing_for_kernel_tls(0x30500060, ENOTCONN), "OpenSSL 3.5.7"));
+    assert_true(missing_for_kernel_tls(0x30500070, ENOTCONN).empty());
+    assert_true(missing_for_kernel_tls(0x40000000, ENOTCONN).empty());
+    assert_true(contains(missing_for_kernel_tls(0x30500070, ENOENT), "modprobe tls"));
+    assert_true(contains(missing_for_kernel_tls(0x30500070, EPERM), "Operation not permitted"));
 }
 
-TEST(a_goodbye_is_the_end) {
+TEST(close_notify_ends_the_connection) {
     using namespace std::string_view_literals;
-    assert_true(judge_record(21, "\x01\x00"sv) == TlsRecord::end);
-    assert_true(judge_record(21, "\x02\x00"sv) == TlsRecord::end);     // whatever its level
-    assert_true(judge_record(21, "\x01\x64"sv) == TlsRecord::nothing); // a warning
-    assert_true(judge_record(21, "\x02\x5a"sv) == TlsRecord::nothing); // user_canceled: a goodbye follows
-    assert_true(judge_record(23, ""sv) == TlsRecord::nothing);         // data, but none
+    assert_true(classify_record(21, "\x01\x00"sv) == TlsRecord::end);
+    assert_true(classify_record(21, "\x02\x00"sv) == TlsRecord::end);     // whatever its level
+    assert_true(classify_record(21, "\x01\x64"sv) == TlsRecord::nothing); // a warning
+    assert_true(classify_record(21, "\x02\x5a"sv) == TlsRecord::nothing); // user_canceled: a goodbye follows
+    assert_true(classify_record(23, ""sv) == TlsRecord::nothing);         // data, but none
 }
 
-TEST(what_only_openssl_could_answer_is_refused) {
+TEST(control_records_that_need_openssl_are_refused) {
     using namespace std::string_view_literals;
-    assert_true(judge_record(21, "\x02\x14"sv) == TlsRecord::refused);
-    assert_true(judge_record(21, "\x01"sv) == TlsRecord::refused);
-    assert_true(judge_record(22, "\x18\x00\x00\x01\x00"sv) == TlsRecord::refused);
-    assert_true(judge_record(99, ""sv) == TlsRecord::refused);
-    const std::string alert = describe_refused(21, 20);
+    assert_true(classify_record(21, "\x02\x14"sv) == TlsRecord::refused);
+    assert_true(classify_record(21, "\x01"sv) == TlsRecord::refused);
+    assert_true(classify_record(22, "\x18\x00\x00\x01\x00"sv) == TlsRecord::refused);
+    assert_true(classify_record(99, ""sv) == TlsRecord::refused);
+    assert_string_equal(describe_refused(21, 20).c_str(), "TLS alert bad record mac");
     const std::string keys = describe_refused(22, 24);
     const std::string again = describe_refused(22, 1);
-    assert_string_equal(alert.c_str(), "TLS alert bad record mac");
     assert_true(contains(keys, "key update"));
     assert_true(contains(again, "record of type 22"));
 }
@@ -264,9 +252,7 @@ TEST(one_call_sends_one_record_at_most) {
     const UniqueFd near(ends[0]);
     const UniqueFd far(ends[1]);
     const iovec parts[] = {{sent.data(), 5000}, {sent.data() + 5000, 5000}, {sent.data(), 1}};
-    const ssize_t written = KernelTls(near.get(), {}).write(parts);
-    const ssize_t arrived = recv(far.get(), received.data(), received.size(), 0);
-    assert_int_equal(written, 8192);
-    assert_int_equal(arrived, 8192);
+    assert_int_equal(KernelTls(near.get(), {}).write(parts), 8192);
+    assert_int_equal(recv(far.get(), received.data(), received.size(), 0), 8192);
     assert_memory_equal(received.data(), sent.data(), 8192);
 }

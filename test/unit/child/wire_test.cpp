@@ -108,11 +108,10 @@ TEST(fields_are_taken_in_order) {
 }
 
 TEST(the_first_missing_field_ends_the_reading) {
-    struct Case {
+    const struct {
         std::string_view body;
         std::function<bool(FieldReader &)> take; // whether what it returned is nothing
-    };
-    const Case cases[] = {
+    } cases[] = {
         {""sv, [](FieldReader &f) { return f.string().empty(); }},
         {"abc"sv, [](FieldReader &f) { return f.string().empty(); }},
         {""sv, [](FieldReader &f) { return f.u8() == 0; }},
@@ -124,16 +123,14 @@ TEST(the_first_missing_field_ends_the_reading) {
         {"ab"sv, [](FieldReader &f) { return f.bytes(UINT32_MAX).empty(); }},
         {"ab"sv, [](FieldReader &f) { return f.bytes(std::numeric_limits<size_t>::max()).empty(); }},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         const Exact body(c.body);
         FieldReader fields(body.view());
-        const bool nothing = c.take(fields);
-        const bool ok = fields.ok();
+        assert_true(c.take(fields));
+        assert_false(fields.ok());
         // Whatever is asked for afterwards is not there either.
         const bool later = fields.string().empty() && fields.u8() == 0 && fields.u16() == 0 && fields.u32() == 0 &&
                            fields.bytes(0).empty() && fields.rest().empty() && !fields.ok();
-        assert_true(nothing);
-        assert_false(ok);
         assert_true(later);
     }
 }
@@ -149,7 +146,7 @@ TEST(messages_have_the_length_they_say) {
     assert_true(packet == "\0\0\0\x0e\0\3\0\0user\0\0"sv);
 }
 
-TEST(messages_of_ours_are_postgresqls) {
+TEST(generated_messages_have_postgresqls_format) {
     const auto made = [](const std::function<void(std::string &)> &append) {
         std::string out = {'C', 0, 0, 0, 4}; // what is there stays
         append(out);
@@ -172,11 +169,10 @@ TEST(messages_of_ours_are_postgresqls) {
 }
 
 TEST(reports_are_read_field_by_field) {
-    struct Case {
+    const struct {
         std::string_view body, severity, sqlstate, message;
         bool fatal;
-    };
-    const Case cases[] = {
+    } cases[] = {
         {"SERROR\0VERROR\0C42P01\0Mno such table\0\0"sv, "ERROR", "42P01", "no such table", false},
         {"SFEHLER\0VFATAL\0C57P01\0Mx\0\0"sv, "FATAL", "57P01", "x", true},
         {"VPANIC\0SPANIK\0\0"sv, "PANIC", "", "", true},
@@ -193,7 +189,7 @@ TEST(reports_are_read_field_by_field) {
         {"\0"sv, "", "", "", false},
         {""sv, "", "", "", false},
     };
-    for (const Case &c : cases) {
+    for (const auto &c : cases) {
         const Exact body(c.body);
         const ServerReport report = read_report(body.view());
         assert_true(report.severity == c.severity);
@@ -215,8 +211,7 @@ TEST(an_error_becomes_fatal_and_nothing_else_of_it_changes) {
         const Exact exact(body);
         std::string out;
         append_error_as(out, "FATAL", exact.view());
-        const std::string got = shown(out);
-        assert_string_equal(got.c_str(), expected);
+        assert_string_equal(shown(out).c_str(), expected);
     }
 }
 
