@@ -8,23 +8,6 @@
 
 namespace pgbalancer {
 
-AddressSearch::Attempt::Attempt(AddressSearch &search, NodeTarget target)
-    : search_(search), target_(std::move(target)),
-      connection_(search.loop_, "pgbalancer health", static_cast<NodeConnection::Owner &>(*this)) {
-    connection_.open(target_);
-}
-
-void AddressSearch::Attempt::on_connection_open() {
-    connection_.close();
-    search_.take(target_.addresses);
-}
-
-void AddressSearch::Attempt::on_connection_failed(const NodeConnection::Failure &failure) {
-    if (failure.answered || !find_sqlstate(failure.message).empty()) {
-        search_.take(target_.addresses);
-    }
-}
-
 void AddressSearch::start(const NodeTarget &target, std::chrono::milliseconds delay) {
     stop();
     if (target.addresses.find(',') != std::string::npos) {
@@ -43,14 +26,24 @@ void AddressSearch::begin() {
     for (std::string_view rest = target_.addresses; !rest.empty();) {
         NodeTarget single = target_;
         single.addresses = take_until(rest, ',');
-        attempts_.push_back(std::make_unique<Attempt>(*this, std::move(single)));
+        const auto on_failure = [this, address = single.addresses](const NodeConnection::Failure &failure) {
+            if (failure.answered || !find_sqlstate(failure.message).empty()) {
+                take(address);
+            }
+        };
+        NodeConnection &attempt =
+            *attempts_.emplace_back(std::make_unique<NodeConnection>(loop_, "pgbalancer health", on_failure));
+        attempt.open(single, NodeConnection::kNoDeadline, [this, &attempt, address = single.addresses] {
+            attempt.close();
+            take(address);
+        });
     }
 }
 
 void AddressSearch::take(const std::string &address) {
     if (found_.empty()) {
         found_ = address;
-        owner_.on_address_found();
+        on_found_();
     }
 }
 

@@ -8,6 +8,7 @@
 #include "pgclient/node_connection.h"
 
 #include <chrono>
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -16,16 +17,8 @@ namespace pgbalancer {
 
 class AddressSearch {
   public:
-    class Owner {
-      public:
-        // Called when found() has an address. The callback must not start or stop the search.
-        virtual void on_address_found() = 0;
-
-      protected:
-        ~Owner() = default;
-    };
-
-    AddressSearch(EventLoop &loop, Owner &owner) : loop_(loop), owner_(owner) {}
+    // `on_found` is called when found() has an address. The callback must not start or stop the search.
+    AddressSearch(EventLoop &loop, std::function<void()> on_found) : loop_(loop), on_found_(std::move(on_found)) {}
 
     // Begins after `delay`, and replaces any earlier search. Does nothing for a target with a single address.
     void start(const NodeTarget &target, std::chrono::milliseconds delay);
@@ -34,27 +27,14 @@ class AddressSearch {
     const std::string &found() const { return found_; }
 
   private:
-    class Attempt final : private NodeConnection::Owner {
-      public:
-        Attempt(AddressSearch &search, NodeTarget target);
-
-      private:
-        void on_connection_open() override;
-        void on_connection_answer(const PGresult &) override {} // nothing is asked
-        void on_connection_failed(const NodeConnection::Failure &failure) override;
-
-        AddressSearch &search_;
-        NodeTarget target_;
-        NodeConnection connection_;
-    };
     void begin();
     void take(const std::string &address);
 
     EventLoop &loop_;
-    Owner &owner_;
+    std::function<void()> on_found_;
     NodeTarget target_;
     std::string found_;
-    std::vector<std::unique_ptr<Attempt>> attempts_;
+    std::vector<std::unique_ptr<NodeConnection>> attempts_;
     TimerEvent delay_;
 };
 

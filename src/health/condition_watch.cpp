@@ -18,11 +18,13 @@ constexpr auto kCostlyConditionsPeriod = 5min;
 
 } // namespace
 
+// A failed connection is not logged here, because the health check reports a server that does not answer.
 ConditionWatch::ConditionWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
                                int index)
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config), index_(index),
-      connection_(loop, "pgbalancer conditions", static_cast<NodeConnection::Owner &>(*this),
-                  "-c search_path=pg_catalog,pg_temp") {
+      connection_(
+          loop, "pgbalancer conditions", [this](const auto &) { commits_wait_ = false; },
+          "-c search_path=pg_catalog,pg_temp") {
     period_.arm<&ConditionWatch::look>(loop_, kConditionsLook, this, true);
 }
 
@@ -48,7 +50,7 @@ std::optional<LoginPurpose> ConditionWatch::working_login() const {
 
 void ConditionWatch::look() {
     const auto passed = monotonic_now() - asked_at_;
-    const bool busy = connection_.stage() != NodeConnection::Stage::closed;
+    const bool busy = !connection_.is_closed();
     const bool due = asked_at_ == 0ns || passed >= kConditionsPeriod ||
                      (!busy && shared_.nodes_generation() != nodes_generation_) ||
                      (!busy && commits_wait_ && passed >= kWaitingCommitsPeriod);
@@ -60,32 +62,34 @@ void ConditionWatch::look() {
     nodes_generation_ = shared_.nodes_generation();
     const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
     connection_.close(); // abandons a query that has not been answered for a whole period
-    connection_.open(addresses_.target(index_, backend, login_for(*purpose, config_, backend)));
+    connection_.open(addresses_.target(index_, backend, login_for(*purpose, config_, backend)),
+                     NodeConnection::kNoDeadline, [this] { send_query(); });
 }
 
-void ConditionWatch::on_connection_open() {
+void ConditionWatch::send_query() {
     // Repeat the costly queries once a superuser logs in. Right after the start, only a lesser login may have worked.
     const bool was_superuser = std::exchange(asked_as_superuser_, connection_.is_superuser());
     const bool costly = costly_asked_at_ == 0ns || asked_at_ - costly_asked_at_ >= kCostlyConditionsPeriod ||
                         (asked_as_superuser_ && !was_superuser);
     costly_asked_at_ = costly ? asked_at_ : costly_asked_at_;
     const QuestionScope scope{.superuser = connection_.is_superuser(), .costly = costly};
-    connection_.ask(conditions_question(config_.backends[static_cast<size_t>(index_)], scope).c_str());
+    connection_.query(conditions_question(config_.backends[static_cast<size_t>(index_)], scope),
+                      NodeConnection::kNoDeadline, [this](const PGresult &result) { on_result(result); });
 }
 
-void ConditionWatch::on_connection_answer(const PGresult &answer) {
+void ConditionWatch::on_result(const PGresult &result) {
     connection_.close();
-    if (PQresultStatus(&answer) != PGRES_TUPLES_OK || PQnfields(&answer) != 2) {
+    if (PQresultStatus(&result) != PGRES_TUPLES_OK || PQnfields(&result) != 2) {
         if (!std::exchange(failure_logged_, true)) {
             log_at(LogLevel::warning, "could not read the settings of node {}: {}",
-                   config_.backends[static_cast<size_t>(index_)].id, tidy_message(PQresultErrorMessage(&answer)));
+                   config_.backends[static_cast<size_t>(index_)].id, tidy_message(PQresultErrorMessage(&result)));
         }
         return;
     }
     failure_logged_ = false;
     Answers answers;
-    for (int row = 0; row < PQntuples(&answer); row++) {
-        answers[PQgetvalue(&answer, row, 0)] = PQgetvalue(&answer, row, 1);
+    for (int row = 0; row < PQntuples(&result); row++) {
+        answers[PQgetvalue(&result, row, 0)] = PQgetvalue(&result, row, 1);
     }
     if (Answers earlier = last_answers(shared_, index_); role_in(earlier) == role_in(answers)) {
         answers.merge(earlier); // keeps the earlier answers to costly queries that were skipped this time
@@ -95,9 +99,6 @@ void ConditionWatch::on_connection_answer(const PGresult &answer) {
     store_answers(shared_, index_, answers);
     log_changes();
 }
-
-// The failure is not logged here, because the health check reports a server that does not answer.
-void ConditionWatch::on_connection_failed(const NodeConnection::Failure &) { commits_wait_ = false; }
 
 void ConditionWatch::log_changes() {
     const int id = config_.backends[static_cast<size_t>(index_)].id;

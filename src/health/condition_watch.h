@@ -20,7 +20,7 @@
 
 namespace pgbalancer {
 
-class ConditionWatch final : private NodeConnection::Owner {
+class ConditionWatch {
   public:
     // `index` is the node's index in `config.backends`. All arguments must outlive this object.
     ConditionWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config, int index);
@@ -32,9 +32,8 @@ class ConditionWatch final : private NodeConnection::Owner {
     void look();
     std::optional<LoginPurpose> working_login() const;
     void log_changes();
-    void on_connection_open() override;
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &failure) override;
+    void send_query();
+    void on_result(const PGresult &result);
 
     EventLoop &loop_;
     SharedState &shared_;

@@ -1,5 +1,6 @@
 #include "health/defaults_policy.h"
 
+#include <fmt/core.h>
 #include <functional>
 
 namespace pgbalancer {
@@ -38,8 +39,8 @@ bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName
 uint64_t digest_of(const DefaultsByName &defaults) {
     uint64_t sum = 0; // a sum, so that the order of the entries does not matter
     for (const auto &[name, of_name] : defaults) {
-        const std::string one = name + '\0' + std::to_string(of_name.role) + ' ' + std::to_string(of_name.digest) +
-                                ' ' + std::to_string(of_name.database) + ' ' + std::to_string(of_name.memberships);
+        const std::string one = fmt::format("{}{}{} {} {} {}", name, '\0', of_name.role, of_name.digest,
+                                            of_name.database, of_name.memberships);
         sum += std::hash<std::string>{}(one);
     }
     return sum | 1;

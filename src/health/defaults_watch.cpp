@@ -55,7 +55,7 @@ void publish_closed(const DefaultsByName &all, bool Defaults::*is_closed, NameKe
 
 DefaultsWatch::DefaultsWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config)
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config),
-      connection_(loop, "pgbalancer defaults", *this) {
+      connection_(loop, "pgbalancer defaults", [this](const auto &failure) { on_failure(failure); }) {
     period_.arm<&DefaultsWatch::on_period>(loop_, kWatchPeriod, this, true);
     on_period();
 }
@@ -86,63 +86,61 @@ void DefaultsWatch::follow_primary() {
 void DefaultsWatch::on_period() {
     follow_primary();
     const auto now = monotonic_now();
-    const auto stage = connection_.stage();
-    if (stage == NodeConnection::Stage::connecting || stage == NodeConnection::Stage::asking) {
-        if (now - began_ > timeout_) {
-            attempts_++;
-            connection_.close();
-        }
-    } else if (target_ && stage == NodeConnection::Stage::closed && now >= not_before_) {
-        began_ = now;
+    if (target_ && connection_.is_closed() && now >= not_before_) {
         not_before_ = now + kWatchReopenSpacing;
-        connection_.open(*target_);
-    } else if (stage == NodeConnection::Stage::idle && now >= not_before_) {
-        ask(Asked::look);
+        connection_.open(*target_, now + timeout_, [this] { on_open(); });
+    } else if (connection_.is_idle() && now >= not_before_) {
+        check_for_changes();
     }
 }
 
-void DefaultsWatch::ask(Asked what) {
-    asked_ = what;
-    began_ = monotonic_now();
-    const std::string statement = what == Asked::preparation ? prepare_defaults_look()
-                                  : what == Asked::look      ? defaults_look(last_.snapshot)
-                                  : what == Asked::rows      ? defaults_rows()
-                                                             : kRoleMembersQuestion;
-    connection_.ask(statement.c_str());
+// Runs a query that returns rows, and passes the parsed rows to take().
+template <class Value>
+void DefaultsWatch::query(const std::string &text, std::optional<Value> (*parse)(const PGresult &)) {
+    connection_.query(text, monotonic_now() + timeout_, [this, parse](const PGresult &result) {
+        const bool has_rows = connection_.is_idle() && PQresultStatus(&result) == PGRES_TUPLES_OK;
+        if (auto value = has_rows ? parse(result) : std::nullopt) {
+            take(std::move(*value));
+        } else {
+            reject(result);
+        }
+    });
 }
 
-void DefaultsWatch::on_connection_open() {
+void DefaultsWatch::on_open() {
     prepared_ = false;
     // If the last connection was lost while a change was being fetched, fetch the rows again.
-    const bool missed = asked_ == Asked::rows || asked_ == Asked::members;
-    ask(known_ && !missed ? Asked::preparation : Asked::rows);
+    if (!known_ || fetching_) {
+        fetch_defaults();
+    } else {
+        prepare();
+    }
 }
 
-void DefaultsWatch::on_connection_answer(const PGresult &answer) {
-    const bool usable = connection_.stage() == NodeConnection::Stage::idle;
-    if (usable && asked_ == Asked::preparation && PQresultStatus(&answer) == PGRES_COMMAND_OK) {
-        prepared_ = true;
-        ask(Asked::look);
-        return;
-    }
-    if (usable && PQresultStatus(&answer) == PGRES_TUPLES_OK) {
-        if (asked_ == Asked::look) {
-            if (auto look = read_defaults_look(answer)) {
-                take(std::move(*look));
-                return;
-            }
-        } else if (asked_ == Asked::members) {
-            if (const auto members = read_role_members(answer)) {
-                take(*members);
-                return;
-            }
-        } else if (auto rows = read_defaults_rows(answer)) {
-            take(std::move(*rows));
-            return;
+void DefaultsWatch::prepare() {
+    fetching_ = false;
+    connection_.query(prepare_defaults_look(), monotonic_now() + timeout_, [this](const PGresult &result) {
+        prepared_ = connection_.is_idle() && PQresultStatus(&result) == PGRES_COMMAND_OK;
+        if (prepared_) {
+            check_for_changes();
+        } else {
+            reject(result);
         }
-    }
-    const std::string why = tidy_message(PQresultErrorMessage(&answer));
-    complain(why.empty() ? "unexpected query result" : why);
+    });
+}
+
+void DefaultsWatch::check_for_changes() {
+    fetching_ = false;
+    query(defaults_look(last_.snapshot), read_defaults_look);
+}
+
+void DefaultsWatch::fetch_defaults() {
+    fetching_ = true;
+    query(defaults_rows(), read_defaults_rows);
+}
+
+void DefaultsWatch::reject(const PGresult &result) {
+    complain(result_error(result));
     connection_.close();
 }
 
@@ -157,7 +155,7 @@ void DefaultsWatch::take(DefaultsLook look) {
         return;
     }
     last_.digest = std::move(look.digest);
-    ask(Asked::rows);
+    fetch_defaults();
 }
 
 void DefaultsWatch::take(DefaultsByName now) {
@@ -191,7 +189,7 @@ void DefaultsWatch::take(DefaultsByName now) {
     publish_closed(now, &Defaults::database_is_closed, shared_.closed_databases());
     known_ = std::move(now);
     shared_.note_defaults_digest(digest);
-    ask(Asked::members);
+    query(kRoleMembersQuestion, read_role_members);
 }
 
 void DefaultsWatch::take(const RoleMembers &members) {
@@ -199,14 +197,14 @@ void DefaultsWatch::take(const RoleMembers &members) {
         log_at(LogLevel::warning, "{}", kTooManyMembers);
     }
     if (!prepared_) {
-        ask(Asked::preparation);
+        prepare();
     }
 }
 
-void DefaultsWatch::on_connection_failed(const NodeConnection::Failure &failure) {
+void DefaultsWatch::on_failure(const NodeConnection::Failure &failure) {
     attempts_++;
     // Log only refusals. The health check reports a server that does not answer.
-    if (failure.needs_password || classify_refusal(find_sqlstate(failure.message)) == ProbeOutcome::alive) {
+    if (failure.is_refusal()) {
         complain(tidy_message(failure.message));
     }
 }

@@ -21,25 +21,26 @@
 
 namespace pgbalancer {
 
-class DefaultsWatch final : private NodeConnection::Owner {
+class DefaultsWatch {
   public:
     // Keeps references to all arguments and reads them repeatedly, so `config` must stay the active configuration.
     DefaultsWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config);
 
   private:
-    enum class Asked : uint8_t { preparation, look, rows, members };
-
     void on_period();
     int whom_to_ask() const;
     void follow_primary();
-    void ask(Asked what);
+    void on_open();
+    void prepare();
+    void check_for_changes();
+    void fetch_defaults();
+    template <class Value> void query(const std::string &text, std::optional<Value> (*parse)(const PGresult &));
+    void reject(const PGresult &result);
     void take(DefaultsLook look);
     void take(DefaultsByName now);
     void take(const RoleMembers &members);
     void complain(const std::string &why);
-    void on_connection_open() override;
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &failure) override;
+    void on_failure(const NodeConnection::Failure &failure);
 
     EventLoop &loop_;
     SharedState &shared_;
@@ -47,11 +48,10 @@ class DefaultsWatch final : private NodeConnection::Owner {
     const Config &config_;
     std::optional<NodeTarget> target_; // the server to query, normally the primary; nullopt if there is none
     std::chrono::milliseconds timeout_{0};
-    std::chrono::nanoseconds began_{0};      // when the current login or query began
     std::chrono::nanoseconds not_before_{0}; // earliest time for the next login or query
-    Asked asked_ = Asked::preparation;
-    bool prepared_ = false; // the statement is prepared on this connection
-    int attempts_ = 0;      // number of failed or timed-out attempts; selects the next node while there is no primary
+    bool fetching_ = false;                  // the last query was for the defaults or the memberships
+    bool prepared_ = false;                  // the statement is prepared on this connection
+    int attempts_ = 0; // number of failed or timed-out attempts; selects the next node while there is no primary
     DefaultsLook last_;
     std::optional<DefaultsByName> known_;
     std::string complaint_; // the last logged error, which is not logged again

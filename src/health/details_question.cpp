@@ -1,6 +1,7 @@
 #include "health/details_question.h"
 
 #include "common/number_text.h"
+#include "pgclient/connection.h"
 
 #include <algorithm>
 #include <cstdint>
@@ -45,10 +46,7 @@ NodeDetails read_details_answer(const PGresult &answer) {
     if (rows < 1 || PQnfields(&answer) != kDetailsColumns) {
         return details;
     }
-    const auto text = [&answer](int row, DetailsColumn column) {
-        return std::string_view(PQgetvalue(&answer, row, column),
-                                static_cast<size_t>(PQgetlength(&answer, row, column)));
-    };
+    const auto text = [&answer](int row, DetailsColumn column) { return result_value(answer, row, column); };
     const auto number = [&text](int row, DetailsColumn column) { return number_or_zero<int64_t>(text(row, column)); };
     details.postmaster_start_us = number(0, kPostmasterStart);
     details.pending_restart = text(0, kPendingRestart) == "t";

@@ -14,14 +14,6 @@ namespace {
 constexpr std::chrono::milliseconds kHistoryPeriod{200};
 constexpr int64_t kLongestComparisonPauseUs = 10'000'000;
 
-std::vector<std::string> single_row(const PGresult &answer) {
-    std::vector<std::string> row;
-    for (int column = 0; PQntuples(&answer) == 1 && column < PQnfields(&answer); column++) {
-        row.emplace_back(PQgetvalue(&answer, 0, column));
-    }
-    return row;
-}
-
 bool is_reached_at(const BackendConfig &backend, const ServerAddress &address) {
     const int port = backend.replication_port != 0 ? backend.replication_port : backend.port;
     return !backend.removed && address.port == port &&
@@ -33,7 +25,8 @@ bool is_reached_at(const BackendConfig &backend, const ServerAddress &address) {
 HistoryChecker::HistoryChecker(EventLoop &loop, const SharedState &shared, const AddressBook &addresses,
                                const Config &config, int index, NodeChecker &checker)
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config), index_(index), checker_(checker),
-      connection_(loop, "pgbalancer history", static_cast<NodeConnection::Owner &>(*this), kWalComparisonOptions) {
+      connection_(
+          loop, "pgbalancer history", [this](const auto &) { end_comparison(); }, kWalComparisonOptions) {
     period_.arm<&HistoryChecker::look>(loop_, kHistoryPeriod, this, true);
 }
 
@@ -47,7 +40,7 @@ void HistoryChecker::look() {
     if (primary < 0 || primary >= static_cast<int>(config_.backends.size()) || !checker_.concluded() ||
         seen.outcome != ProbeOutcome::answered || !seen.in_recovery || !shared_.read_observation(primary, source) ||
         source.outcome != ProbeOutcome::answered || source.in_recovery) {
-        stop_comparison();
+        connection_.close();
         return;
     }
     // NodeChecker clears seen.history when the standby may have been restarted, which also causes a new start here.
@@ -61,13 +54,11 @@ void HistoryChecker::look() {
         evidence_.take_positions(own, of_primary, monotonic_now_us());
     }
     const bool may_compare = !config_.cluster_admin_user.empty() && !forbidden_;
-    if (may_compare && !comparing_ && comparison_is_due(seen)) {
-        comparing_ = true;
+    if (may_compare && !connection_.is_busy() && comparison_is_due(seen)) {
         compared_timeline_ = seen.timeline;
         compared_receiving_ = seen.receiving;
-        timeout_.arm<&HistoryChecker::end_comparison>(
-            loop_, config_.backends[static_cast<size_t>(index_)].health_check_timeout, this);
-        connect(index_);
+        deadline_ = monotonic_now() + config_.backends[static_cast<size_t>(index_)].health_check_timeout;
+        query(index_, standby_wal_question(), {}, [this](const auto &row) { on_standby_row(row); });
     }
     // Equal positions may be a coincidence, so the verdict stays unknown until the first WAL comparison has ended.
     history_.verdict = may_compare && compared_us_ == 0 ? HistoryVerdict::unknown : evidence_.verdict();
@@ -75,7 +66,7 @@ void HistoryChecker::look() {
 }
 
 void HistoryChecker::begin_anew(int primary, uint32_t timeline) {
-    stop_comparison();
+    connection_.close();
     history_ = {.primary = primary, .timeline = timeline};
     evidence_ = HistoryEvidence(timeline, monotonic_now_us());
     compared_us_ = 0;
@@ -97,50 +88,40 @@ bool HistoryChecker::comparison_is_due(const NodeObservation &seen) const {
     return now_us - compared_us_ >= std::min((compared_us_ - evidence_.began_us()) / 4, kLongestComparisonPauseUs);
 }
 
-void HistoryChecker::connect(int node) {
+// Runs one query over a new connection to `node`. The row is empty if the query has failed.
+void HistoryChecker::query(int node, const std::string &text, const std::vector<std::string> &values,
+                           const OnRow &on_row) {
+    const auto on_result = [this, on_row](const PGresult &result) {
+        // Stop comparing after a permission error, because the server logs each one.
+        forbidden_ = result_sqlstate(result) == "42501";
+        on_row(result_single_row(result));
+    };
     connection_.close();
-    connection_.open(addresses_.target(node, config_.backends[static_cast<size_t>(node)], admin_login(config_)));
+    connection_.open(addresses_.target(node, config_.backends[static_cast<size_t>(node)], admin_login(config_)),
+                     deadline_,
+                     [this, text, values, on_result] { connection_.query(text, deadline_, on_result, values); });
 }
 
-void HistoryChecker::on_connection_open() {
-    if (!standby_) {
-        connection_.ask(standby_wal_question().c_str());
+void HistoryChecker::on_standby_row(const std::vector<std::string> &row) {
+    const std::optional<StandbyWal> standby = read_standby_wal(row);
+    if (!standby) {
+        end_comparison();
         return;
     }
-    const std::vector<std::string> values = primary_wal_values(*standby_);
-    std::vector<const char *> texts(values.size());
-    std::ranges::transform(values, texts.begin(), [](const std::string &value) { return value.c_str(); });
-    connection_.ask(primary_wal_question().c_str(), texts);
-}
-
-void HistoryChecker::on_connection_answer(const PGresult &answer) {
-    // Stop comparing after a permission error, because the server logs each one.
-    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
-    forbidden_ = sqlstate != nullptr && std::string_view(sqlstate) == "42501";
-    if (!standby_) {
-        standby_ = read_standby_wal(single_row(answer));
-        if (standby_) {
-            connect(history_.primary);
-            return;
-        }
-    } else if (const auto comparison = compare_wal(*standby_, single_row(answer))) {
-        evidence_.take_comparison(*standby_, *comparison, monotonic_now_us());
-        note_hindrance(*standby_, *comparison);
-    }
-    end_comparison();
+    query(history_.primary, primary_wal_question(), primary_wal_values(*standby),
+          [this, wal = *standby](const auto &primary_row) {
+              if (const auto comparison = compare_wal(wal, primary_row)) {
+                  evidence_.take_comparison(wal, *comparison, monotonic_now_us());
+                  note_hindrance(wal, *comparison);
+              }
+              end_comparison();
+          });
 }
 
 void HistoryChecker::end_comparison() {
-    stop_comparison();
+    connection_.close();
     compared_us_ = monotonic_now_us();
     hurry();
-}
-
-void HistoryChecker::stop_comparison() {
-    timeout_.disarm();
-    connection_.close();
-    standby_.reset();
-    comparing_ = false;
 }
 
 void HistoryChecker::note_hindrance(const StandbyWal &standby, const WalComparison &comparison) {

@@ -13,11 +13,11 @@
 #include "pgclient/node_connection.h"
 #include "shm/shared_state.h"
 
-#include <optional>
+#include <functional>
 
 namespace pgbalancer {
 
-class HistoryChecker final : private NodeConnection::Owner {
+class HistoryChecker {
   public:
     // `index` is the node's index in `config.backends`. `checker` publishes the result. Arguments must outlive this
     // object.
@@ -30,15 +30,14 @@ class HistoryChecker final : private NodeConnection::Owner {
     void configure() { forbidden_ = false; }
 
   private:
+    using OnRow = std::function<void(const std::vector<std::string> &)>;
+
     void look();
     void begin_anew(int primary, uint32_t timeline);
     bool comparison_is_due(const NodeObservation &seen) const;
-    void connect(int node);
-    void on_connection_open() override;
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &) override { end_comparison(); }
+    void query(int node, const std::string &text, const std::vector<std::string> &values, const OnRow &on_row);
+    void on_standby_row(const std::vector<std::string> &row);
     void end_comparison();
-    void stop_comparison();
     void note_hindrance(const StandbyWal &standby, const WalComparison &comparison);
 
     EventLoop &loop_;
@@ -49,15 +48,13 @@ class HistoryChecker final : private NodeConnection::Owner {
     NodeChecker &checker_;
     StandbyHistory history_;
     HistoryEvidence evidence_{0, 0};
-    bool forbidden_ = false;            // the user may not read the server's files
-    bool comparing_ = false;            // a comparison is under way
-    std::optional<StandbyWal> standby_; // the standby's answer, kept while the primary is queried
-    int64_t compared_us_ = 0;           // monotonic time at which the last comparison ended; 0 if none has
+    bool forbidden_ = false;         // the user may not read the server's files
+    int64_t compared_us_ = 0;        // monotonic time at which the last comparison ended; 0 if none has
     uint32_t compared_timeline_ = 0; // this and compared_receiving_ are the standby's state when the comparison began
     bool compared_receiving_ = false;
     TimerEvent period_;
     TimerEvent soon_;
-    TimerEvent timeout_;
+    NodeConnection::Deadline deadline_{0}; // for both logins and queries of the current comparison
     NodeConnection connection_;
 };
 

@@ -18,7 +18,7 @@
 
 namespace pgbalancer {
 
-class LoginChecker final : private NodeConnection::Owner {
+class LoginChecker {
   public:
     // `index` is the node's index in `config.backends` and in shared memory. `config` is copied; the other arguments
     // must outlive this object.
@@ -28,18 +28,15 @@ class LoginChecker final : private NodeConnection::Owner {
     void configure(const Config &config);
 
   private:
-    enum class Question { standing, timelines, right_to_configure, password };
-
     void look();
-    void begin_round();
     void try_next();
-    void ask(Question question);
+    void on_open();
+    void on_status(const PGresult &result);
+    void query_rights();
+    bool check_result(const PGresult &result);
     bool knows_timelines() const;
     void note_timelines(const PGresult &answer);
-    void on_connection_open() override;
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &failure) override;
-    void on_timeout();
+    void on_failure(const NodeConnection::Failure &failure);
     void conclude(const LoginOpinion &opinion);
     void note(LoginPurpose purpose, LoginVerdict state, const std::string &error);
 
@@ -49,14 +46,13 @@ class LoginChecker final : private NodeConnection::Owner {
     Config config_;
     int index_;
     std::vector<NeededLogin> attempts_;
-    size_t current_ = 0; // index of the login being tested; attempts_.size() if there is none
-    Question question_ = Question::standing;
+    size_t current_ = 0;                   // index of the login being tested; attempts_.size() if there is none
+    NodeConnection::Deadline deadline_{0}; // for the current login and its queries
     NodeLogins result_;
     uint64_t nodes_generation_ = 0; // SharedState::nodes_generation() when the last round began
     std::chrono::nanoseconds began_{0};
     TimerEvent period_;
     TimerEvent next_;
-    TimerEvent timeout_;
     NodeConnection connection_;
 };
 

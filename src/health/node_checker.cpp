@@ -4,6 +4,7 @@
 #include "common/log.h"
 #include "common/words.h"
 #include "pgclient/logins.h"
+#include "pgclient/server_text.h"
 
 #include <algorithm>
 
@@ -17,8 +18,10 @@ constexpr std::chrono::milliseconds kLookupInterval{10};
 
 NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
                          Owner &owner)
-    : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index), search_(loop, *this),
-      probe_(loop, *this), login_(loop, *this) {
+    : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index),
+      search_(loop, [this] { move_.arm<&NodeChecker::use_found_address>(loop_, std::chrono::microseconds(0), this); }),
+      probe_(loop, *this),
+      login_(loop, "pgbalancer health", [this](const auto &failure) { on_login_failure(failure); }) {
     // Continue the previous health process's statistics. Its last outcome counts as already reported.
     if (shared_.read_observation(index_, observation_)) {
         reported_ = observation_;
@@ -140,10 +143,6 @@ bool NodeChecker::try_another_address(const NodeProbeResult &result) {
     return false;
 }
 
-void NodeChecker::on_address_found() {
-    move_.arm<&NodeChecker::use_found_address>(loop_, std::chrono::microseconds(0), this);
-}
-
 // Switches to the found address, but not while a probe is running: that probe may still get an answer.
 void NodeChecker::use_found_address() {
     if (!probe_.running() && !search_.found().empty()) {
@@ -153,20 +152,34 @@ void NodeChecker::use_found_address() {
 
 // ---- New connections ----
 
-// Starts a test login if one is due. A probe without a persistent connection logs in anyway, so it needs none.
+// Starts a test login if one is due: a new connection that is closed at once. The test is needed because the probe's
+// persistent connection keeps working when the postmaster hangs or cannot fork.
+// A probe without a persistent connection logs in anyway, so it needs none.
 void NodeChecker::try_login(bool suspected) {
     const auto now = monotonic_now();
-    if (probe_.keeps_connection() && !login_.running() &&
+    if (probe_.keeps_connection() && !login_.is_busy() &&
         login_is_due({.failures = failed_logins_, .since_last = now - login_tried_},
                      suspected || observation_.is_full)) {
         login_tried_ = now;
         // Retest a full server with the first login. A superuser's login could get a reserved connection, and hide that
         // the server is still full.
-        login_.start(targets_[observation_.is_full ? 0 : target_], timeout_);
+        login_.open(targets_[observation_.is_full ? 0 : target_], now + timeout_, [this] { on_login_tried({}); });
     }
 }
 
+void NodeChecker::on_login_failure(const NodeConnection::Failure &failure) {
+    if (failure.timed_out) {
+        on_login_tried("a test login timed out");
+        return;
+    }
+    // A server that refuses this user, or has too many connections, has still handled the new connection.
+    on_login_tried(failure.is_refusal() ? "" : tidy_message(failure.message),
+                   has_too_many_connections(failure.message));
+}
+
+// `refusal` says why the server refuses every connection, or is empty. `is_full` means too many connections.
 void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
+    login_.close();
     const bool was_full = std::exchange(observation_.is_full, is_full);
     failed_logins_ = refusal.empty() ? 0 : failed_logins_ + 1;
     const bool before = observation_.refuses_logins;
@@ -193,7 +206,7 @@ NodeProbeResult NodeChecker::weigh(NodeProbeResult result) {
         result.outcome = outcome_of_silence(answers_others());
     }
     if (result.new_connection || result.outcome == ProbeOutcome::failed) {
-        login_.stop();
+        login_.close();
         login_tried_ = monotonic_now();
         failed_logins_ = 0;
         observation_.refuses_logins =

@@ -8,7 +8,6 @@
 #include "health/address_book.h"
 #include "health/address_search.h"
 #include "health/check_policy.h"
-#include "health/login_trial.h"
 #include "health/node_probe.h"
 #include "shm/shared_state.h"
 
@@ -18,7 +17,7 @@
 
 namespace pgbalancer {
 
-class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, private AddressSearch::Owner {
+class NodeChecker final : private NodeProbe::Owner {
   public:
     class Owner {
       public:
@@ -49,7 +48,7 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
 
     // After a reload: tries a login soon, if the reload may have changed whether logins work.
     void try_new_settings();
-    bool tries_new_settings() const { return untried_ && (!tried_ || login_.running()); }
+    bool tries_new_settings() const { return untried_ && (!tried_ || login_.is_busy()); }
     // Returns why the server accepts none of the logins. Empty if it accepts one, or was down before the reload.
     std::string login_problem() const;
 
@@ -59,9 +58,9 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
     void on_probe_result(const NodeProbeResult &result) override;
     void on_probe_connection_lost() override;
     void try_login(bool suspected);
-    void on_login_tried(const std::string &refusal, bool is_full) override;
+    void on_login_failure(const NodeConnection::Failure &failure);
+    void on_login_tried(const std::string &refusal, bool is_full = false);
     bool try_another_address(const NodeProbeResult &result);
-    void on_address_found() override;
     void use_found_address();
     bool answers_others() const;
     NodeProbeResult weigh(NodeProbeResult result);
@@ -107,7 +106,7 @@ class NodeChecker final : private NodeProbe::Owner, private LoginTrial::Owner, p
     TimerEvent move_;
     AddressSearch search_;
     NodeProbe probe_;
-    LoginTrial login_;
+    NodeConnection login_; // open only during a test login
 };
 
 } // namespace pgbalancer

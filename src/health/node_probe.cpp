@@ -1,5 +1,6 @@
 #include "health/node_probe.h"
 
+#include "common/clock.h"
 #include "common/number_text.h"
 #include "pgclient/server_text.h"
 
@@ -33,9 +34,7 @@ enum ProbeColumn {
     kProbedColumns
 };
 
-std::string_view probed_text(const PGresult &answer, ProbeColumn column) {
-    return {PQgetvalue(&answer, 0, column), static_cast<size_t>(PQgetlength(&answer, 0, column))};
-}
+std::string_view probed_text(const PGresult &answer, ProbeColumn column) { return result_value(answer, 0, column); }
 
 void read_history(const PGresult &answer, NodeProbeResult &result) {
     result.system_identifier = number_or_zero<uint64_t>(probed_text(answer, kProbedSystemIdentifier));
@@ -90,8 +89,8 @@ NodeProbeResult answered(const PGresult &answer, int server_version) {
             return result;
         }
     }
-    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
-    result.outcome = sqlstate == nullptr ? ProbeOutcome::alive : classify_refusal(sqlstate);
+    const std::string_view sqlstate = result_sqlstate(answer);
+    result.outcome = sqlstate.empty() ? ProbeOutcome::alive : classify_refusal(sqlstate);
     result.error = tidy_message(PQresultErrorMessage(&answer));
     if (result.error.empty()) {
         result.error = "unexpected answer to the health check's query";
@@ -108,12 +107,12 @@ void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeou
         plain_ = false;
     }
     running_ = true;
-    timeout_.arm<&NodeProbe::on_timeout>(loop_, timeout, this);
+    deadline_ = monotonic_now() + timeout;
     first_turn_.arm<&NodeProbe::on_first_turn>(loop_, std::chrono::microseconds(0), this);
 }
 
 void NodeProbe::on_first_turn() {
-    if (connection_.stage() == NodeConnection::Stage::idle) {
+    if (connection_.is_idle()) {
         kept_ = true;
         ask();
     } else {
@@ -123,17 +122,16 @@ void NodeProbe::on_first_turn() {
 
 void NodeProbe::connect() {
     kept_ = false;
-    connection_.open(target_);
+    connection_.open(target_, deadline_, [this] { ask(); });
 }
 
-void NodeProbe::ask() { connection_.ask(plain_ ? kPlainQuestion : kQuestion); }
+void NodeProbe::ask() {
+    connection_.query(plain_ ? kPlainQuestion : kQuestion, deadline_,
+                      [this](const PGresult &answer) { on_result(answer); });
+}
 
-void NodeProbe::on_connection_open() { ask(); }
-
-void NodeProbe::on_connection_answer(const PGresult &answer) {
-    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
-    if (sqlstate != nullptr && std::string_view(sqlstate) == kInsufficientPrivilege && !plain_ &&
-        connection_.stage() == NodeConnection::Stage::idle) {
+void NodeProbe::on_result(const PGresult &answer) {
+    if (result_sqlstate(answer) == kInsufficientPrivilege && !plain_ && connection_.is_idle()) {
         plain_ = true;
         ask();
         return;
@@ -147,25 +145,21 @@ void NodeProbe::on_connection_answer(const PGresult &answer) {
     }
 }
 
-void NodeProbe::on_connection_failed(const NodeConnection::Failure &failure) {
-    switch (failure.during) {
-    case NodeConnection::Stage::connecting: finish(refused(failure)); break;
-    case NodeConnection::Stage::asking: give_up_connection(failure_of(tidy_message(failure.message))); break;
-    default:
+void NodeProbe::on_failure(const NodeConnection::Failure &failure) {
+    const bool during_login = failure.during == NodeConnection::Stage::connecting;
+    if (failure.timed_out) {
+        NodeProbeResult result =
+            failure_of(during_login ? "the login timed out" : "the health check's query timed out");
+        result.login_unanswered = during_login;
+        finish(std::move(result));
+    } else if (during_login) {
+        finish(refused(failure));
+    } else if (failure.during == NodeConnection::Stage::querying) {
+        give_up_connection(failure_of(tidy_message(failure.message)));
+    } else if (!running_) {
         // If a probe has just begun, no report is needed: the probe finds the connection closed and opens a new one.
-        if (!running_) {
-            owner_.on_probe_connection_lost();
-        }
-        break;
+        owner_.on_probe_connection_lost();
     }
-}
-
-void NodeProbe::on_timeout() {
-    const bool asked = connection_.stage() == NodeConnection::Stage::asking;
-    connection_.close();
-    NodeProbeResult result = failure_of(asked ? "the health check's query timed out" : "the login timed out");
-    result.login_unanswered = !asked;
-    finish(std::move(result));
 }
 
 void NodeProbe::give_up_connection(const NodeProbeResult &result) {
@@ -178,7 +172,6 @@ void NodeProbe::give_up_connection(const NodeProbeResult &result) {
 }
 
 void NodeProbe::finish(NodeProbeResult result) {
-    timeout_.disarm();
     first_turn_.disarm();
     running_ = false;
     result.new_connection = !kept_;

@@ -33,7 +33,7 @@ struct NodeProbeResult {
     bool is_full = false;               // with `alive`: too many connections
 };
 
-class NodeProbe final : private NodeConnection::Owner {
+class NodeProbe {
   public:
     class Owner {
       public:
@@ -47,11 +47,12 @@ class NodeProbe final : private NodeConnection::Owner {
     };
 
     NodeProbe(EventLoop &loop, Owner &owner)
-        : loop_(loop), owner_(owner), connection_(loop, "pgbalancer health", *this) {}
+        : loop_(loop), owner_(owner),
+          connection_(loop, "pgbalancer health", [this](const auto &failure) { on_failure(failure); }) {}
 
     bool running() const { return running_; }
     // Returns true if a connection from an earlier probe is still open.
-    bool keeps_connection() const { return connection_.stage() != NodeConnection::Stage::closed; }
+    bool keeps_connection() const { return !connection_.is_closed(); }
     // Starts a probe; no other may be running. The result comes through the event loop, never before start() returns.
     void start(const NodeTarget &target, std::chrono::milliseconds timeout);
 
@@ -59,10 +60,8 @@ class NodeProbe final : private NodeConnection::Owner {
     void connect();
     void ask();
     void on_first_turn();
-    void on_timeout();
-    void on_connection_open() override;
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &failure) override;
+    void on_result(const PGresult &answer);
+    void on_failure(const NodeConnection::Failure &failure);
     // Closes an unusable connection. Reconnects if it was a kept connection; otherwise ends the probe with `result`.
     void give_up_connection(const NodeProbeResult &result);
     void finish(NodeProbeResult result);
@@ -74,7 +73,7 @@ class NodeProbe final : private NodeConnection::Owner {
     bool kept_ = false;  // the connection was made by an earlier probe
     bool plain_ = false; // the user lacks the privileges for the full query, so only the role is queried
     NodeConnection connection_;
-    TimerEvent timeout_;
+    NodeConnection::Deadline deadline_{0};
     TimerEvent first_turn_;
 };
 

@@ -32,8 +32,8 @@ void PositionLink::configure(std::optional<NodeTarget> target, std::chrono::mill
 
 void PositionLink::ask() {
     const auto now = monotonic_now();
-    const auto stage = connection_.stage();
-    if (stage == NodeConnection::Stage::connecting || stage == NodeConnection::Stage::asking) {
+    // The timeout is checked here and not by a deadline, so a late answer still counts until the next sample is due.
+    if (connection_.is_busy()) {
         if (now - began_ > timeout_) {
             close();
         }
@@ -42,29 +42,39 @@ void PositionLink::ask() {
     if (!target_ || now < not_before_) {
         return;
     }
-    if (stage == NodeConnection::Stage::idle) {
+    if (connection_.is_idle()) {
         question();
     } else if (opened_ == 0ns || now - opened_ >= kReopenSpacing) {
         began_ = opened_ = now;
-        connection_.open(*target_);
+        connection_.open(*target_, NodeConnection::kNoDeadline, [this] { prepare(); });
     }
 }
 
-void PositionLink::on_connection_open() {
-    prepared_ = asks_details_ = asks_settings_ = false;
+void PositionLink::prepare() {
     details_due_ = settings_due_ = 0ns;
-    connection_.ask(kPreparePositionQuestion);
+    connection_.query(kPreparePositionQuestion, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
+        if (PQresultStatus(&answer) == PGRES_COMMAND_OK && connection_.is_idle()) {
+            question();
+        } else {
+            on_position_answer(answer); // reports the error
+        }
+    });
 }
 
 void PositionLink::question() {
     began_ = monotonic_now();
     asked_us_ = std::chrono::duration_cast<std::chrono::microseconds>(began_).count();
-    asks_settings_ = began_ >= settings_due_;
-    connection_.ask(asks_settings_ ? kSettingsQuestion : kPositionQuestion);
+    if (began_ >= settings_due_) {
+        connection_.query(kSettingsQuestion, NodeConnection::kNoDeadline,
+                          [this](const PGresult &answer) { on_settings_answer(answer); });
+    } else {
+        connection_.query(kPositionQuestion, NodeConnection::kNoDeadline,
+                          [this](const PGresult &answer) { on_position_answer(answer); });
+    }
 }
 
 void PositionLink::on_settings_answer(const PGresult &answer) {
-    if (connection_.stage() != NodeConnection::Stage::idle) {
+    if (!connection_.is_idle()) {
         owner_.on_position_lost(node_);
         return;
     }
@@ -75,38 +85,20 @@ void PositionLink::on_settings_answer(const PGresult &answer) {
 }
 
 // Called right after a position has arrived, so that the details query does not delay the next position.
+// The details query is repeated even after an error, because a missing privilege may be granted later.
 void PositionLink::ask_details() {
     const auto now = monotonic_now();
-    if (connection_.stage() == NodeConnection::Stage::idle && now >= details_due_) {
+    if (connection_.is_idle() && now >= details_due_) {
         details_due_ = now + kDetailsSpacing;
-        asks_details_ = true;
         began_ = now;
-        connection_.ask(kDetailsQuestion);
+        connection_.query(kDetailsQuestion, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
+            const bool has_rows = PQresultStatus(&answer) == PGRES_TUPLES_OK;
+            owner_.on_details(node_, has_rows ? read_details_answer(answer) : NodeDetails{});
+        });
     }
 }
 
-// The details query is repeated even after an error, because a missing privilege may be granted later.
-void PositionLink::on_details_answer(const PGresult &answer) {
-    asks_details_ = false;
-    const bool answered = PQresultStatus(&answer) == PGRES_TUPLES_OK;
-    owner_.on_details(node_, answered ? read_details_answer(answer) : NodeDetails{});
-}
-
-void PositionLink::on_connection_answer(const PGresult &answer) {
-    if (asks_details_) {
-        on_details_answer(answer);
-        return;
-    }
-    if (asks_settings_) {
-        on_settings_answer(answer);
-        return;
-    }
-    if (!prepared_ && PQresultStatus(&answer) == PGRES_COMMAND_OK &&
-        connection_.stage() == NodeConnection::Stage::idle) {
-        prepared_ = true;
-        question();
-        return;
-    }
+void PositionLink::on_position_answer(const PGresult &answer) {
     auto sample = PQresultStatus(&answer) == PGRES_TUPLES_OK ? read_position_answer(answer) : std::nullopt;
     if (sample) {
         complaint_.clear();
@@ -115,18 +107,17 @@ void PositionLink::on_connection_answer(const PGresult &answer) {
         ask_details();
         return;
     }
-    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
-    if (sqlstate == nullptr || classify_refusal(sqlstate) == ProbeOutcome::alive) {
-        const std::string why = tidy_message(PQresultErrorMessage(&answer));
-        complain(why.empty() ? "unexpected query result" : why);
+    const std::string_view sqlstate = result_sqlstate(answer);
+    if (sqlstate.empty() || classify_refusal(sqlstate) == ProbeOutcome::alive) {
+        complain(result_error(answer));
     }
     connection_.close();
     owner_.on_position_lost(node_);
 }
 
-void PositionLink::on_connection_failed(const NodeConnection::Failure &failure) {
+void PositionLink::on_failure(const NodeConnection::Failure &failure) {
     // Log only refusals. The health check reports a server that does not answer.
-    if (failure.needs_password || classify_refusal(find_sqlstate(failure.message)) == ProbeOutcome::alive) {
+    if (failure.is_refusal()) {
         complain(tidy_message(failure.message));
     }
     owner_.on_position_lost(node_);
@@ -142,7 +133,7 @@ void PositionLink::complain(std::string why) {
 }
 
 void PositionLink::close() {
-    if (connection_.stage() != NodeConnection::Stage::closed) {
+    if (!connection_.is_closed()) {
         connection_.close();
         owner_.on_position_lost(node_);
     }

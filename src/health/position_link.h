@@ -20,7 +20,7 @@
 
 namespace pgbalancer {
 
-class PositionLink final : private NodeConnection::Owner {
+class PositionLink {
   public:
     class Owner {
       public:
@@ -36,7 +36,8 @@ class PositionLink final : private NodeConnection::Owner {
 
     // `node` is the node's index in shared memory. `id` is its number in messages.
     PositionLink(EventLoop &loop, int node, int id, Owner &owner)
-        : node_(node), id_(id), owner_(owner), connection_(loop, "pgbalancer positions", *this) {
+        : node_(node), id_(id), owner_(owner),
+          connection_(loop, "pgbalancer positions", [this](const auto &failure) { on_failure(failure); }) {
         connection_.keep_search_path();
     }
 
@@ -46,12 +47,11 @@ class PositionLink final : private NodeConnection::Owner {
     void ask();
 
   private:
-    void on_connection_open() override;
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &failure) override;
+    void on_failure(const NodeConnection::Failure &failure);
+    void prepare();
     void question();
+    void on_position_answer(const PGresult &answer);
     void ask_details();
-    void on_details_answer(const PGresult &answer);
     void on_settings_answer(const PGresult &answer);
     void close();
     void complain(std::string why);
@@ -65,10 +65,7 @@ class PositionLink final : private NodeConnection::Owner {
     std::chrono::nanoseconds opened_{0};     // time of the last connection attempt
     std::chrono::nanoseconds not_before_{0}; // earliest time for the next attempt after repeated refusals
     int64_t asked_us_ = 0;
-    bool prepared_ = false; // the position query is prepared on this connection
-    bool asks_details_ = false;
     std::chrono::nanoseconds details_due_{0};
-    bool asks_settings_ = false;
     std::chrono::nanoseconds settings_due_{0};
     std::string complaint_; // the last logged error, which is not logged again
     NodeConnection connection_;

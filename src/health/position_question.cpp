@@ -1,6 +1,7 @@
 #include "health/position_question.h"
 
 #include "common/wal_position.h"
+#include "pgclient/connection.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>
@@ -61,9 +62,7 @@ class Row {
   public:
     Row(const PGresult &answer, int row) : answer_(answer), row_(row) {}
 
-    std::string_view text(Column column) const {
-        return {PQgetvalue(&answer_, row_, column), static_cast<size_t>(PQgetlength(&answer_, row_, column))};
-    }
+    std::string_view text(Column column) const { return result_value(answer_, row_, column); }
     // Returns the column as a number, or `otherwise` for NULL. Any other text that is not a number makes good() false.
     template <class T> T number(Column column, T otherwise = 0, int base = 10) {
         std::string_view value = text(column);

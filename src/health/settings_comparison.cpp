@@ -82,22 +82,23 @@ std::string settings_remark(const ServerSettings &standby, const ServerSettings 
                             const std::vector<std::string> &names) {
     if (!standby.refusal.empty() || !primary.refusal.empty()) {
         const bool own = !standby.refusal.empty();
-        return std::string("gets no reads: ") + (own ? "its" : "the primary's") +
-               " settings cannot be read: " + shortened((own ? standby : primary).refusal, 2 * kMostValueBytes) +
-               " (let sr_check_user read pg_settings)";
+        return fmt::format("gets no reads: {} settings cannot be read: {} (let sr_check_user read pg_settings)",
+                           own ? "its" : "the primary's",
+                           shortened((own ? standby : primary).refusal, 2 * kMostValueBytes));
     }
     std::string text;
     size_t count = 0;
     for (const std::string &name : names) {
         if (normal_value(standby, name) != normal_value(primary, name) && ++count <= kMostNamedSettings) {
-            text += (text.empty() ? "" : ", ") + name + " is '" + shortened(standby.values.at(name), kMostValueBytes) +
-                    "' here and '" + shortened(primary.values.at(name), kMostValueBytes) + "' on the primary";
+            text += fmt::format("{}{} is '{}' here and '{}' on the primary", text.empty() ? "" : ", ", name,
+                                shortened(standby.values.at(name), kMostValueBytes),
+                                shortened(primary.values.at(name), kMostValueBytes));
         }
     }
     if (count > kMostNamedSettings) {
-        text += ", and " + std::to_string(count - kMostNamedSettings) + " more";
+        text += fmt::format(", and {} more", count - kMostNamedSettings);
     }
-    return count == 0 ? "" : "gets no reads: " + text + " (give both servers the same value, and reload them)";
+    return count == 0 ? "" : fmt::format("gets no reads: {} (give both servers the same value, and reload them)", text);
 }
 
 } // namespace

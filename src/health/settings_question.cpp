@@ -1,6 +1,6 @@
 #include "health/settings_question.h"
 
-#include "pgclient/server_text.h"
+#include "pgclient/connection.h"
 
 #include <string_view>
 
@@ -21,8 +21,7 @@ const char *const kSettingsQuestion =
 ServerSettings read_settings_answer(const PGresult &answer) {
     ServerSettings settings;
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK || PQnfields(&answer) != 3) {
-        const std::string why = tidy_message(PQresultErrorMessage(&answer));
-        settings.refusal = why.empty() ? "unexpected query result" : why;
+        settings.refusal = result_error(answer);
         return settings;
     }
     for (int row = 0; row < PQntuples(&answer); row++) {

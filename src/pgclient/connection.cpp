@@ -155,7 +155,13 @@ std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::strin
             {"sslkey", target.tls.key_name()}};
 }
 
-// ---- Results ----
+// ---- Queries and results ----
+
+std::vector<const char *> c_strings(std::span<const std::string> values) {
+    std::vector<const char *> texts(values.size());
+    std::ranges::transform(values, texts.begin(), [](const std::string &value) { return value.c_str(); });
+    return texts;
+}
 
 Rows result_rows(const PGresult &result) {
     Rows rows(static_cast<size_t>(PQntuples(&result)));
@@ -178,6 +184,12 @@ std::string_view result_value(const PGresult &result, int row, int column) {
 std::string_view result_sqlstate(const PGresult &result) {
     const char *sqlstate = PQresultErrorField(&result, PG_DIAG_SQLSTATE);
     return sqlstate != nullptr ? sqlstate : "";
+}
+
+Error result_primary_error(const PGresult *result, const std::string &fallback) {
+    const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
+    return {.message = tidy_message(message != nullptr ? message : fallback),
+            .sqlstate = std::string(result != nullptr ? result_sqlstate(*result) : "")};
 }
 
 std::string result_error(const PGresult &result) {
@@ -257,12 +269,11 @@ LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::
 }
 
 Result<Rows> ServerLink::ask(const std::string &statement, const std::vector<std::string> &values) const {
-    std::vector<const char *> texts(values.size());
-    std::ranges::transform(values, texts.begin(), [](const std::string &value) { return value.c_str(); });
+    const std::vector<const char *> texts = c_strings(values);
     const LibpqAnswer result(PQexecParams(connection_.get(), statement.c_str(), static_cast<int>(texts.size()), nullptr,
                                           texts.data(), nullptr, nullptr, 0));
     if (PQresultStatus(result.get()) != PGRES_TUPLES_OK) {
-        return error_of(result.get());
+        return result_primary_error(result.get(), connection_.error());
     }
     return result_rows(*result);
 }
@@ -270,13 +281,9 @@ Result<Rows> ServerLink::ask(const std::string &statement, const std::vector<std
 Status ServerLink::run(const std::string &script) const {
     const LibpqAnswer result(PQexec(connection_.get(), script.c_str()));
     const ExecStatusType status = PQresultStatus(result.get());
-    return status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK ? Status(Ok{}) : error_of(result.get());
-}
-
-Error ServerLink::error_of(const PGresult *result) const {
-    const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
-    return {.message = tidy_message(message != nullptr ? message : connection_.error()),
-            .sqlstate = std::string(result != nullptr ? result_sqlstate(*result) : "")};
+    return status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK
+               ? Status(Ok{})
+               : result_primary_error(result.get(), connection_.error());
 }
 
 } // namespace pgbalancer

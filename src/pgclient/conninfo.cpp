@@ -10,8 +10,6 @@ namespace {
 
 constexpr std::string_view kBlanks = " \t\n\v\f\r";
 
-Error malformed(const std::string &what) { return {.message = "primary_conninfo: " + what}; }
-
 class Options {
   public:
     void set(std::string_view keyword, std::string value) {
@@ -39,13 +37,13 @@ class KeywordForm {
             const std::string_view keyword = take(std::min(rest_.find('='), rest_.find_first_of(kBlanks)));
             skip_blanks();
             if (keyword.empty() || !rest_.starts_with('=')) {
-                return malformed("missing \"=\" after \"" + std::string(keyword) + "\" in connection info string");
+                return make_error("primary_conninfo: missing \"=\" after \"{}\" in connection info string", keyword);
             }
             take(1);
             skip_blanks();
             std::string value;
             if (!read_value(value)) {
-                return malformed("unterminated quoted string in connection info string");
+                return Error{"primary_conninfo: unterminated quoted string in connection info string"};
             }
             options.set(keyword, std::move(value));
         }
@@ -93,7 +91,7 @@ Result<std::string> percent_decoded(std::string_view text) {
         unsigned char byte = 0;
         const auto parsed = std::from_chars(digits.data(), digits.data() + digits.size(), byte, 16);
         if (digits.size() != 2 || parsed.ptr != digits.data() + 2 || byte == 0) {
-            return malformed("invalid percent-encoded token: \"" + std::string(text) + "\"");
+            return make_error("primary_conninfo: invalid percent-encoded token: \"{}\"", text);
         }
         decoded += static_cast<char>(byte);
         i += 2;
@@ -157,7 +155,7 @@ class UriForm {
                 const bool closed = !rest_.empty();
                 rest_.remove_prefix(closed ? 1 : 0);
                 if (address.empty() || !closed || (!rest_.empty() && rest_.find_first_of(":/?,") != 0)) {
-                    problem_ = malformed("invalid IPv6 address in brackets in the URI");
+                    problem_ = Error{"primary_conninfo: invalid IPv6 address in brackets in the URI"};
                     return;
                 }
                 hosts += address;
@@ -186,7 +184,7 @@ class UriForm {
             const size_t equals = parameter.find('=');
             if (equals == std::string_view::npos || parameter.find('=', equals + 1) != std::string_view::npos) {
                 problem_ =
-                    malformed("URI parameter is not in the form keyword=value: \"" + std::string(parameter) + "\"");
+                    make_error("primary_conninfo: URI parameter is not in the form keyword=value: \"{}\"", parameter);
                 return;
             }
             if (parameter == "ssl=true") { // JDBC's spelling of sslmode=require

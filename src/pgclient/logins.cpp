@@ -80,16 +80,6 @@ const char *right_to_configure_question(int server_version) {
                                      "AND pg_catalog.has_function_privilege('pg_catalog.pg_reload_conf()', 'EXECUTE')";
 }
 
-std::string missing_right(const Config &config, bool may_configure, bool may_promote) {
-    if (!may_promote && config.failover_command.empty()) {
-        return "the user lacks the privilege to promote a standby";
-    }
-    if (!may_configure && config.follow_primary_command.empty()) {
-        return "the user lacks the privilege to point standbys to a new primary (ALTER SYSTEM)";
-    }
-    return {};
-}
-
 std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig &backend) {
     std::vector<NeededLogin> needed;
     for (const LoginPurpose purpose : kLoginPurposes) {
@@ -116,70 +106,45 @@ LoginOpinion judge_refusal(std::string_view message, bool needs_password) {
             .is_silent = !answers};
 }
 
-LoginOpinion judge_error(const NeededLogin &asker, const PGresult &answer) {
-    const char *sqlstate = PQresultErrorField(&answer, PG_DIAG_SQLSTATE);
-    const char *message = PQresultErrorField(&answer, PG_DIAG_MESSAGE_PRIMARY);
+LoginOpinion judge_error(const NeededLogin &needed, const Error &error) {
     // The operator writes auth_query, so any class 42 error counts there. Otherwise only a missing privilege counts.
-    const std::string_view kind = asker.asks_passwords() ? "42" : "42501";
-    const bool forbidden = sqlstate != nullptr && std::string_view(sqlstate).starts_with(kind);
-    return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown,
-            .reason = tidy_message(message == nullptr ? "" : message)};
+    const bool forbidden = error.sqlstate.starts_with(needed.asks_passwords() ? "42" : "42501");
+    return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown, .reason = error.message};
 }
 
 LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_promote) {
-    std::string missing = missing_right(config, may_configure, may_promote);
-    return {.verdict = missing.empty() ? LoginVerdict::accepted : LoginVerdict::powerless,
-            .reason = std::move(missing)};
-}
-
-namespace {
-
-LibpqAnswer ask(const LoginAttempt &attempt, const char *question, const char *value = nullptr) {
-    return LibpqAnswer(PQexecParams(attempt.connection.get(), question, value != nullptr ? 1 : 0, nullptr, &value,
-                                    nullptr, nullptr, 0));
-}
-
-bool has_rows(const LibpqAnswer &answer) { return PQresultStatus(answer.get()) == PGRES_TUPLES_OK; }
-
-LoginOpinion without_answer(const LoginAttempt &attempt, const NeededLogin &asker, const LibpqAnswer &answer) {
-    return answer != nullptr ? judge_error(asker, *answer)
-                             : LoginOpinion{.reason = tidy_message(PQerrorMessage(attempt.connection.get()))};
-}
-
-std::vector<std::string> first_row(const PGresult &answer) {
-    std::vector<std::string> row;
-    for (int column = 0; PQntuples(&answer) > 0 && column < PQnfields(&answer); column++) {
-        row.emplace_back(PQgetvalue(&answer, 0, column));
+    if (!may_promote && config.failover_command.empty()) {
+        return {.verdict = LoginVerdict::powerless, .reason = "the user lacks the privilege to promote a standby"};
     }
-    return row;
+    if (!may_configure && config.follow_primary_command.empty()) {
+        return {.verdict = LoginVerdict::powerless,
+                .reason = "the user lacks the privilege to point standbys to a new primary (ALTER SYSTEM)"};
+    }
+    return {.verdict = LoginVerdict::accepted};
 }
-
-} // namespace
 
 LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
                        std::chrono::milliseconds patience) {
-    const LoginAttempt attempt = log_in(backend, needed.login, patience);
+    LoginAttempt attempt = log_in(backend, needed.login, patience);
     if (!attempt.problem.empty()) {
         return judge_refusal(attempt.problem, attempt.needs_password);
     }
+    const int server_version = PQserverVersion(attempt.connection.get());
+    const ServerLink server(std::move(attempt.connection), {});
     if (needed.asks_passwords()) {
-        const LibpqAnswer answer = ask(attempt, config.auth_query.c_str(), needed.login.user.c_str());
-        return has_rows(answer) ? LoginOpinion{.verdict = LoginVerdict::accepted}
-                                : without_answer(attempt, needed, answer);
+        const auto rows = server.ask(config.auth_query, {needed.login.user});
+        return rows ? LoginOpinion{.verdict = LoginVerdict::accepted} : judge_error(needed, rows.error());
     }
     if (!needed.operates()) {
         return {.verdict = LoginVerdict::accepted};
     }
-    const LibpqAnswer standing = ask(attempt, kStandingQuestion);
-    if (!has_rows(standing)) {
-        return without_answer(attempt, needed, standing);
+    const auto status_rows = server.ask(kStandingQuestion);
+    const auto right = status_rows ? server.ask(right_to_configure_question(server_version)) : status_rows;
+    if (!right) {
+        return judge_error(needed, right.error());
     }
-    const LibpqAnswer right = ask(attempt, right_to_configure_question(PQserverVersion(attempt.connection.get())));
-    if (!has_rows(right)) {
-        return without_answer(attempt, needed, right);
-    }
-    const auto read = read_standing(first_row(*standing));
-    return judge_rights(config, first_row(*right) == std::vector<std::string>{"t"}, read && read->may_promote);
+    const auto status = status_rows->empty() ? std::nullopt : read_standing(status_rows->front());
+    return judge_rights(config, *right == Rows{{"t"}}, status && status->may_promote);
 }
 
 namespace {
@@ -192,12 +157,6 @@ constexpr int kMostAttempts = 3;
 constexpr char kIssued = 'p';
 constexpr char kRefused = 'e';
 
-// Formats `number` as kDigits digits, with leading zeros.
-std::string fixed_digits(uint64_t number) {
-    const std::string digits = std::to_string(number);
-    return std::string(kDigits - digits.size(), '0') + digits;
-}
-
 Error problem_of(std::string_view why) {
     return {.message = "password_command " + std::string(why), .sqlstate = "28000"};
 }
@@ -205,11 +164,7 @@ Error problem_of(std::string_view why) {
 } // namespace
 
 std::string PasswordQuestion::text() const {
-    std::string out = std::to_string(refused) + '\0' + std::to_string(port) + '\0';
-    for (const std::string &name : {user, host, database}) {
-        out.append(name).push_back('\0');
-    }
-    return out;
+    return fmt::format("{1}{0}{2}{0}{3}{0}{4}{0}{5}{0}", '\0', refused, port, user, host, database);
 }
 
 std::optional<PasswordQuestion> PasswordQuestion::parse(std::string_view text) {
@@ -236,7 +191,7 @@ std::optional<PasswordQuestion> PasswordQuestion::parse(std::string_view text) {
 
 SecretText IssuedPassword::text() const {
     SecretText out(std::string_view(&kIssued, 1));
-    out.append(fixed_digits(number));
+    out.append(fmt::format("{:0{}}", number, kDigits));
     out.append(password.view());
     return out;
 }

@@ -1,98 +1,102 @@
 #include "pgclient/node_connection.h"
 
-#include "pgclient/connection.h"
+#include "common/clock.h"
 #include "pgclient/server_text.h"
 
+#include <algorithm>
 #include <cerrno>
 #include <sys/socket.h>
+#include <utility>
 
 namespace pgbalancer {
 
-void NodeConnection::open(const NodeTarget &target) {
-    stage_ = Stage::connecting;
+bool NodeConnection::Failure::is_refusal() const {
+    return needs_password || classify_refusal(find_sqlstate(message)) == ProbeOutcome::alive;
+}
+
+void NodeConnection::open(const NodeTarget &target, Deadline deadline, OnOpen on_open) {
+    on_open_ = std::move(on_open);
+    enter(Stage::connecting, deadline);
     accepted_ = answered_ = false;
     looked_up_ = target.lookup != NodeTarget::Lookup::not_needed;
     if (looked_up_ && target.addresses.empty()) {
-        close();
-        owner_.on_connection_failed({.during = Stage::connecting,
-                                     .message = "could not translate host name \"" + target.host + "\" to address"});
+        close_with({.during = Stage::connecting,
+                    .message = fmt::format("could not translate host name \"{}\" to address", target.host)});
         return;
     }
     if (target.password_socket.empty()) {
         log_in(target, target.password);
         return;
     }
-    asking_ = std::make_unique<Asking>();
-    asking_->target = target;
-    ask_for_password(0);
+    command_login_ = std::make_unique<CommandLogin>();
+    command_login_->target = target;
+    request_password(0);
 }
 
-void NodeConnection::ask_for_password(uint64_t refused) {
-    const NodeTarget &target = asking_->target;
-    asking_->answer.ask(target.password_socket, target.password_request(refused));
-    patience_.arm<&NodeConnection::on_patience_over>(loop_, target.password_patience.limit, this);
+void NodeConnection::request_password(uint64_t refused) {
+    const NodeTarget &target = command_login_->target;
+    command_login_->request.ask(target.password_socket, target.password_request(refused));
+    password_timer_.arm<&NodeConnection::on_password_timeout>(loop_, target.password_patience.limit, this);
     on_password(0);
 }
 
 void NodeConnection::on_password(short) {
     event_.disarm();
-    const auto answer = asking_->answer.read();
+    const auto answer = command_login_->request.read();
     if (!answer) {
-        event_.arm<&NodeConnection::on_password>(loop_, asking_->answer.fd(), EV_READ, this);
+        event_.arm<&NodeConnection::on_password>(loop_, command_login_->request.fd(), EV_READ, this);
         return;
     }
-    patience_.disarm();
+    password_timer_.disarm();
     if (!*answer) {
-        log_in_without(answer->error().message);
-    } else if ((*answer)->number == asking_->number) {
-        log_in_without({}); // the server has already refused this password
+        log_in_without_password(answer->error().message);
+    } else if ((*answer)->number == command_login_->number) {
+        log_in_without_password({}); // the server has already refused this password
     } else {
-        asking_->number = (*answer)->number;
-        log_in(asking_->target, (*answer)->password.view());
+        command_login_->number = (*answer)->number;
+        log_in(command_login_->target, (*answer)->password.view());
     }
 }
 
-void NodeConnection::on_patience_over() {
+void NodeConnection::on_password_timeout() {
     event_.disarm();
-    log_in_without("password_command has not finished yet");
+    log_in_without_password("password_command has not finished yet");
 }
 
 // Logs in without a password, which still shows the server's state. If the server has already refused a password,
 // reports that refusal instead.
-void NodeConnection::log_in_without(std::string problem) {
-    if (!asking_->refusal.message.empty()) {
-        const Failure refusal = std::move(asking_->refusal);
-        close();
-        owner_.on_connection_failed(refusal);
+void NodeConnection::log_in_without_password(std::string problem) {
+    if (!command_login_->refusal.message.empty()) {
+        close_with(std::move(command_login_->refusal));
         return;
     }
-    asking_->problem = std::move(problem);
-    log_in(asking_->target, "");
+    command_login_->problem = std::move(problem);
+    log_in(command_login_->target, "");
 }
 
 // Asks for a new password after a refusal, once per login. The password may have changed since the command printed it.
 bool NodeConnection::try_another_password(const Failure &failure) {
     const std::string_view sqlstate = find_sqlstate(failure.message);
-    if (asking_ == nullptr || asking_->number == 0 || !asking_->refusal.message.empty() ||
+    if (command_login_ == nullptr || command_login_->number == 0 || !command_login_->refusal.message.empty() ||
         (sqlstate != "28P01" && sqlstate != "28000")) {
         return false;
     }
-    asking_->refusal = failure;
+    command_login_->refusal = failure;
     event_.disarm();
     connection_.close();
-    ask_for_password(asking_->number);
+    request_password(command_login_->number);
     return true;
 }
 
 void NodeConnection::log_in(const NodeTarget &target, std::string_view password) {
     connection_.start(
-        connect_options(target, password, application_name_, options_ != nullptr ? options_ : usual_options_.text()));
+        connect_options(target, password, application_name_, options_ != nullptr ? options_ : default_options_.text()));
     follow_login();
 }
 
 // Sets answered_ if the bytes that libpq will read next come from a PostgreSQL server. libpq's errors cannot show that:
 // they have no SQLSTATE, and their texts may be translated.
-void NodeConnection::note_answer() {
+void NodeConnection::peek_for_server_reply() {
     // Do not peek while the socket is connecting: recv() would consume the error that libpq is waiting for.
     if (!accepted_) {
         answered_ = false;
@@ -113,9 +117,9 @@ void NodeConnection::note_answer() {
     answered_ = about_tls || tls_record || message || rest;
 }
 
-void NodeConnection::poll_login() {
+void NodeConnection::continue_login() {
     event_.disarm();
-    note_answer();
+    peek_for_server_reply();
     connection_.continue_login();
     // If libpq tries several addresses, accepted_ describes the last one.
     const ConnStatusType status = PQstatus(connection_.get());
@@ -131,34 +135,33 @@ void NodeConnection::follow_login() {
     case PgConnection::State::open:
         PQsetnonblocking(connection_.get(), 1);
         server_version_ = PQserverVersion(connection_.get());
-        usual_options_.note_login(server_version_); // for the next login, should a timeout end this connection
+        default_options_.note_login(server_version_); // for the next login, should a timeout end this connection
         address_ = looked_up_ ? PQhostaddr(connection_.get()) : "";
-        stage_ = Stage::idle;
-        asking_.reset();
+        enter(Stage::idle);
+        command_login_.reset();
         watch(EV_READ);
-        owner_.on_connection_open();
+        std::exchange(on_open_, nullptr)(); // moved out first, because the callback may replace it
         break;
     default: fail(); break;
     }
 }
 
-void NodeConnection::ask(const char *statement) { begin_asking(PQsendQuery(connection_.get(), statement) != 0); }
-
-void NodeConnection::ask(const char *statement, std::span<const char *const> values) {
-    begin_asking(PQsendQueryParams(connection_.get(), statement, static_cast<int>(values.size()), nullptr,
-                                   values.data(), nullptr, nullptr, 0) != 0);
-}
-
-void NodeConnection::begin_asking(bool sent) {
-    stage_ = Stage::asking;
-    if (!sent) {
+void NodeConnection::query(const std::string &text, Deadline deadline, OnResult on_result,
+                           std::span<const std::string> values) {
+    on_result_ = std::move(on_result);
+    enter(Stage::querying, deadline);
+    const std::vector<const char *> texts = c_strings(values);
+    const int sent = texts.empty() ? PQsendQuery(connection_.get(), text.c_str())
+                                   : PQsendQueryParams(connection_.get(), text.c_str(), static_cast<int>(texts.size()),
+                                                       nullptr, texts.data(), nullptr, nullptr, 0);
+    if (sent == 0) {
         fail();
-        return;
+    } else {
+        watch(EV_READ | EV_WRITE);
     }
-    watch(EV_READ | EV_WRITE);
 }
 
-void NodeConnection::read_answer() {
+void NodeConnection::read_result() {
     PGconn *connection = connection_.get();
     const int unsent = PQflush(connection);
     if (unsent < 0 || PQconsumeInput(connection) == 0) {
@@ -169,8 +172,8 @@ void NodeConnection::read_answer() {
         watch(static_cast<short>(unsent > 0 ? EV_READ | EV_WRITE : EV_READ));
         return;
     }
-    const LibpqAnswer answer(PQgetResult(connection));
-    if (!answer || PQstatus(connection) == CONNECTION_BAD) {
+    const LibpqAnswer result(PQgetResult(connection));
+    if (!result || PQstatus(connection) == CONNECTION_BAD) {
         fail();
         return;
     }
@@ -178,18 +181,18 @@ void NodeConnection::read_answer() {
     while (const LibpqAnswer rest{PQisBusy(connection) == 0 ? PQgetResult(connection) : nullptr}) {
     }
     if (PQtransactionStatus(connection) == PQTRANS_IDLE) {
-        stage_ = Stage::idle;
+        enter(Stage::idle);
         watch(EV_READ);
     } else {
         close();
     }
-    owner_.on_connection_answer(*answer);
+    std::exchange(on_result_, nullptr)(*result); // moved out first, because the callback may replace it
 }
 
 void NodeConnection::on_io(short) {
     switch (stage_) {
-    case Stage::connecting: poll_login(); break;
-    case Stage::asking: read_answer(); break;
+    case Stage::connecting: continue_login(); break;
+    case Stage::querying: read_result(); break;
     case Stage::idle:
         if (!connection_.read_idle_input()) {
             fail();
@@ -206,6 +209,16 @@ void NodeConnection::watch(short what) {
     }
 }
 
+void NodeConnection::enter(Stage stage, Deadline deadline) {
+    stage_ = stage;
+    deadline_timer_.disarm();
+    if (deadline != kNoDeadline) {
+        const auto left = std::max(deadline - monotonic_now(), Deadline::zero());
+        deadline_timer_.arm<&NodeConnection::on_deadline>(loop_, std::chrono::ceil<std::chrono::microseconds>(left),
+                                                          this);
+    }
+}
+
 void NodeConnection::fail() {
     Failure failure{.during = stage_,
                     .message = connection_.error(),
@@ -213,24 +226,29 @@ void NodeConnection::fail() {
                     .accepted = accepted_,
                     .answered = stage_ == Stage::connecting && answered_};
     if (stage_ == Stage::connecting) {
-        usual_options_.note_refusal(failure.message);
+        default_options_.note_refusal(failure.message);
     }
     if (try_another_password(failure)) {
         return;
     }
-    if (failure.needs_password && asking_ != nullptr) {
-        failure.message = asking_->problem;
+    if (failure.needs_password && command_login_ != nullptr) {
+        failure.message = command_login_->problem;
     }
+    close_with(std::move(failure));
+}
+
+// Takes `failure` by value, because close() destroys the state that it may come from.
+void NodeConnection::close_with(Failure failure) { // NOLINT(performance-unnecessary-value-param)
     close();
-    owner_.on_connection_failed(failure);
+    on_failure_(failure);
 }
 
 void NodeConnection::close() {
     event_.disarm();
-    patience_.disarm();
+    password_timer_.disarm();
     connection_.close();
-    asking_.reset();
-    stage_ = Stage::closed;
+    command_login_.reset();
+    enter(Stage::closed);
 }
 
 } // namespace pgbalancer

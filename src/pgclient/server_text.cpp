@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <array>
 #include <charconv>
-#include <cstdio>
+#include <fmt/core.h>
 
 namespace pgbalancer {
 
@@ -59,11 +59,7 @@ std::string tidy_message(std::string_view libpq_message) {
     return visible(result);
 }
 
-std::string lsn_text(uint64_t lsn) {
-    char text[18];
-    snprintf(text, sizeof text, "%X/%X", static_cast<unsigned>(lsn >> 32), static_cast<unsigned>(lsn));
-    return text;
-}
+std::string lsn_text(uint64_t lsn) { return fmt::format("{:X}/{:X}", lsn >> 32, lsn & UINT32_MAX); }
 
 std::optional<uint64_t> parse_lsn(std::string_view text) {
     const size_t slash = text.find('/');
@@ -111,9 +107,8 @@ std::optional<int32_t> version_number(std::string_view text) {
 
 std::string version_name(int32_t number) {
     const int32_t major = number / 10000;
-    return std::to_string(major) + "." +
-           (major < kFirstOfTwoParts ? std::to_string(number / 100 % 100) + "." + std::to_string(number % 100)
-                                     : std::to_string(number % 10000));
+    return major < kFirstOfTwoParts ? fmt::format("{}.{}.{}", major, number / 100 % 100, number % 100)
+                                    : fmt::format("{}.{}", major, number % 10000);
 }
 
 std::string sql_literal(std::string_view text) {

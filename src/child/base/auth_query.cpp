@@ -28,7 +28,9 @@ constexpr int64_t kRefusalMs = 1000;
 
 AuthQuery::AuthQuery(Worker &worker)
     : worker_(worker), loop_(worker.loop()), way_(way(worker.config())),
-      connection_(loop_, "pgbalancer auth_query", *this, kFixedSettings) {}
+      connection_(
+          loop_, "pgbalancer auth_query", [this](const auto &failure) { on_connection_failed(failure); },
+          kFixedSettings) {}
 
 AuthQuery::Way AuthQuery::way(const Config &config) {
     return {config.auth_user, config.auth_password, config.auth_database, config.auth_query};
@@ -78,8 +80,7 @@ const FetchedSecret *AuthQuery::ask(const std::string &database, const std::stri
 // -- Choosing a node.
 
 void AuthQuery::go_on() {
-    const NodeConnection::Stage stage = connection_.stage();
-    if (stage == NodeConnection::Stage::connecting || stage == NodeConnection::Stage::asking) {
+    if (connection_.is_busy()) {
         return;
     }
     if (questions_.empty()) {
@@ -122,7 +123,7 @@ void AuthQuery::open(int node, bool others) {
     }
     const int64_t left_ms = questions_.front().since_ms + lookup_patience_ms(worker_.config(), true) - worker_.now_ms();
     const std::chrono::milliseconds limit{std::max<int64_t>(left_ms, 100)};
-    const bool kept = connection_.stage() == NodeConnection::Stage::idle && target == target_;
+    const bool kept = connection_.is_idle() && target == target_;
     limit_.arm<&AuthQuery::on_time_over>(loop_, others || kept ? std::min(limit, kTimeForOne) : limit, this);
     if (kept) {
         send();
@@ -132,7 +133,7 @@ void AuthQuery::open(int node, bool others) {
     node_ = node;
     target_ = std::move(target);
     has_answered_ = false;
-    connection_.open(target_);
+    connection_.open(target_, NodeConnection::kNoDeadline, [this] { send(); });
 }
 
 void AuthQuery::close_to_others(Questions::iterator question) {
@@ -144,8 +145,8 @@ void AuthQuery::close_to_others(Questions::iterator question) {
 
 void AuthQuery::send() {
     close_to_others(questions_.begin()); // a later login may follow a password change that this answer misses
-    const char *values[] = {questions_.front().user.c_str()};
-    connection_.ask(way_.query.c_str(), values);
+    connection_.query(way_.query, NodeConnection::kNoDeadline,
+                      [this](const PGresult &result) { on_connection_answer(result); }, {&questions_.front().user, 1});
 }
 
 // -- Answers and failures.
@@ -181,9 +182,9 @@ void AuthQuery::on_connection_failed(const NodeConnection::Failure &failure) {
 }
 
 void AuthQuery::on_time_over() {
-    const NodeConnection::Stage stage = connection_.stage();
+    const bool was_busy = connection_.is_busy();
     connection_.close();
-    if (stage == NodeConnection::Stage::connecting || stage == NodeConnection::Stage::asking) {
+    if (was_busy) {
         attempt_failed("the server did not respond in time", {});
     }
 }

@@ -23,7 +23,7 @@ namespace pgbalancer {
 
 class Worker;
 
-class AuthQuery final : NodeConnection::Owner {
+class AuthQuery {
   public:
     explicit AuthQuery(Worker &worker);
 
@@ -78,9 +78,8 @@ class AuthQuery final : NodeConnection::Owner {
     void answer_those(const std::function<bool(const Question &)> &meant, const FetchedSecret &answer);
     void tell(const Questions &answered, const FetchedSecret &answer);
 
-    void on_connection_open() override { send(); }
-    void on_connection_answer(const PGresult &answer) override;
-    void on_connection_failed(const NodeConnection::Failure &failure) override;
+    void on_connection_answer(const PGresult &answer);
+    void on_connection_failed(const NodeConnection::Failure &failure);
 
     Worker &worker_;
     EventLoop &loop_;

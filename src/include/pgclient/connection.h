@@ -14,6 +14,7 @@
 #include <cstdint>
 #include <libpq-fe.h>
 #include <memory>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -108,7 +109,10 @@ class SessionOptions {
     bool refused_ = false; // a pooler in front of the server has refused the startup options
 };
 
-// ---- Results ----
+// ---- Queries and results ----
+
+// Returns pointers to `values`, as libpq takes the parameters of a statement.
+std::vector<const char *> c_strings(std::span<const std::string> values);
 
 struct ReleaseLibpq {
     void operator()(PGconn *connection) const { PQfinish(connection); }
@@ -124,7 +128,9 @@ std::vector<std::string> result_single_row(const PGresult &result);
 std::string_view result_value(const PGresult &result, int row, int column);
 // Returns an empty string unless the result is an error that the server has sent.
 std::string_view result_sqlstate(const PGresult &result);
-// Returns the error as one line, or "unexpected query result" if the result is not an error.
+// Returns the SQLSTATE and only the primary message of an error. Without such a message, the text is `fallback`.
+Error result_primary_error(const PGresult *result, const std::string &fallback = {});
+// Returns the whole error as one line, or "unexpected query result" if the result is not an error.
 std::string result_error(const PGresult &result);
 
 // ---- Connections ----
@@ -192,8 +198,6 @@ class ServerLink {
     std::string user() const { return PQuser(connection_.get()); }
 
   private:
-    Error error_of(const PGresult *result) const;
-
     PgConnection connection_;
     ServerAddress address_;
 };

@@ -9,7 +9,6 @@
 
 #include <chrono>
 #include <cstdint>
-#include <libpq-fe.h>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -38,9 +37,6 @@ bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig
 // Returns SQL that tests whether the current user may point a standby to another primary.
 const char *right_to_configure_question(int server_version);
 
-// Describes the privilege that the user for operations lacks for a failover as configured. Empty if none is missing.
-std::string missing_right(const Config &config, bool may_configure, bool may_promote);
-
 // PART
 // checks that a server accepts all logins that pgbalancer needs, with the necessary privileges. Lists
 // these logins and interprets the server's answers.
@@ -63,7 +59,7 @@ struct LoginOpinion {
 // Classifies a failed login by libpq's error text.
 LoginOpinion judge_refusal(std::string_view message, bool needs_password);
 // Classifies the error of a test query that ran after a successful login.
-LoginOpinion judge_error(const NeededLogin &asker, const PGresult &answer);
+LoginOpinion judge_error(const NeededLogin &needed, const Error &error);
 // Decides whether the login for operations has the privileges that a failover needs.
 LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_promote);
 
