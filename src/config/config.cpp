@@ -86,18 +86,18 @@ Result<NodeTags, std::string> NodeTags::parse(std::string_view text) {
 
 Result<Ok, std::string> NodeTags::add(NodeTag tag) {
     if (!is_tag_name(tag.name)) {
-        return "has a tag name with characters other than letters, digits, '_', '-' and '.': \"" + printable(tag.name) +
-               "\"";
+        return fmt::format("has a tag name with characters other than letters, digits, '_', '-' and '.': \"{}\"",
+                           printable(tag.name));
     }
     const auto *const flag = std::ranges::find_if(kFlags, [&tag](auto known) { return same_word(known, tag.name); });
     if (flag != std::end(kFlags)) {
         tag.name = *flag;
         if (!std::holds_alternative<bool>(tag.value)) {
-            return "has a value for " + tag.name + " that is neither true nor false";
+            return fmt::format("has a value for {} that is neither true nor false", tag.name);
         }
     }
     if (std::ranges::find(list_, tag.name, &NodeTag::name) != list_.end()) {
-        return "names \"" + tag.name + "\" twice";
+        return fmt::format("names \"{}\" twice", tag.name);
     }
     list_.push_back(std::move(tag));
     return Ok{};

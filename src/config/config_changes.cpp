@@ -21,6 +21,12 @@ bool is_address(const Parameter &parameter) {
     return parameter.name == kBackendHostname || parameter.name == kBackendPort;
 }
 
+const BackendConfig *find_backend(const Config &config, int node) {
+    const auto found = std::ranges::find_if(
+        config.backends, [node](const BackendConfig &backend) { return backend.id == node && !backend.removed; });
+    return found == config.backends.end() ? nullptr : &*found;
+}
+
 // Puts the nodes at the indexes that the supervisor has assigned (`next.places`).
 std::vector<BackendConfig> follow_places(const Config &running, const Config &next) {
     std::vector<BackendConfig> places = running.backends;
@@ -66,7 +72,7 @@ bool have_places(const Config &running, const Config &next) {
     return place_backends(running, next).size() <= running.backend_places;
 }
 
-bool follows_common(const Parameter &parameter, const ConstPart &part) {
+bool follows_common(const Parameter &parameter, const ConstConfigPart &part) {
     const Parameter *common = common_parameter(parameter);
     return common != nullptr && parameter_text(parameter, part, Secrets::plain) ==
                                     parameter_text(*common, {.config = part.config}, Secrets::plain);
@@ -94,7 +100,7 @@ std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
 }
 
 // Returns the host name of an added or removed node or peer, or an empty string if `part` is absent.
-std::string hostname_in(const std::optional<ConstPart> &part) {
+std::string hostname_in(const std::optional<ConstConfigPart> &part) {
     return !part ? std::string() : part->backend != nullptr ? part->backend->hostname : part->peer->hostname;
 }
 
@@ -161,63 +167,45 @@ namespace {
 constexpr std::string_view kHeader =
     "# Written by pgbalancer: parameters changed by request. Do not edit while it runs.\n";
 
-// Calls take(name, line, has_value) for every line that is neither empty nor a comment.
-template <class Take> void for_each_line(std::string_view text, Take take) {
+// The line for each parameter name; nullopt if the line has the name alone. A later line replaces an earlier one.
+using OverrideLines = std::map<std::string, std::optional<std::string>, std::less<>>;
+
+OverrideLines read_override_lines(std::string_view text, OverrideLines lines = {}) {
     while (!text.empty()) {
         const std::string_view line = trimmed(take_until(text, '\n'));
         const size_t end_of_name = std::min(line.find_first_of(" \t='"), line.size());
-        const std::string name = lower_case(line.substr(0, end_of_name));
-        if (name.empty() ? line.empty() : name.starts_with('#')) {
-            continue;
+        if (!line.empty() && !line.starts_with('#')) {
+            lines[lower_case(line.substr(0, end_of_name))] =
+                end_of_name < line.size() ? std::optional(std::string(line)) : std::nullopt;
         }
-        take(name, line, end_of_name < line.size());
     }
-}
-
-void apply(std::string_view text, std::map<std::string, std::string> &lines) {
-    for_each_line(text, [&lines](const std::string &name, std::string_view line, bool has_value) {
-        if (has_value) {
-            lines.insert_or_assign(name, line);
-        } else {
-            lines.erase(name);
-        }
-    });
+    return lines;
 }
 
 } // namespace
 
 std::string merge_overrides(std::string_view present, std::string_view changes) {
-    std::map<std::string, std::string> lines;
-    apply(present, lines);
-    apply(changes, lines);
     std::string text(kHeader);
-    for (const auto &[name, line] : lines) {
-        text += line + "\n";
+    for (const auto &[name, line] : read_override_lines(changes, read_override_lines(present))) {
+        text += line ? *line + "\n" : "";
     }
     return text;
 }
 
 std::string changes_between(std::string_view present, std::string_view wanted) {
-    std::map<std::string, std::string> before;
-    std::map<std::string, std::string> after;
-    apply(present, before);
-    apply(wanted, after);
+    OverrideLines before = read_override_lines(present);
+    OverrideLines after = read_override_lines(wanted);
     std::string changes;
     for (const auto &[name, line] : after) {
-        const auto found = before.find(name);
-        changes += found != before.end() && found->second == line ? "" : line + "\n";
+        changes += line && line != before[name] ? *line + "\n" : "";
     }
     for (const auto &[name, line] : before) {
-        changes += after.contains(name) ? "" : name + "\n";
+        changes += line && !after[name] ? name + "\n" : "";
     }
     return changes;
 }
 
-bool is_changed(std::string_view changes, std::string_view name) {
-    bool found = false;
-    for_each_line(changes, [&](const std::string &changed, std::string_view, bool) { found |= changed == name; });
-    return found;
-}
+bool is_changed(std::string_view changes, std::string_view name) { return read_override_lines(changes).contains(name); }
 
 Result<std::string> configuration_line(std::string_view name, const std::optional<std::string> &value) {
     const auto ref = find_parameter(name);
@@ -228,10 +216,10 @@ Result<std::string> configuration_line(std::string_view name, const std::optiona
         return ref->name() + "\n";
     }
     if (has_control_character(*value)) {
-        return Error{ref->name() + ": the value has a control character"};
+        return make_error("{}: the value has a control character", ref->name());
     }
-    const Backslashes backslashes = keeps_backslashes(*ref->parameter) ? Backslashes::keep : Backslashes::escape;
-    return ref->name() + " = " + conf_quoted(*value, backslashes) + "\n";
+    const Backslashes backslashes = ref->parameter->info().keeps_backslashes ? Backslashes::keep : Backslashes::escape;
+    return fmt::format("{} = {}\n", ref->name(), conf_quoted(*value, backslashes));
 }
 
 } // namespace pgbalancer

@@ -22,405 +22,302 @@ namespace pgbalancer {
 
 namespace {
 
-class ConsistencyCheck : SettingCheck {
-  public:
-    ConsistencyCheck(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems)
-        : SettingCheck(config, places, complete, problems) {}
+// With discovery, nodes may appear that are not in the configuration yet.
+bool discovers(const ConfigCheck &check) { return !check.config.backend_discovery.empty(); }
 
-    void run() const {
-        check_backends();
-        check_discovery();
-        check_redirects("user_redirect_preference_list", config_.user_redirect_preference_list);
-        check_redirects("database_redirect_preference_list", config_.database_redirect_preference_list);
-        check_redirects("app_name_redirect_preference_list", config_.app_name_redirect_preference_list);
-        check_positions();
-        check_listeners();
-        check_ports(config_, places_, problems_);
-        check_authentication();
-        check_auth_query();
-        check_server_users();
-        check_password_command();
-        check_encryption();
-        for (const BackendConfig &backend : config_.backends) {
-            check_encryption_to(backend);
-        }
-        check_health();
-        check_habits(config_, places_, complete_, problems_);
-        check_failover();
-        check_watchdog(config_, places_, complete_, problems_);
-        check_rest_api();
-        check_log();
-    }
+bool may_become_primary(const BackendConfig &backend) {
+    return !backend.hostname.empty() && !backend.removed && backend.allow_to_failover;
+}
 
-  private:
-    static std::string name_of(std::string_view stem, const BackendConfig &backend) {
-        return std::string(stem) + std::to_string(backend.id);
-    }
+// Returns true if pgbalancer, and not another tool, replaces a lost primary.
+bool does_failover(const ConfigCheck &check) {
+    return !discovers(check) && std::ranges::count_if(check.config.backends, may_become_primary) > 1 &&
+           std::ranges::none_of(check.config.backends, &BackendConfig::always_primary);
+}
 
-    void check_backends() const {
-        bool any = false;
-        const BackendConfig *primary = nullptr;
-        for (const BackendConfig &backend : config_.backends) {
-            if (is_missing(name_of(kBackendHostname, backend), backend.hostname)) {
-                if (!discovers()) {
-                    check_unused(backend);
-                }
-                continue;
-            }
-            any = true;
-            check_same_server(backend);
-            if (backend.always_primary && primary != nullptr) {
-                problems_.error(line_of(name_of("backend_flag", backend)),
-                                "node " + std::to_string(primary->id) +
-                                    " already has the flag ALWAYS_PRIMARY, which only one node can have");
-            }
-            primary = backend.always_primary ? &backend : primary;
-        }
-        if (!any && complete_ && !discovers()) {
-            problems_.error(0, "no node is configured: set backend_hostname0");
+void check_node_without_hostname(const ConfigCheck &check, const BackendConfig &backend) {
+    const std::string hostname = numbered_name(kBackendHostname, backend.id);
+    for (const Parameter &row : parameter_table()) {
+        const std::string name = numbered_name(row.name, backend.id);
+        if (row.numbered() == Numbered::node && name != hostname && check.places.contains(name)) {
+            check.error(name, "{} is set but {} is not", name, hostname);
         }
     }
+}
 
-    // With discovery, nodes may appear that are not in the configuration yet.
-    bool discovers() const { return !config_.backend_discovery.empty(); }
-
-    void check_discovery() const {
-        if (discovers()) {
-            if (const auto urls = discovery_urls(config_.backend_discovery); !urls) {
-                problems_.error(line_of("backend_discovery"), "backend_discovery: " + urls.error().message);
-            }
-        }
-    }
-
-    void check_unused(const BackendConfig &backend) const {
-        const std::string hostname = name_of(kBackendHostname, backend);
-        for (const Parameter &row : parameter_table()) {
-            const std::string name = name_of(row.name, backend);
-            if (row.numbered() == Numbered::node && name != hostname && places_.contains(name)) {
-                problems_.error(line_of(name), name + " is set but " + hostname + " is not");
-            }
-        }
-    }
-
-    void check_same_server(const BackendConfig &backend) const {
-        for (const BackendConfig &other : config_.backends) {
-            const bool same = other.hostname == backend.hostname && other.port == backend.port;
-            if (same && other.id < backend.id && !backend.hostname.empty()) {
-                problems_.warning(line_of(name_of(kBackendHostname, backend)),
-                                  "nodes " + std::to_string(other.id) + " and " + std::to_string(backend.id) +
-                                      " are the same server");
-                return;
-            }
-        }
-    }
-
-    void check_redirects(std::string_view name, const std::vector<RedirectEntry> &entries) const {
-        for (const RedirectEntry &entry : entries) {
-            const bool exists = std::ranges::any_of(config_.backends, [&](const BackendConfig &backend) {
-                return backend.id == entry.node_id && !backend.hostname.empty();
-            });
-            if (entry.kind == RedirectEntry::Kind::node && !exists && complete_ && !discovers()) {
-                problems_.error(line_of(name),
-                                std::string(name) + ": there is no node " + std::to_string(entry.node_id));
-            }
-        }
-    }
-
-    void check_positions() const {
-        if (config_.sr_check_period.count() > 0) {
+void check_same_server(const ConfigCheck &check, const BackendConfig &backend) {
+    for (const BackendConfig &other : check.config.backends) {
+        const bool same = other.hostname == backend.hostname && other.port == backend.port;
+        if (same && other.id < backend.id && !backend.hostname.empty()) {
+            check.warning(numbered_name(kBackendHostname, backend.id), "nodes {} and {} are the same server", other.id,
+                          backend.id);
             return;
         }
-        for (const std::string_view name : {"delay_threshold", "delay_threshold_by_time"}) {
-            const bool set =
-                name == "delay_threshold" ? config_.delay_threshold > 0 : config_.delay_threshold_by_time.count() > 0;
-            if (set) {
-                problems_.warning(line_of(name),
-                                  "no standby will receive reads: " + std::string(name) +
-                                      " is set, but sr_check_period = 0 disables the measurement of lag");
+    }
+}
+
+void check_backends(const ConfigCheck &check) {
+    bool any = false;
+    const BackendConfig *primary = nullptr;
+    for (const BackendConfig &backend : check.config.backends) {
+        if (check.is_missing(numbered_name(kBackendHostname, backend.id), backend.hostname)) {
+            if (!discovers(check)) {
+                check_node_without_hostname(check, backend);
             }
+            continue;
         }
+        any = true;
+        check_same_server(check, backend);
+        if (backend.always_primary && primary != nullptr) {
+            check.error(numbered_name("backend_flag", backend.id),
+                        "node {} already has the flag ALWAYS_PRIMARY, which only one node can have", primary->id);
+        }
+        primary = backend.always_primary ? &backend : primary;
     }
-
-    void check_listeners() const {
-        // Neither is empty by default.
-        if (config_.listen_addresses.empty() && config_.unix_socket_directories.empty()) {
-            problems_.error(line_of("unix_socket_directories"),
-                            "no client can connect: listen_addresses and unix_socket_directories are both empty");
-        }
+    if (!any && check.complete && !discovers(check)) {
+        check.problems.error(0, "no node is configured: set backend_hostname0");
     }
+}
 
-    void check_server_users() const {
-        const std::vector<ServerUserEntry> &map = config_.server_user_map;
-        for (auto entry = map.begin(); entry != map.end(); ++entry) {
-            const auto wider = std::find_if(map.begin(), entry, [&](const ServerUserEntry &earlier) {
-                return (earlier.database.empty() || earlier.database == entry->database) &&
-                       (earlier.user.empty() || earlier.user == entry->user);
-            });
-            if (wider != entry) {
-                problems_.warning(line_of("server_user_map"), "server_user_map: " + server_user_text(*entry) +
-                                                                  " is never used, because the earlier entry " +
-                                                                  server_user_text(*wider) + " matches first");
-            }
-        }
+void check_discovery(const ConfigCheck &check) {
+    if (const auto urls = discovery_urls(check.config.backend_discovery); discovers(check) && !urls) {
+        check.error("backend_discovery", "backend_discovery: {}", urls.error().message);
     }
+}
 
-    void check_password_command() const {
-        if (config_.password_command.empty() && !config_.password_command_users.empty()) {
-            problems_.warning(line_of("password_command_users"),
-                              "password_command_users is not used without password_command");
-        }
-    }
-
-    void check_auth_query() const {
-        if (is_missing("auth_user", config_.auth_user)) {
-            for (const std::string_view name : {"auth_password", "auth_query"}) {
-                if (line_of(name) != 0 && line_of("auth_user") == 0) {
-                    problems_.warning(line_of(name), std::string(name) + " is not used without auth_user");
-                }
-            }
-            return;
-        }
-        if (config_.auth_query.find("$1") == std::string::npos) {
-            problems_.error(line_of("auth_query"), "auth_query must contain $1, which stands for the user name");
-        }
-        const std::string &password = config_.auth_password;
-        if (password.starts_with("SCRAM-SHA-256$") || (password.starts_with("md5") && password.size() == 35)) {
-            problems_.warning(line_of("auth_password"),
-                              "auth_password looks like a hash: set it to the plain password");
-        }
-    }
-
-    void check_authentication() const {
-        if (config_.enable_pool_hba) {
-            if (is_missing("pool_hba_file", config_.pool_hba_file)) {
-                problems_.error(line_of("enable_pool_hba"), "enable_pool_hba is on but pool_hba_file is not set");
-            }
-            return;
-        }
-        const int line = line_of("client_auth_method");
-        if (config_.client_auth_method != ClientAuthMethod::trust) {
-            if (config_.auth_user.empty() && is_missing("pool_passwd", config_.pool_passwd)) {
-                problems_.warning(line, "no client can log in: client_auth_method needs passwords, but neither "
-                                        "pool_passwd nor auth_user is set");
-            }
-            return;
-        }
-        if (std::ranges::all_of(config_.listen_addresses, names_own_machine)) {
-            return;
-        }
-        problems_.warning(line, config_.allow_trust_remote
-                                    ? "any client that can reach listen_addresses can log in as any user: "
-                                      "client_auth_method is trust and allow_trust_remote is on"
-                                    : "client_auth_method is trust, so clients from other machines are refused "
-                                      "unless allow_trust_remote is on");
-    }
-
-    void check_encryption() const {
-        if (config_.ssl == ClientEncryption::off) {
-            return;
-        }
-        for (const auto &[name, value] : {std::pair{"ssl_cert", &config_.ssl_cert}, {"ssl_key", &config_.ssl_key}}) {
-            if (is_missing(name, *value)) {
-                problems_.error(line_of("ssl"), "ssl is on but " + std::string(name) + " is not set");
-            }
-        }
-        if (is_missing("ssl_ca_cert", config_.ssl_ca_cert)) {
-            if (config_.ssl == ClientEncryption::verified) {
-                problems_.error(line_of("ssl"), "ssl is verify-ca but ssl_ca_cert is not set");
-            } else if (!config_.ssl_crl_file.empty()) {
-                problems_.warning(line_of("ssl_crl_file"), "ssl_crl_file is not used without ssl_ca_cert");
-            }
-        }
-    }
-
-    // Returns the line of a node's parameter, or else the line of the global parameter that the node inherits.
-    int line_for(std::string_view name, const BackendConfig &backend) const {
-        const int own = line_of(name_of(name, backend));
-        return own != 0 ? own : line_of(name);
-    }
-
-    void check_encryption_to(const BackendConfig &backend) const {
-        const bool verifies = backend.sslmode == SslMode::verify_ca || backend.sslmode == SslMode::verify_full;
-        const std::string number = std::to_string(backend.id);
-        if (verifies && backend.ssl_ca_cert.empty()) {
-            problems_.error(line_for("backend_sslmode", backend),
-                            "node " + number +
-                                " cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set");
-        }
-        // As in libpq: anyone can get a certificate from a public authority, so only its host name proves an identity.
-        if (backend.ssl_ca_cert == kSystemAuthorities && backend.sslmode != SslMode::verify_full &&
-            backend.sslmode != SslMode::disable) {
-            problems_.error(line_for("backend_ssl_ca_cert", backend),
-                            "node " + number + ": backend_ssl_ca_cert = system needs backend_sslmode = verify-full");
-        }
-        if (backend.ssl_cert.empty() != backend.ssl_key.empty()) {
-            const int line = std::max(line_for("backend_ssl_cert", backend), line_for("backend_ssl_key", backend));
-            problems_.error(line, "node " + number + ": backend_ssl_cert and backend_ssl_key must be set together");
-        }
-        if (!backend.ssl_crl_file.empty() && backend.ssl_ca_cert.empty()) {
-            problems_.warning(line_for("backend_ssl_crl_file", backend),
-                              "node " + number + ": backend_ssl_crl_file is not used without backend_ssl_ca_cert");
-        }
-    }
-
-    void check_health() const {
-        if (is_missing("health_check_user", config_.health_check_user)) {
-            problems_.warning(0, "health_check_user is not set: health checks log in with the name of pgbalancer's "
-                                 "operating system account");
-        }
-        if (is_missing("sr_check_user", config_.sr_check_user) && !config_.sr_check_password.empty()) {
-            problems_.warning(line_of("sr_check_password"), "sr_check_password is not used without sr_check_user");
-        }
-    }
-
-    void check_failover() const {
-        const auto may_lead = [](const BackendConfig &backend) {
-            return !backend.hostname.empty() && !backend.removed && backend.allow_to_failover;
-        };
-        const bool promotes = config_.failover_command.empty() && !discovers() &&
-                              std::ranges::count_if(config_.backends, may_lead) > 1 &&
-                              std::ranges::none_of(config_.backends, &BackendConfig::always_primary);
-        if (promotes && is_missing("cluster_admin_user", config_.cluster_admin_user)) {
-            problems_.warning(
-                0,
-                "cluster_admin_user is not set: a failover will use health_check_user, which must then be a superuser");
-        }
-        const auto local = std::ranges::find_if(config_.backends, [&may_lead](const BackendConfig &backend) {
-            return may_lead(backend) && backend.replication_hostname.empty() && names_own_machine(backend.hostname);
+void check_redirects(const ConfigCheck &check, std::string_view name, const std::vector<RedirectEntry> &entries) {
+    for (const RedirectEntry &entry : entries) {
+        const bool exists = std::ranges::any_of(check.config.backends, [&](const BackendConfig &backend) {
+            return backend.id == entry.node_id && !backend.hostname.empty();
         });
-        const bool others = std::ranges::any_of(config_.backends, [](const BackendConfig &backend) {
-            return !backend.hostname.empty() && !backend.removed && !names_own_machine(backend.hostname);
-        });
-        if (local != config_.backends.end() && others) {
-            const std::string name = name_of(kBackendHostname, *local);
-            problems_.warning(line_of(name), "servers on other machines cannot replicate from node " +
-                                                 std::to_string(local->id) + " at the address \"" + local->hostname +
-                                                 "\": set backend_replication_hostname" + std::to_string(local->id));
+        if (entry.kind == RedirectEntry::Kind::node && !exists && check.complete && !discovers(check)) {
+            check.error(name, "{}: there is no node {}", name, entry.node_id);
         }
     }
+}
 
-    void check_rest_api() const {
-        if (!config_.enable_rest_api) {
-            return;
-        }
-        if (is_missing("rest_api_ssl_cert", config_.rest_api_ssl_cert) !=
-            is_missing("rest_api_ssl_key", config_.rest_api_ssl_key)) {
-            problems_.error(std::max(line_of("rest_api_ssl_cert"), line_of("rest_api_ssl_key")),
-                            "rest_api_ssl_cert and rest_api_ssl_key must be set together");
-        }
-        if (config_.rest_api_ssl_cert.empty() && !config_.rest_api_ssl_ca_cert.empty()) {
-            problems_.warning(line_of("rest_api_ssl_ca_cert"),
-                              "rest_api_ssl_ca_cert is not used without rest_api_ssl_cert");
-        }
-        if (config_.rest_api_auth) {
-            check_rest_secret();
-        } else if (config_.rest_api_allow_unauthenticated_changes) {
-            problems_.warning(line_of("rest_api_allow_unauthenticated_changes"),
-                              "any client that can reach the REST API can make changes: "
-                              "rest_api_allow_unauthenticated_changes is on and rest_api_auth is off" +
-                                  std::string(config_.rest_api_local_changes == LocalChanges::owner
-                                                  ? "; rest_api_local_changes is ignored"
-                                                  : ""));
-        }
-    }
-
-    void check_rest_secret() const {
-        const std::string &key = config_.rest_api_secret_key;
-        if (is_missing("rest_api_secret_key", key)) {
-            problems_.warning(
-                line_of("rest_api_auth"),
-                config_.rest_api_keys_file.empty()
-                    ? "no client can use the REST API: rest_api_auth needs rest_api_secret_key or rest_api_keys_file"
-                    : "users cannot log in to the REST API because rest_api_secret_key is not set; only API keys work");
-        }
-        check_secret("rest_api_secret_key", key, places_, problems_);
-    }
-
-    void check_log() const {
-        if (config_.log_destination == LogDestination::file && is_missing("log_file", config_.log_file)) {
-            problems_.error(line_of("log_destination"), "log_destination is file but log_file is not set");
-        }
-        if (config_.log_destination != LogDestination::file && !config_.log_file.empty()) {
-            problems_.warning(line_of("log_file"), "log_file is not used unless log_destination is file");
-        }
-    }
-};
-
-void check_readable(const std::string &file, std::string_view name, const SettingPlaces &places,
-                    ProblemList &problems) {
-    if (file.empty()) {
+void check_positions(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (config.sr_check_period.count() > 0) {
         return;
     }
-    const auto place = places.find(name);
-    const int line = place == places.end() ? 0 : place->second.line;
-    const std::string subject = std::string(name) + ": \"" + file + "\" ";
-    // Non-blocking, so that a FIFO put in the file's place does not stop a reload.
-    const UniqueFd fd(open(file.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
-    struct stat status {};
-    if (!fd || fstat(fd.get(), &status) != 0) {
-        problems.error(line, subject + "cannot be read: " + std::strerror(errno));
-    } else if (!S_ISREG(status.st_mode)) {
-        problems.error(line, subject + "is not a regular file");
+    for (const std::string_view name : {"delay_threshold", "delay_threshold_by_time"}) {
+        const bool set =
+            name == "delay_threshold" ? config.delay_threshold > 0 : config.delay_threshold_by_time.count() > 0;
+        if (set) {
+            check.warning(
+                name,
+                "no standby will receive reads: {} is set, but sr_check_period = 0 disables the measurement of lag",
+                name);
+        }
     }
 }
 
-// Checks that a private key is readable. The supervisor can also read a key that only root may read.
-void check_key(const std::string &file, std::string_view name, const SettingPlaces &places, ProblemList &problems) {
-    const auto place = places.find(name);
-    if (const auto key = file.empty() ? Result(EditedFile{}) : read_private_key(file); !key) {
-        problems.error(place == places.end() ? 0 : place->second.line,
-                       std::string(name) + ": \"" + file + "\" cannot be read: " + key.error().message);
+void check_listeners(const ConfigCheck &check) {
+    // Neither is empty by default.
+    if (check.config.listen_addresses.empty() && check.config.unix_socket_directories.empty()) {
+        check.error("unix_socket_directories",
+                    "no client can connect: listen_addresses and unix_socket_directories are both empty");
     }
 }
 
-} // namespace
-
-void check_secret(std::string_view name, std::string_view secret, const SettingPlaces &places, ProblemList &problems) {
-    constexpr size_t kLeastBytes = 16;
-    constexpr size_t kGoodBytes = 32;
-    const auto place = places.find(name);
-    const int line = place == places.end() ? 0 : place->second.line;
-    const std::string shorter = std::string(name) + " is shorter than ";
-    if (!secret.empty() && secret.size() < kLeastBytes) {
-        problems.error(line, shorter + std::to_string(kLeastBytes) + " bytes");
-    } else if (!secret.empty() && secret.size() < kGoodBytes) {
-        problems.warning(line, shorter + std::to_string(kGoodBytes) + " bytes, which is weak for HMAC-SHA256");
+void check_server_users(const ConfigCheck &check) {
+    const std::vector<ServerUserEntry> &map = check.config.server_user_map;
+    for (auto entry = map.begin(); entry != map.end(); ++entry) {
+        const auto wider = std::find_if(map.begin(), entry, [&](const ServerUserEntry &earlier) {
+            return (earlier.database.empty() || earlier.database == entry->database) &&
+                   (earlier.user.empty() || earlier.user == entry->user);
+        });
+        if (wider != entry) {
+            check.warning("server_user_map",
+                          "server_user_map: {} is never used, because the earlier entry {} matches first",
+                          ServerUsersType::print({*entry}), ServerUsersType::print({*wider}));
+        }
     }
 }
 
-void check_consistency(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems) {
-    ConsistencyCheck(config, places, complete, problems).run();
+void check_password_command(const ConfigCheck &check) {
+    if (check.config.password_command.empty() && !check.config.password_command_users.empty()) {
+        check.warning("password_command_users", "password_command_users is not used without password_command");
+    }
 }
 
-void check_files(const Config &config, const SettingPlaces &places, ProblemList &problems) {
-    if (config.use_watchdog && PGBALANCER_HAS_WATCHDOG == 0) {
-        const auto place = places.find("use_watchdog");
-        problems.error(place == places.end() ? 0 : place->second.line,
-                       "use_watchdog is on, but this build has no watchdog: build with libraft-dev 0.22.1 or newer, "
-                       "and omit --without-watchdog");
+void check_auth_query(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (check.is_missing("auth_user", config.auth_user)) {
+        for (const std::string_view name : {"auth_password", "auth_query"}) {
+            if (check.line_of(name) != 0 && check.line_of("auth_user") == 0) {
+                check.warning(name, "{} is not used without auth_user", name);
+            }
+        }
+        return;
     }
-    check_readable(config.backend_discovery_ca_file, "backend_discovery_ca_file", places, problems);
-    check_readable(config.pool_passwd, "pool_passwd", places, problems);
-    check_readable(config.pool_hba_file, "pool_hba_file", places, problems);
-    check_readable(config.pool_ident_file, "pool_ident_file", places, problems);
-    if (config.use_watchdog && config.wd_ssl) {
-        check_readable(config.wd_ssl_cert, "wd_ssl_cert", places, problems);
-        check_key(config.wd_ssl_key, "wd_ssl_key", places, problems);
-        check_readable(config.wd_ssl_ca_cert, "wd_ssl_ca_cert", places, problems);
+    if (config.auth_query.find("$1") == std::string::npos) {
+        check.error("auth_query", "auth_query must contain $1, which stands for the user name");
     }
-    struct stat status {};
-    const bool has_secret = std::ranges::any_of(parameter_table(), [&](const Parameter &row) {
-        const auto place = places.find(row.name);
-        const bool is_in_file = place != places.end() && place->second.line != 0;
-        return row.numbered() == Numbered::no && is_secret(row) && is_in_file &&
-               !parameter_text(row, {.config = config}, Secrets::masked).empty();
+    const std::string &password = config.auth_password;
+    if (password.starts_with("SCRAM-SHA-256$") || (password.starts_with("md5") && password.size() == 35)) {
+        check.warning("auth_password", "auth_password looks like a hash: set it to the plain password");
+    }
+}
+
+void check_authentication(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (config.enable_pool_hba) {
+        if (check.is_missing("pool_hba_file", config.pool_hba_file)) {
+            check.error("enable_pool_hba", "enable_pool_hba is on but pool_hba_file is not set");
+        }
+        return;
+    }
+    const int line = check.line_of("client_auth_method");
+    if (config.client_auth_method != ClientAuthMethod::trust) {
+        if (config.auth_user.empty() && check.is_missing("pool_passwd", config.pool_passwd)) {
+            check.problems.warning(line, "no client can log in: client_auth_method needs passwords, but neither "
+                                         "pool_passwd nor auth_user is set");
+        }
+        return;
+    }
+    if (std::ranges::all_of(config.listen_addresses, names_own_machine)) {
+        return;
+    }
+    check.problems.warning(line, "{}",
+                           config.allow_trust_remote
+                               ? "any client that can reach listen_addresses can log in as any user: "
+                                 "client_auth_method is trust and allow_trust_remote is on"
+                               : "client_auth_method is trust, so clients from other machines are refused "
+                                 "unless allow_trust_remote is on");
+}
+
+void check_encryption(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (config.ssl == ClientEncryption::off) {
+        return;
+    }
+    for (const auto &[name, value] : {std::pair{"ssl_cert", &config.ssl_cert}, {"ssl_key", &config.ssl_key}}) {
+        if (check.is_missing(name, *value)) {
+            check.error("ssl", "ssl is on but {} is not set", name);
+        }
+    }
+    if (check.is_missing("ssl_ca_cert", config.ssl_ca_cert)) {
+        if (config.ssl == ClientEncryption::verified) {
+            check.error("ssl", "ssl is verify-ca but ssl_ca_cert is not set");
+        } else if (!config.ssl_crl_file.empty()) {
+            check.warning("ssl_crl_file", "ssl_crl_file is not used without ssl_ca_cert");
+        }
+    }
+}
+
+// Returns the line of a node's parameter, or else the line of the global parameter that the node inherits.
+int line_for(const ConfigCheck &check, std::string_view name, const BackendConfig &backend) {
+    const int own = check.line_of(numbered_name(name, backend.id));
+    return own != 0 ? own : check.line_of(name);
+}
+
+void check_encryption_to(const ConfigCheck &check, const BackendConfig &backend) {
+    const bool verifies = backend.sslmode == SslMode::verify_ca || backend.sslmode == SslMode::verify_full;
+    if (verifies && backend.ssl_ca_cert.empty()) {
+        check.problems.error(line_for(check, "backend_sslmode", backend),
+                             "node {} cannot be verified: backend_sslmode needs backend_ssl_ca_cert, which is not set",
+                             backend.id);
+    }
+    // As in libpq: anyone can get a certificate from a public authority, so only its host name proves an identity.
+    if (backend.ssl_ca_cert == kSystemAuthorities && backend.sslmode != SslMode::verify_full &&
+        backend.sslmode != SslMode::disable) {
+        check.problems.error(line_for(check, "backend_ssl_ca_cert", backend),
+                             "node {}: backend_ssl_ca_cert = system needs backend_sslmode = verify-full", backend.id);
+    }
+    if (backend.ssl_cert.empty() != backend.ssl_key.empty()) {
+        const int line =
+            std::max(line_for(check, "backend_ssl_cert", backend), line_for(check, "backend_ssl_key", backend));
+        check.problems.error(line, "node {}: backend_ssl_cert and backend_ssl_key must be set together", backend.id);
+    }
+    if (!backend.ssl_crl_file.empty() && backend.ssl_ca_cert.empty()) {
+        check.problems.warning(line_for(check, "backend_ssl_crl_file", backend),
+                               "node {}: backend_ssl_crl_file is not used without backend_ssl_ca_cert", backend.id);
+    }
+}
+
+void check_health(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (check.is_missing("health_check_user", config.health_check_user)) {
+        check.problems.warning(0, "health_check_user is not set: health checks log in with the name of pgbalancer's "
+                                  "operating system account");
+    }
+    if (check.is_missing("sr_check_user", config.sr_check_user) && !config.sr_check_password.empty()) {
+        check.warning("sr_check_password", "sr_check_password is not used without sr_check_user");
+    }
+}
+
+void check_failover(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (config.failover_command.empty() && does_failover(check) &&
+        check.is_missing("cluster_admin_user", config.cluster_admin_user)) {
+        check.problems.warning(
+            0, "cluster_admin_user is not set: a failover will use health_check_user, which must then be a superuser");
+    }
+    const auto local = std::ranges::find_if(config.backends, [](const BackendConfig &backend) {
+        return may_become_primary(backend) && backend.replication_hostname.empty() &&
+               names_own_machine(backend.hostname);
     });
-    if (has_secret && stat(config.source_path.c_str(), &status) == 0 && (status.st_mode & S_IROTH) != 0) {
-        problems.warning(0, "this file contains a password and is readable by all users: restrict its permissions");
+    const bool others = std::ranges::any_of(config.backends, [](const BackendConfig &backend) {
+        return !backend.hostname.empty() && !backend.removed && !names_own_machine(backend.hostname);
+    });
+    if (local != config.backends.end() && others) {
+        const std::string name = numbered_name(kBackendHostname, local->id);
+        check.warning(name,
+                      "servers on other machines cannot replicate from node {} at the address \"{}\": set "
+                      "backend_replication_hostname{}",
+                      local->id, local->hostname, local->id);
     }
 }
 
-namespace {
+void check_rest_secret(const ConfigCheck &check) {
+    const std::string &key = check.config.rest_api_secret_key;
+    if (check.is_missing("rest_api_secret_key", key)) {
+        check.warning(
+            "rest_api_auth", "{}",
+            check.config.rest_api_keys_file.empty()
+                ? "no client can use the REST API: rest_api_auth needs rest_api_secret_key or rest_api_keys_file"
+                : "users cannot log in to the REST API because rest_api_secret_key is not set; only API keys work");
+    }
+    check_secret(check, "rest_api_secret_key", key);
+}
+
+void check_rest_api(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (!config.enable_rest_api) {
+        return;
+    }
+    if (check.is_missing("rest_api_ssl_cert", config.rest_api_ssl_cert) !=
+        check.is_missing("rest_api_ssl_key", config.rest_api_ssl_key)) {
+        check.problems.error(std::max(check.line_of("rest_api_ssl_cert"), check.line_of("rest_api_ssl_key")),
+                             "rest_api_ssl_cert and rest_api_ssl_key must be set together");
+    }
+    if (config.rest_api_ssl_cert.empty() && !config.rest_api_ssl_ca_cert.empty()) {
+        check.warning("rest_api_ssl_ca_cert", "rest_api_ssl_ca_cert is not used without rest_api_ssl_cert");
+    }
+    if (config.rest_api_auth) {
+        check_rest_secret(check);
+    } else if (config.rest_api_allow_unauthenticated_changes) {
+        check.warning("rest_api_allow_unauthenticated_changes",
+                      "any client that can reach the REST API can make changes: rest_api_allow_unauthenticated_changes "
+                      "is on and rest_api_auth is off{}",
+                      config.rest_api_local_changes == LocalChanges::owner ? "; rest_api_local_changes is ignored"
+                                                                           : "");
+    }
+}
+
+void check_log(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (config.log_destination == LogDestination::file && check.is_missing("log_file", config.log_file)) {
+        check.error("log_destination", "log_destination is file but log_file is not set");
+    }
+    if (config.log_destination != LogDestination::file && !config.log_file.empty()) {
+        check.warning("log_file", "log_file is not used unless log_destination is file");
+    }
+}
+// -- Ports. pgbalancer's own listeners must not share a port. A conflict with another program appears only when the
+// port is opened.
 
 struct Claim {
     std::string_view parameter;
@@ -431,8 +328,7 @@ struct Claim {
 
     std::string full_name() const { return std::string(parameter) + (peer < 0 ? "" : std::to_string(peer)); }
     std::string name() const {
-        return full_name() +
-               (node == 0 ? "" : " + " + std::to_string(node) + " (of node " + std::to_string(node) + ")");
+        return node == 0 ? full_name() : fmt::format("{0} + {1} (of node {1})", full_name(), node);
     }
 };
 
@@ -486,122 +382,156 @@ std::vector<Claim> claims_of(const Config &config) {
     return claims;
 }
 
-} // namespace
-
-void check_ports(const Config &config, const SettingPlaces &places, ProblemList &problems) {
-    const auto place_of = [&](std::string_view name) {
-        const auto found = places.find(name);
-        return found == places.end() ? SettingPlace{.line = 0, .accepted = true} : found->second;
-    };
-    const std::vector<Claim> claims = claims_of(config);
+void check_ports(const ConfigCheck &check) {
+    const std::vector<Claim> claims = claims_of(check.config);
     for (auto claim = claims.begin(); claim != claims.end(); ++claim) {
-        const auto other = std::find_if(claims.begin(), claim, [&](const Claim &had) { return meet(had, *claim); });
-        const SettingPlace mine = place_of(claim->full_name());
-        if (other == claim || !mine.accepted || !place_of(other->full_name()).accepted) {
+        const auto other =
+            std::find_if(claims.begin(), claim, [&](const Claim &earlier) { return meet(earlier, *claim); });
+        const SettingPlace first = check.place_of(other->full_name());
+        const SettingPlace second = check.place_of(claim->full_name());
+        if (other == claim || !first.accepted || !second.accepted) {
             continue;
         }
-        const int line = std::max(mine.line, place_of(other->full_name()).line);
-        const std::string what =
-            other->name() + " and " + claim->name() + " are the same port, " + std::to_string(claim->port);
         // A discovered node must not make the whole configuration invalid.
-        if (claim->node != 0 && !places.contains("backend_hostname" + std::to_string(claim->node))) {
-            problems.warning(line, what);
-        } else {
-            problems.error(line, what);
+        const bool discovered =
+            claim->node != 0 && !check.places.contains(numbered_name(kBackendHostname, claim->node));
+        check.problems.add(std::max(first.line, second.line),
+                           fmt::format("{} and {} are the same port, {}", other->name(), claim->name(), claim->port),
+                           discovered ? ConfigSeverity::warning : ConfigSeverity::error);
+    }
+}
+
+// -- Values that mean something else in pgpool-II's parameter of the same name. They are valid, so they get only
+// warnings.
+
+// Returns true if the parameter is explicitly set to an empty value.
+bool is_emptied(const ConfigCheck &check, std::string_view name, const std::string &value) {
+    return value.empty() && check.places.contains(name) && check.place_of(name).accepted;
+}
+
+void check_pgpool_login(const ConfigCheck &check, const std::string &prefix, const std::string &user,
+                        const std::string &password, const std::string &database) {
+    if (is_emptied(check, prefix + "database", database)) {
+        check.warning(prefix + "database",
+                      "{}database is empty, which selects the database with the user's name; remove this line to use "
+                      "postgres, as pgpool-II does",
+                      prefix);
+    }
+    if (!user.empty() && is_emptied(check, prefix + "password", password)) {
+        check.warning(prefix + "password",
+                      "{}password is empty, so no password is sent; unlike pgpool-II, pgbalancer does not look it up "
+                      "in pool_passwd",
+                      prefix);
+    }
+    for (const char *mark : {"TEXT", "AES"}) {
+        if (password.starts_with(mark)) {
+            check.warning(prefix + "password",
+                          "{}password: {} at the start counts as part of the password; unlike in pgpool-II, it is not "
+                          "a format prefix",
+                          prefix, mark);
         }
     }
 }
 
-namespace {
-
-class HabitCheck : SettingCheck {
-  public:
-    HabitCheck(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems)
-        : SettingCheck(config, places, complete, problems) {}
-
-    void run() const {
-        check_login("health_check_", config_.health_check_user, config_.health_check_password,
-                    config_.health_check_database);
-        check_login("sr_check_", config_.sr_check_user, config_.sr_check_password, config_.sr_check_database);
-        check_promotion();
-        check_times();
+void check_pgpool_meanings(const ConfigCheck &check) {
+    const Config &config = check.config;
+    using namespace std::chrono_literals;
+    check_pgpool_login(check, "health_check_", config.health_check_user, config.health_check_password,
+                       config.health_check_database);
+    check_pgpool_login(check, "sr_check_", config.sr_check_user, config.sr_check_password, config.sr_check_database);
+    if (does_failover(check) && is_emptied(check, "failover_command", config.failover_command)) {
+        check.warning("failover_command", "failover_command is empty, so pgbalancer itself promotes a standby when the "
+                                          "primary is lost, unlike pgpool-II; if "
+                                          "another tool handles failover, set backend_flagN = DISALLOW_TO_FAILOVER");
     }
-
-  private:
-    // Returns true if the parameter is explicitly set to an empty value.
-    bool is_emptied(std::string_view name, const std::string &value) const {
-        const auto place = places_.find(name);
-        return value.empty() && place != places_.end() && place->second.accepted;
+    if (!config.recovery_command.empty() && config.recovery_timeout > 0ms && config.recovery_timeout < 10min) {
+        check.warning("recovery_timeout",
+                      "recovery_timeout may be too short: unlike in pgpool-II, it limits the whole recovery_command, "
+                      "including the copying of data");
     }
-
-    void warn(const std::string &name, const std::string &text) const { problems_.warning(line_of(name), name + text); }
-
-    void check_login(const std::string &prefix, const std::string &user, const std::string &password,
-                     const std::string &database) const {
-        if (is_emptied(prefix + "database", database)) {
-            warn(prefix + "database", " is empty, which selects the database with the user's name; remove this line to "
-                                      "use postgres, as pgpool-II does");
-        }
-        if (!user.empty() && is_emptied(prefix + "password", password)) {
-            warn(prefix + "password",
-                 " is empty, so no password is sent; unlike pgpool-II, pgbalancer does not look it up in pool_passwd");
-        }
-        for (const char *mark : {"TEXT", "AES"}) {
-            if (password.starts_with(mark)) {
-                warn(
-                    prefix + "password",
-                    std::string(": ") + mark +
-                        " at the start counts as part of the password; unlike in pgpool-II, it is not a format prefix");
-            }
-        }
+    if (config.sr_check_period >= 5s && config.read_your_writes != ReadYourWrites::off) {
+        check.warning(
+            "sr_check_period",
+            "sr_check_period is long: after a write, reads can stay on the primary until the next replication check");
     }
-
-    void check_promotion() const {
-        const auto may_lead = [](const BackendConfig &backend) {
-            return !backend.hostname.empty() && !backend.removed && backend.allow_to_failover;
-        };
-        const bool promotes = config_.backend_discovery.empty() &&
-                              std::ranges::count_if(config_.backends, may_lead) > 1 &&
-                              std::ranges::none_of(config_.backends, &BackendConfig::always_primary);
-        if (promotes && is_emptied("failover_command", config_.failover_command)) {
-            warn("failover_command",
-                 " is empty, so pgbalancer itself promotes a standby when the primary is lost, unlike pgpool-II; if "
-                 "another tool handles failover, set backend_flagN = DISALLOW_TO_FAILOVER");
-        }
-    }
-
-    void check_times() const {
-        using namespace std::chrono_literals;
-        if (!config_.recovery_command.empty() && config_.recovery_timeout > 0ms && config_.recovery_timeout < 10min) {
-            warn("recovery_timeout", " may be too short: unlike in pgpool-II, it limits the whole recovery_command, "
-                                     "including the copying of data");
-        }
-        if (config_.sr_check_period >= 5s && config_.read_your_writes != ReadYourWrites::off) {
-            warn("sr_check_period",
-                 " is long: after a write, reads can stay on the primary until the next replication check");
-        }
-    }
-};
-
-} // namespace
-
-void check_habits(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems) {
-    HabitCheck(config, places, complete, problems).run();
 }
 
-namespace {
+// -- Files.
 
-// Only a text parameter accepts any value, so no other check would notice a mistake in it.
-const TextType *text_type(const Parameter &parameter) { return std::get_if<TextType>(&parameter.type); }
+void check_readable(const ConfigCheck &check, std::string_view name, const std::string &file) {
+    if (file.empty()) {
+        return;
+    }
+    // Non-blocking, so that a FIFO put in the file's place does not stop a reload.
+    const UniqueFd fd(open(file.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY));
+    struct stat status {};
+    if (!fd || fstat(fd.get(), &status) != 0) {
+        check.error(name, "{}: \"{}\" cannot be read: {}", name, file, std::strerror(errno));
+    } else if (!S_ISREG(status.st_mode)) {
+        check.error(name, "{}: \"{}\" is not a regular file", name, file);
+    }
+}
 
-bool takes_double_quotes(const Parameter &parameter) {
-    return std::holds_alternative<ListType>(parameter.type) || std::holds_alternative<PoolModesType>(parameter.type) ||
-           std::holds_alternative<ServerUsersType>(parameter.type) ||
-           std::holds_alternative<TagsType>(parameter.type) || std::holds_alternative<PatternsType>(parameter.type) ||
-           std::holds_alternative<RedirectsType>(parameter.type);
+// Checks that a private key is readable. The supervisor can also read a key that only root may read.
+void check_key(const ConfigCheck &check, std::string_view name, const std::string &file) {
+    if (const auto key = file.empty() ? Result(EditedFile{}) : read_private_key(file); !key) {
+        check.error(name, "{}: \"{}\" cannot be read: {}", name, file, key.error().message);
+    }
 }
 
 } // namespace
+
+void check_consistency(const ConfigCheck &check) {
+    const Config &config = check.config;
+    check_backends(check);
+    check_discovery(check);
+    check_redirects(check, "user_redirect_preference_list", config.user_redirect_preference_list);
+    check_redirects(check, "database_redirect_preference_list", config.database_redirect_preference_list);
+    check_redirects(check, "app_name_redirect_preference_list", config.app_name_redirect_preference_list);
+    check_positions(check);
+    check_listeners(check);
+    check_ports(check);
+    check_authentication(check);
+    check_auth_query(check);
+    check_server_users(check);
+    check_password_command(check);
+    check_encryption(check);
+    for (const BackendConfig &backend : config.backends) {
+        check_encryption_to(check, backend);
+    }
+    check_health(check);
+    check_pgpool_meanings(check);
+    check_failover(check);
+    check_watchdog(check);
+    check_rest_api(check);
+    check_log(check);
+}
+
+void check_files(const ConfigCheck &check) {
+    const Config &config = check.config;
+    if (config.use_watchdog && PGBALANCER_HAS_WATCHDOG == 0) {
+        check.error("use_watchdog", "use_watchdog is on, but this build has no watchdog: build with libraft-dev 0.22.1 "
+                                    "or newer, and omit --without-watchdog");
+    }
+    check_readable(check, "backend_discovery_ca_file", config.backend_discovery_ca_file);
+    check_readable(check, "pool_passwd", config.pool_passwd);
+    check_readable(check, "pool_hba_file", config.pool_hba_file);
+    check_readable(check, "pool_ident_file", config.pool_ident_file);
+    if (config.use_watchdog && config.wd_ssl) {
+        check_readable(check, "wd_ssl_cert", config.wd_ssl_cert);
+        check_key(check, "wd_ssl_key", config.wd_ssl_key);
+        check_readable(check, "wd_ssl_ca_cert", config.wd_ssl_ca_cert);
+    }
+    struct stat status {};
+    const bool has_secret = std::ranges::any_of(parameter_table(), [&](const Parameter &row) {
+        return row.numbered() == Numbered::no && row.is_text(TextKind::secret) && check.line_of(row.name) != 0 &&
+               !parameter_text(row, {.config = config}, Secrets::masked).empty();
+    });
+    if (has_secret && stat(config.source_path.c_str(), &status) == 0 && (status.st_mode & S_IROTH) != 0) {
+        check.problems.warning(0,
+                               "this file contains a password and is readable by all users: restrict its permissions");
+    }
+}
 
 std::optional<FormProblem> find_form_problem(const Setting &setting, const Parameter &parameter) {
     const auto warning = [](const char *message) { return FormProblem{message, ConfigSeverity::warning}; };
@@ -610,11 +540,12 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
         return warning("the value is not valid UTF-8: save the file as UTF-8");
     }
     // A password may really contain such quotes, so a secret gets only a warning.
-    if (setting.bare && is_enclosed_otherwise(value) && !takes_double_quotes(parameter)) {
+    if (setting.bare && is_enclosed_otherwise(value) && parameter.info().form != TypeInfo::list) {
         return FormProblem{"only single quotes can enclose a value; other quotes count as part of the value",
-                           is_secret(parameter) ? ConfigSeverity::warning : ConfigSeverity::error};
+                           parameter.is_text(TextKind::secret) ? ConfigSeverity::warning : ConfigSeverity::error};
     }
-    if (text_type(parameter) == nullptr) {
+    // Only a text parameter accepts any value, so no other check would notice a mistake in it.
+    if (!std::holds_alternative<TextType>(parameter.type)) {
         return std::nullopt;
     }
     if (setting.bare && value.ends_with(';')) {

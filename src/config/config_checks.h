@@ -1,6 +1,5 @@
-// config_checks.h: checks that the parameters are consistent with each other.
-//
-// These checks run after all settings have been read.
+// config_checks.h: the checks that a parameter's type cannot make alone: whether parameters fit together, whether the
+// files that they name are usable, and whether a value is written as its author probably meant it.
 #pragma once
 
 #include "config/config_loader.h"
@@ -22,43 +21,47 @@ struct SettingPlace {
 };
 using SettingPlaces = std::map<std::string, SettingPlace, std::less<>>;
 
-// Checks the length of a secret key: a short key gives an error or a warning.
-void check_secret(std::string_view name, std::string_view secret, const SettingPlaces &places, ProblemList &problems);
+// A configuration whose settings have all been read, and the list that receives its problems.
+struct ConfigCheck {
+    const Config &config;
+    const SettingPlaces &places;
+    bool complete; // false if part of the text was unreadable; then no parameter is reported as missing
+    ProblemList &problems;
 
-// Pure. `complete` is false if part of the text was unreadable; then no parameter is reported as missing.
-void check_consistency(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems);
+    SettingPlace place_of(std::string_view name) const {
+        const auto found = places.find(name);
+        return found == places.end() ? SettingPlace{.line = 0, .accepted = true} : found->second;
+    }
+    int line_of(std::string_view name) const { return place_of(name).line; }
+    // Returns true if the value is empty because it was not set, and not because its setting was unreadable.
+    bool is_missing(std::string_view name, const std::string &value) const {
+        return value.empty() && complete && place_of(name).accepted;
+    }
+
+    // These report a problem at the line that sets the parameter `name`.
+    template <class... Args>
+    void error(std::string_view name, fmt::format_string<Args...> format, Args &&...args) const {
+        problems.error(line_of(name), format, std::forward<Args>(args)...);
+    }
+    template <class... Args>
+    void warning(std::string_view name, fmt::format_string<Args...> format, Args &&...args) const {
+        problems.warning(line_of(name), format, std::forward<Args>(args)...);
+    }
+};
+
+// Returns the full name of a numbered parameter, such as backend_port3.
+inline std::string numbered_name(std::string_view stem, int number) { return fmt::format("{}{}", stem, number); }
+
+// Checks that the parameters fit together. Opens no file.
+void check_consistency(const ConfigCheck &check);
+// Two parts of check_consistency(), in watchdog_checks.cpp. For a short secret, check_secret() gives an error or a
+// warning.
+void check_watchdog(const ConfigCheck &check);
+void check_secret(const ConfigCheck &check, std::string_view name, std::string_view secret);
 
 // Checks that this build supports the configuration, that the files with secrets and rules are readable, and that a
 // configuration file with a password is not readable by all users. Opens the files, but never blocks on them.
-void check_files(const Config &config, const SettingPlaces &places, ProblemList &problems);
-
-class SettingCheck {
-  protected:
-    SettingCheck(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems)
-        : config_(config), places_(places), complete_(complete), problems_(problems) {}
-
-    int line_of(std::string_view name) const {
-        const auto found = places_.find(name);
-        return found == places_.end() ? 0 : found->second.line;
-    }
-    // Returns true if the value is empty because it was not set, and not because its setting was unreadable.
-    bool is_missing(std::string_view name, const std::string &value) const {
-        const auto found = places_.find(name);
-        return value.empty() && complete_ && (found == places_.end() || found->second.accepted);
-    }
-
-    const Config &config_;
-    const SettingPlaces &places_;
-    const bool complete_; // false if part of the text was unreadable; then nothing is reported as missing
-    ProblemList &problems_;
-};
-
-void check_habits(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems);
-
-// Pure.
-void check_ports(const Config &config, const SettingPlaces &places, ProblemList &problems);
-
-void check_watchdog(const Config &config, const SettingPlaces &places, bool complete, ProblemList &problems);
+void check_files(const ConfigCheck &check);
 
 struct FormProblem {
     std::string message; // does not contain the value

@@ -13,10 +13,7 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <charconv>
 #include <cstdlib>
-#include <cstring>
-#include <fcntl.h>
 #include <filesystem>
 #include <iterator>
 #include <map>
@@ -28,6 +25,7 @@ namespace pgbalancer {
 
 namespace {
 
+constexpr char kBorder = '\0'; // between the parts of a ConfigText
 constexpr size_t kSpareBackends = 16;
 constexpr size_t kSpareMembers = 32; // with discovery, no node may be known yet at the start
 
@@ -52,14 +50,7 @@ std::string absolute(const std::string &path) {
 
 Result<std::string> read_file(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
-    return file ? Result(std::string(file->text.view())) : Error{"cannot read the file: " + file.error().message};
-}
-
-// A default that its own row refuses is a defect of the table, found by the first test that loads anything.
-void assign_default(const Parameter &parameter, const Part &part) {
-    if (assign_parameter(parameter, parameter.default_text, "/", part)) {
-        abort();
-    }
+    return file ? Result(std::string(file->text.view())) : make_error("cannot read the file: {}", file.error().message);
 }
 
 class ConfigBuilder {
@@ -68,8 +59,9 @@ class ConfigBuilder {
         config_.source_path = absolute(path);
         base_directory_ = std::filesystem::path(config_.source_path).parent_path().string();
         for (const Parameter &row : parameter_table()) {
-            if (row.numbered() == Numbered::no) {
-                assign_default(row, {.config = config_});
+            if (!row.written_default.empty() &&
+                !assign_parameter(row, {row.written_default, "/"}, {.config = config_})) {
+                abort(); // a defect of the table, found by the first test that loads anything
             }
         }
     }
@@ -107,7 +99,7 @@ class ConfigBuilder {
             const auto ref = find_parameter(variable.parameter);
             const auto before = ref ? variables_.find(ref->name()) : variables_.end();
             if (before != variables_.end()) {
-                problems.error(0, before->second + " already sets this parameter");
+                problems.error(0, "{} already sets this parameter", before->second);
             } else {
                 apply({.name = lower_case(variable.parameter),
                        .value = variable.value,
@@ -155,7 +147,7 @@ class ConfigBuilder {
         number_members(config_.members, config_.backends);
         for (const DiscoveredNode &member : config_.members) {
             if (!member.host.empty()) {
-                BackendConfig &backend = backend_with_id(member.number);
+                BackendConfig &backend = with_id(config_.backends, member.number);
                 backend.hostname = member.host;
                 backend.port = member.port;
                 backend.application_name = member.name;
@@ -182,14 +174,12 @@ class ConfigBuilder {
         const auto file = pgbalancer::read_own_number(path);
         const int said = config_.pgbalancer_node_id;
         if (!file) {
-            problems_.error(0, file.error().message);
+            problems_.error(0, "{}", file.error().message);
             return -1;
         }
         if (said >= 0 && file->value_or(said) != said) {
-            const auto place = places_.find("pgbalancer_node_id");
-            problems_.error(place == places_.end() ? 0 : place->second.line,
-                            "pgbalancer_node_id is " + std::to_string(said) + " here, but " + std::to_string(**file) +
-                                " in \"" + path + "\"");
+            checker().error("pgbalancer_node_id", "pgbalancer_node_id is {} here, but {} in \"{}\"", said, **file,
+                            path);
         }
         if (said < 0) {
             read_own_number(*file ? **file : recognise_own_number(config_.peers));
@@ -203,10 +193,10 @@ class ConfigBuilder {
             !places_.contains("no_quorum_reads")) {
             config_.no_quorum_reads = false;
         }
-        check_consistency(config_, places_, complete_, problems_);
+        check_consistency(checker());
     }
 
-    void check_named_files() { check_files(config_, places_, problems_); }
+    void check_named_files() { check_files(checker()); }
 
     ConfigLoad finish(std::string text) {
         ConfigLoad load;
@@ -221,7 +211,7 @@ class ConfigBuilder {
                 const auto variable = variables_.find(name);
                 load.sources.emplace(name, variable != variables_.end() ? variable->second
                                            : place.line == 0            ? "API"
-                                                             : config_.source_path + ":" + std::to_string(place.line));
+                                                             : fmt::format("{}:{}", config_.source_path, place.line));
             }
             config_.backend_places =
                 config_.backends.size() + (config_.backend_discovery.empty() ? kSpareBackends : kSpareMembers);
@@ -235,9 +225,11 @@ class ConfigBuilder {
     }
 
   private:
+    ConfigCheck checker() { return {config_, places_, complete_, problems_}; }
+
     static std::string made_for(ForeignProgram program) {
-        return "this looks like a configuration file of " + std::string(name_of(program)) +
-               ": convert it with \"pgbalancer import FILE\"";
+        return fmt::format("this looks like a configuration file of {}: convert it with \"pgbalancer import FILE\"",
+                           name_of(program));
     }
 
     static bool is_pgpool_only(const Setting &setting) {
@@ -246,7 +238,7 @@ class ConfigBuilder {
 
     static bool is_too_large(std::string_view text, ProblemList &problems) {
         if (text.size() > kMaxConfigBytes) {
-            problems.error(0, "the file is larger than " + std::to_string(kMaxConfigBytes) + " bytes");
+            problems.error(0, "the file is larger than {} bytes", kMaxConfigBytes);
         }
         return text.size() > kMaxConfigBytes;
     }
@@ -267,43 +259,42 @@ class ConfigBuilder {
     void apply(const Setting &setting, ProblemList &problems) {
         const auto ref = find_parameter(setting.name);
         if (!ref) {
-            problems.error(setting.line, unknown_parameter_message(setting.name));
+            problems.error(setting.line, "{}", unknown_parameter_message(setting.name));
             tells_instance_ = tells_instance_ && !says_where_it_runs(nearest_name(setting.name));
             return;
         }
         const std::string name = ref->name();
         const auto before = places_.find(name);
         if (before != places_.end()) {
-            problems.warning(setting.line,
-                             name + " is set again; line " + std::to_string(before->second.line) + " has no effect");
+            problems.warning(setting.line, "{} is set again; line {} has no effect", name, before->second.line);
         }
-        const Part part = part_about(*ref);
+        const ConfigPart part = part_about(*ref);
         const bool accepted = setting.shape != ValueShape::unreadable && assign(*ref, setting, part, problems);
         places_.insert_or_assign(name, SettingPlace{.line = setting.line, .accepted = accepted});
         tells_instance_ = tells_instance_ && (accepted || !says_where_it_runs(name));
     }
 
-    bool assign(const ParameterRef &ref, const Setting &setting, const Part &part, ProblemList &problems) {
-        const auto form = find_form_problem(setting, *ref.parameter);
-        if (form) {
-            form->severity == ConfigSeverity::error ? problems.error(setting.line, ref.name() + ": " + form->message)
-                                                    : problems.warning(setting.line, ref.name() + ": " + form->message);
+    bool assign(const ParameterRef &ref, const Setting &setting, const ConfigPart &part, ProblemList &problems) {
+        const Parameter &parameter = *ref.parameter;
+        if (const auto form = find_form_problem(setting, parameter)) {
+            problems.add(setting.line, fmt::format("{}: {}", ref.name(), form->message), form->severity);
+            if (form->severity == ConfigSeverity::error) {
+                return false;
+            }
         }
-        if (form && form->severity == ConfigSeverity::error) {
+        const TypeInfo type = parameter.info();
+        if ((setting.shape == ValueShape::list && !type.yaml_sequence) ||
+            (setting.shape == ValueShape::named_words && !type.yaml_mapping)) {
+            problems.error(setting.line, "{} takes a single value", ref.name());
             return false;
         }
-        if (!takes_shape(*ref.parameter, setting.shape)) {
-            problems.error(setting.line, ref.name() + " takes a single value");
-            return false;
+        const std::string &text = setting.verbatim && type.keeps_backslashes ? *setting.verbatim : setting.value;
+        const Status assigned = assign_parameter(parameter, {text, base_directory_}, part);
+        if (!assigned) {
+            const std::string value = parameter.is_text(TextKind::secret) ? "the value" : "\"" + printable(text) + "\"";
+            problems.error(setting.line, "{}: {} {}", ref.name(), value, assigned.error().message);
         }
-        const std::string &text =
-            setting.verbatim && keeps_backslashes(*ref.parameter) ? *setting.verbatim : setting.value;
-        const auto complaint = assign_parameter(*ref.parameter, text, base_directory_, part);
-        if (complaint) {
-            const std::string value = is_secret(*ref.parameter) ? "the value" : "\"" + printable(text) + "\"";
-            problems.error(setting.line, ref.name() + ": " + value + " " + *complaint);
-        }
-        return !complaint;
+        return static_cast<bool>(assigned);
     }
 
     // A per-node or per-peer parameter that is not set inherits the value of the global parameter.
@@ -312,58 +303,28 @@ class ConfigBuilder {
             const Parameter *common = common_parameter(*ref.parameter);
             if (common != nullptr && !places_.contains(ref.name())) {
                 const std::string text = parameter_text(*common, {.config = config_}, Secrets::plain);
-                if (assign_parameter(*ref.parameter, text, base_directory_, *find_part(config_, ref))) {
+                if (!assign_parameter(*ref.parameter, {text, base_directory_}, *find_part(config_, ref))) {
                     abort(); // the two rows accept different values: a defect of the table
                 }
             }
         }
     }
 
-    static bool takes_shape(const Parameter &parameter, ValueShape shape) {
-        switch (shape) {
-        case ValueShape::list: {
-            const auto *patterns = std::get_if<PatternsType>(&parameter.type);
-            return std::holds_alternative<ListType>(parameter.type) ||
-                   std::holds_alternative<TagsType>(parameter.type) ||
-                   (patterns != nullptr && patterns->kind == PatternKind::names);
-        }
-        case ValueShape::named_words:
-            return std::holds_alternative<PoolModesType>(parameter.type) ||
-                   std::holds_alternative<TagsType>(parameter.type) ||
-                   std::holds_alternative<ServerUsersType>(parameter.type) ||
-                   std::holds_alternative<RedirectsType>(parameter.type);
-        default: return true;
-        }
+    ConfigPart part_about(const ParameterRef &ref) {
+        const Numbered kind = ref.parameter->numbered();
+        return {.config = config_,
+                .backend = kind == Numbered::node ? &with_id(config_.backends, ref.number) : nullptr,
+                .peer = kind == Numbered::peer ? &with_id(config_.peers, ref.number) : nullptr};
     }
-
-    Part part_of(BackendConfig &backend) { return {.config = config_, .backend = &backend}; }
-    Part part_of(PeerConfig &peer) { return {.config = config_, .peer = &peer}; }
-
-    Part part_about(const ParameterRef &ref) {
-        switch (ref.parameter->numbered()) {
-        case Numbered::node: return part_of(backend_with_id(ref.number));
-        case Numbered::peer: return part_of(with_id(config_.peers, Numbered::peer, ref.number));
-        case Numbered::no: break;
-        }
-        return {.config = config_};
-    }
-
-    BackendConfig &backend_with_id(int id) { return with_id(config_.backends, Numbered::node, id); }
 
     // Returns the node or peer with this id. Creates it with default values when it is first mentioned.
-    template <class One> One &with_id(std::vector<One> &all, Numbered kind, int id) {
-        const auto place = std::ranges::lower_bound(all, id, {}, &One::id);
-        if (place != all.end() && place->id == id) {
-            return *place;
+    template <class Entry> static Entry &with_id(std::vector<Entry> &all, int id) {
+        auto found = std::ranges::lower_bound(all, id, {}, &Entry::id);
+        if (found == all.end() || found->id != id) {
+            found = all.emplace(found);
+            found->id = id;
         }
-        One &made = *all.emplace(place);
-        made.id = id;
-        for (const Parameter &row : parameter_table()) {
-            if (row.numbered() == kind) {
-                assign_default(row, part_of(made));
-            }
-        }
-        return made;
+        return *found;
     }
 
     ProblemList problems_;
@@ -401,7 +362,7 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
     ConfigBuilder builder(path);
     Result<std::string> text = read_file(path);
     if (!text || text->find('\0') != std::string::npos) {
-        builder.problems().error(0, text ? "the file contains a zero byte" : text.error().message);
+        builder.problems().error(0, "{}", text ? "the file contains a zero byte" : text.error().message);
         return builder.finish({});
     }
     builder.read(*text);
@@ -413,8 +374,8 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
                                   : exists(second)     ? read_file(second)
                                                        : Result<std::string>(std::string());
     if (!changed) {
-        builder.problems().warning(0, "ignoring the parameters that were set at run time: \"" + second +
-                                          "\": " + changed.error().message);
+        builder.problems().warning(0, "ignoring the parameters that were set at run time: \"{}\": {}", second,
+                                   changed.error().message);
     } else if (!changed->empty()) {
         builder.read_overrides(*changed);
     }
@@ -432,12 +393,6 @@ ConfigLoad load_config_file(const std::string &path, const std::string *override
                            .variables = config_variables_text(variables)};
     return builder.finish(parts.joined());
 }
-
-namespace {
-
-constexpr char kBorder = '\0';
-
-} // namespace
 
 std::string ConfigText::joined() const {
     std::string text = file + kBorder + overrides + kBorder + members + kBorder;
@@ -458,18 +413,12 @@ ConfigText ConfigText::split(std::string_view text) {
     parts.file = take_until(text, kBorder);
     parts.overrides = take_until(text, kBorder);
     parts.members = take_until(text, kBorder);
-    const std::string_view places = take_until(text, kBorder);
+    std::string_view places = take_until(text, kBorder);
     parts.own_number = parse_number<int>(take_until(text, kBorder)).value_or(-1);
     parts.variables = take_until(text, kBorder);
     parts.keys = text;
-    int number = 0;
-    for (const char *at = places.data(), *end = at + places.size(); at != end;) {
-        const auto read = std::from_chars(at, end, number);
-        if (read.ec != std::errc()) {
-            break;
-        }
-        parts.places.push_back(number);
-        at = std::min(read.ptr + 1, end);
+    while (const auto number = parse_number<int>(take_until(places, ' '))) {
+        parts.places.push_back(*number);
     }
     return parts;
 }

@@ -5,6 +5,7 @@
 #include "config/parameters.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -100,128 +101,90 @@ pgbalancer.conf \- configuration of pgbalancer
 .SH DESCRIPTION
 )";
 
-// Prints the text in lines of at most 100 characters, each preceded by `prefix`.
-void print_wrapped(std::FILE *out, const char *prefix, std::string_view text) {
+// Returns the text in lines of at most 100 characters, each preceded by `prefix`.
+std::string wrapped(std::string_view prefix, std::string_view text) {
     constexpr size_t kWidth = 100;
+    std::string lines;
     while (!text.empty()) {
         size_t length = text.size();
         if (length > kWidth) {
             const size_t space = text.rfind(' ', kWidth);
-            length = space == std::string_view::npos ? text.find(' ') : space;
-            length = std::min(length, text.size());
+            length = std::min(space == std::string_view::npos ? text.find(' ') : space, text.size());
         }
-        std::fprintf(out, "%s%.*s\n", prefix, static_cast<int>(length), text.data());
+        lines += fmt::format("{}{}\n", prefix, text.substr(0, length));
         text.remove_prefix(std::min(length + 1, text.size()));
     }
+    return lines;
 }
 
 const char *when_changed(const Parameter &parameter) { return parameter.change.reloadable ? "reload" : "restart"; }
 
 std::string default_as_written(const Parameter &parameter) {
-    return is_quoted(parameter) ? conf_quoted(parameter.default_text) : std::string(parameter.default_text);
+    return parameter.info().form == TypeInfo::bare ? default_text(parameter) : conf_quoted(default_text(parameter));
 }
 
-// "boolean: on, off; a change needs a reload"
-std::string sample_facts(const Parameter &parameter) {
-    const std::string range = range_text(parameter);
-    return type_text(parameter) + (range.empty() ? "" : ": " + range) + "; a change needs a " + when_changed(parameter);
+std::string sample_entry(const Parameter &parameter) {
+    std::string text = wrapped("# ", parameter.help) + wrapped("# ", parameter.note);
+    if (const Parameter *common = common_parameter(parameter)) {
+        text += wrapped("# ", fmt::format("While the line below is commented out, the value of {0} applies. If you "
+                                          "remove the #, the value shown overrides {0}.",
+                                          common->name));
+    }
+    const TypeInfo type = parameter.info();
+    text += wrapped("# ", fmt::format("({}{}{}; a change needs a {})", type.name, type.range.empty() ? "" : ": ",
+                                      type.range, when_changed(parameter)));
+    if (parameter.name == kBackendHostname) { // the only setting that is required
+        return fmt::format("\n{}{}0 = 'localhost'\n", text, parameter.name);
+    }
+    return fmt::format("\n{}#{}{} = {}\n", text, parameter.name, parameter.numbered() != Numbered::no ? "0" : "",
+                       default_as_written(parameter));
 }
 
 // "integer: 1..65535". The introduction lists the values of a boolean and the units of a size.
 std::string manual_type(const Parameter &parameter) {
-    std::string range = range_text(parameter);
-    if (range.empty() || std::holds_alternative<BoolType>(parameter.type) ||
+    TypeInfo type = parameter.info();
+    if (type.range.empty() || std::holds_alternative<BoolType>(parameter.type) ||
         std::holds_alternative<BytesType>(parameter.type)) {
-        return type_text(parameter);
+        return std::string(type.name);
     }
-    if (std::holds_alternative<ChoiceType>(parameter.type)) {
-        return range;
+    if (const size_t dots = type.range.find(" .. "); dots != std::string::npos) {
+        type.range.replace(dots, 4, "..");
     }
-    if (const size_t dots = range.find(" .. "); dots != std::string::npos) {
-        range.replace(dots, 4, "..");
-    }
-    return type_text(parameter) + ": " + range;
+    return std::holds_alternative<ChoiceType>(parameter.type) ? type.range
+                                                              : fmt::format("{}: {}", type.name, type.range);
 }
 
 // The default, which for a numbered parameter may be the value of another parameter.
 std::string manual_default(const Parameter &parameter) {
     if (const Parameter *common = common_parameter(parameter)) {
-        return "; default as `" + std::string(common->name) + "`";
+        return fmt::format("; default as `{}`", common->name);
     }
-    return parameter.default_text.empty() ? "" : "; default `" + default_as_written(parameter) + "`";
+    return default_text(parameter).empty() ? "" : fmt::format("; default `{}`", default_as_written(parameter));
 }
 
-void print_sample_parameter(std::FILE *out, const Parameter &parameter) {
-    std::fputc('\n', out);
-    print_wrapped(out, "# ", parameter.help);
-    print_wrapped(out, "# ", parameter.note);
-    if (const Parameter *common = common_parameter(parameter)) {
-        const std::string name{common->name};
-        print_wrapped(out, "# ",
-                      "While the line below is commented out, the value of " + name +
-                          " applies. If you remove the #, the value shown overrides " + name + ".");
-    }
-    print_wrapped(out, "# ", "(" + sample_facts(parameter) + ")");
-    const bool first_node = parameter.name == kBackendHostname;
-    const std::string value = first_node ? conf_quoted("localhost") : default_as_written(parameter);
-    std::fprintf(out, "%s%s%s = %s\n", first_node ? "" : "#", std::string(parameter.name).c_str(),
-                 parameter.numbered() != Numbered::no ? "0" : "", value.c_str());
+std::string manual_entry(const Parameter &parameter) {
+    const std::string help = fmt::format("{}{}{}", parameter.help, parameter.note.empty() ? "" : " ", parameter.note);
+    return fmt::format("\n### `{}{}`\n\n*{}; {}{}*{}\n\n{}", parameter.name,
+                       parameter.numbered() != Numbered::no ? "N" : "", manual_type(parameter), when_changed(parameter),
+                       parameter.change.guarded ? "; guarded" : "", manual_default(parameter), wrapped("", help));
 }
 
-void print_manual_parameter(std::FILE *out, const Parameter &parameter) {
-    const std::string name{parameter.name};
-    std::fprintf(out, "\n### `%s%s`\n\n", name.c_str(), parameter.numbered() != Numbered::no ? "N" : "");
-    std::fprintf(out, "*%s; %s%s*%s\n\n", manual_type(parameter).c_str(), when_changed(parameter),
-                 parameter.change.guarded ? "; guarded" : "", manual_default(parameter).c_str());
-    std::string text{parameter.help};
-    if (!parameter.note.empty()) {
-        text += " " + std::string(parameter.note);
-    }
-    print_wrapped(out, "", text);
-}
-
-} // namespace
-
-void print_sample(std::FILE *out) {
-    std::fputs(kSampleHead, out);
-    const Parameter *previous = nullptr;
+// Returns the entries of all parameters, with a heading before each section.
+std::string all_entries(fmt::format_string<std::string_view> heading, std::string (*entry)(const Parameter &)) {
+    std::string text;
+    std::optional<Section> section;
     for (const Parameter &parameter : parameter_table()) {
-        if (previous == nullptr || previous->section != parameter.section) {
-            const std::string title{section_title(parameter.section)};
-            std::fprintf(out, "\n\n# --- %s ---\n", title.c_str());
+        if (std::exchange(section, parameter.section) != parameter.section) {
+            text += fmt::format(heading, section_title(parameter.section));
         }
-        print_sample_parameter(out, parameter);
-        previous = &parameter;
+        text += entry(parameter);
     }
+    return text;
 }
 
-void print_manual(std::FILE *out) {
-    std::fputs(kManualHead, out);
-    const Parameter *previous = nullptr;
-    for (const Parameter &parameter : parameter_table()) {
-        if (previous == nullptr || previous->section != parameter.section) {
-            const std::string title{section_title(parameter.section)};
-            std::fprintf(out, "\n## %s\n", title.c_str());
-        }
-        print_manual_parameter(out, parameter);
-        previous = &parameter;
-    }
-}
+std::string manual_text() { return kManualHead + all_entries("\n## {}\n", manual_entry); }
 
-void print_man_page(std::FILE *out) {
-    char *text = nullptr;
-    size_t size = 0;
-    std::FILE *manual = open_memstream(&text, &size);
-    if (manual == nullptr) {
-        return;
-    }
-    print_manual(manual);
-    std::fclose(manual);
-    std::fprintf(out, "%s%s", kManPageHead, man_page_text({text, size}).c_str());
-    std::free(text);
-}
-
-namespace {
+// -- From Markdown to roff.
 
 // Appends a character, escaped for roff.
 void append_character(std::string &out, char c) {
@@ -335,6 +298,14 @@ class ManPage {
 };
 
 } // namespace
+
+void print_sample(std::FILE *out) {
+    std::fputs((kSampleHead + all_entries("\n\n# --- {} ---\n", sample_entry)).c_str(), out);
+}
+
+void print_manual(std::FILE *out) { std::fputs(manual_text().c_str(), out); }
+
+void print_man_page(std::FILE *out) { std::fputs((kManPageHead + man_page_text(manual_text())).c_str(), out); }
 
 std::string man_page_text(std::string_view markdown) {
     ManPage page;

@@ -35,7 +35,7 @@ std::vector<ConfigProblem> ProblemList::take() {
     if (dropped_ > 0) {
         problems_.push_back({.file = file_,
                              .line = 0,
-                             .message = std::to_string(dropped_) + " further problems are not shown",
+                             .message = fmt::format("{} further problems are not shown", dropped_),
                              .severity = has_errors_ ? ConfigSeverity::error : ConfigSeverity::warning});
         dropped_ = 0;
     }
@@ -45,12 +45,11 @@ std::vector<ConfigProblem> ProblemList::take() {
 }
 
 std::string to_string(const ConfigProblem &problem) {
-    std::string text = problem.file + ":";
-    if (problem.line > 0) {
-        text += std::to_string(problem.line) + ":";
-    }
-    return text + (problem.severity == ConfigSeverity::error ? " error: " : " warning: ") + problem.message;
+    return fmt::format("{}:{} {}: {}", problem.file, problem.line > 0 ? fmt::format("{}:", problem.line) : "",
+                       problem.severity == ConfigSeverity::error ? "error" : "warning", problem.message);
 }
+
+// -- The `key = value` syntax.
 
 namespace {
 
@@ -163,32 +162,33 @@ void read_line(std::string_view line, int number, std::vector<Setting> &settings
     }
     const std::string_view name = reader.name();
     if (!is_name(name)) { // the rest of the line may be a secret, so it is not shown
-        problems.error(number, "\"" + printable(name) + "\" is not a parameter name");
+        problems.error(number, "\"{}\" is not a parameter name", printable(name));
         return;
     }
     Setting &setting = settings.emplace_back(
         Setting{.name = std::string(name), .value = {}, .line = number, .shape = ValueShape::unreadable});
     reader.skip_equals_sign();
     if (reader.at_end()) {
-        problems.error(number, "parameter \"" + printable(name) + "\" has no value; write '' for an empty value");
+        problems.error(number, "parameter \"{}\" has no value; write '' for an empty value", printable(name));
         return;
     }
     if (begins_with_typographic_quote(reader.rest())) {
-        problems.error(number, "the value of \"" + printable(name) +
-                                   "\" is in typographic quotes: use plain single quotes (')");
+        problems.error(number, "the value of \"{}\" is in typographic quotes: use plain single quotes (')",
+                       printable(name));
         return;
     }
     std::optional<std::string> value = reader.value(setting.verbatim);
     setting.bare = !setting.verbatim;
     setting.meets_comment = setting.bare && reader.rest().starts_with('#');
     if (!value) {
-        problems.error(number, "the quoted value of \"" + printable(name) + "\" has no closing quote on this line");
+        problems.error(number, "the quoted value of \"{}\" has no closing quote on this line", printable(name));
         return;
     }
     // What is left may be the tail of a secret, so it is not shown.
     if (!reader.at_end()) {
-        problems.error(number, "unexpected text after the value of \"" + printable(name) +
-                                   "\"; put a value with spaces, quotes or # in single quotes");
+        problems.error(
+            number, "unexpected text after the value of \"{}\"; put a value with spaces, quotes or # in single quotes",
+            printable(name));
         return;
     }
     setting.value = std::move(*value);
@@ -224,6 +224,8 @@ std::string conf_quoted(std::string_view value, Backslashes backslashes) {
     }
     return text += '\'';
 }
+
+// -- YAML.
 
 namespace {
 
@@ -282,8 +284,7 @@ class YamlReader {
         }
         if (!parser_.next(event_)) {
             failed_ = true;
-            problems_.error(parser_.problem_line(),
-                            std::string("not valid YAML: ") + parser_.problem() + parser_.hint());
+            problems_.error(parser_.problem_line(), "not valid YAML: {}{}", parser_.problem(), parser_.hint());
             return false;
         }
         if (event_.is(YAML_ALIAS_EVENT) || event_.anchor() != nullptr) {
@@ -370,13 +371,13 @@ class YamlReader {
             return false;
         }
         if (!event_.is(YAML_SCALAR_EVENT)) {
-            problems_.error(event_.line(), "the value of \"" + printable(name) + "\" is nested too deeply");
+            problems_.error(event_.line(), "the value of \"{}\" is nested too deeply", printable(name));
             skip_node();
             return false;
         }
         if (is_null(event_)) {
-            problems_.error(event_.line(),
-                            "parameter \"" + printable(name) + "\" has no value; write '' for an empty value");
+            problems_.error(event_.line(), "parameter \"{}\" has no value; write '' for an empty value",
+                            printable(name));
             return false;
         }
         value = event_.text();
@@ -384,8 +385,9 @@ class YamlReader {
             value.erase(value.find_last_not_of('\n') + 1); // YAML keeps the end of the last line
         } else if (event_.is_plain()) {
             if (begins_with_typographic_quote(value)) {
-                problems_.error(event_.line(), "the value of \"" + printable(name) +
-                                                   "\" is in typographic quotes: use plain single quotes (')");
+                problems_.error(event_.line(),
+                                "the value of \"{}\" is in typographic quotes: use plain single quotes (')",
+                                printable(name));
                 return false;
             }
             value = trimmed(with_plain_spaces(value, '\0'));
@@ -410,7 +412,7 @@ class YamlReader {
             std::string word;
             complete &= read_scalar(name, word);
             if (word.find_first_of(",:\"") != std::string::npos) { // these characters would be read as list syntax
-                problems_.error(event_.line(), "\"" + printable(name) + "\" is not a mapping of names to words");
+                problems_.error(event_.line(), "\"{}\" is not a mapping of names to words", printable(name));
                 complete = false;
             }
             pairs.emplace_back(std::move(key), std::move(word));
@@ -420,16 +422,15 @@ class YamlReader {
     }
 
     void read_group(const Group &group) {
-        const std::string shape = std::string(group.key) + " must be a sequence of mappings";
         if (!event_.is(YAML_SEQUENCE_START_EVENT)) {
-            problems_.error(event_.line(), shape);
+            problems_.error(event_.line(), "{} must be a sequence of mappings", group.key);
             skip_node();
             return;
         }
         std::vector<int> numbers;
         for (int place = 0; advance() && !event_.is(YAML_SEQUENCE_END_EVENT); place++) {
             if (!event_.is(YAML_MAPPING_START_EVENT)) {
-                problems_.error(event_.line(), shape);
+                problems_.error(event_.line(), "{} must be a sequence of mappings", group.key);
                 skip_node();
                 continue;
             }
@@ -443,7 +444,7 @@ class YamlReader {
         std::optional<int> number = place;
         read_mapping([&](std::string key, int key_line) {
             if (!key.empty() && key.back() >= '0' && key.back() <= '9') { // the digits would merge with the appended id
-                problems_.error(key_line, "in " + std::string(group.key) + ", names must not end in a number");
+                problems_.error(key_line, "in {}, names must not end in a number", group.key);
                 skip_node();
             } else if (same_word(key, "id")) {
                 std::string text;
@@ -456,19 +457,17 @@ class YamlReader {
             return;
         }
         if (!number || *number > highest_number(group.kind)) {
-            problems_.error(line, "the id of " + std::string(group.one) + " must be a number from 0 to " +
-                                      std::to_string(highest_number(group.kind)));
+            problems_.error(line, "the id of {} must be a number from 0 to {}", group.one, highest_number(group.kind));
             return;
         }
         if (std::ranges::find(numbers, *number) != numbers.end()) {
-            problems_.error(line, std::string(group.one.substr(2)) + " " + std::to_string(*number) +
-                                      " appears twice in " + std::string(group.key));
+            problems_.error(line, "{} {} appears twice in {}", group.one.substr(2), *number, group.key);
             return;
         }
         numbers.push_back(*number);
         for (Setting &member : members) {
             const std::string_view prefix = is_parameter_of(group, member.name) ? "" : group.prefix;
-            member.name = std::string(prefix) + member.name + std::to_string(*number);
+            member.name = fmt::format("{}{}{}", prefix, member.name, *number);
             settings_.push_back(std::move(member));
         }
     }

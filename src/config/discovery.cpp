@@ -14,21 +14,18 @@ namespace {
 
 constexpr std::string_view kPatroni = "patroni:";
 
-Error complaint(std::string text) { return {.message = std::move(text)}; }
-
 // Checks only the basic form. Other faults of the URL appear when a request is made.
 Status check_url(std::string_view url) {
     const size_t scheme = url.starts_with("https://") ? 8 : url.starts_with("http://") ? 7 : 0;
     const std::string_view rest = url.substr(scheme);
     if (scheme == 0 || rest.empty() || rest.starts_with('/') || rest.starts_with(':')) {
-        return complaint("\"" + std::string(url) +
-                         "\" is not a valid URL: it must begin with http:// or https:// and a host name");
+        return make_error("\"{}\" is not a valid URL: it must begin with http:// or https:// and a host name", url);
     }
     if (rest.find('@') != std::string_view::npos) {
-        return complaint("a URL must not contain a login: use backend_discovery_user and backend_discovery_password");
+        return Error{"a URL must not contain a login: use backend_discovery_user and backend_discovery_password"};
     }
     if (std::ranges::any_of(rest, [](char c) { return c <= ' ' || c == 0x7f || c == '?' || c == '#'; })) {
-        return complaint("\"" + std::string(url) + "\" must contain only a host name, a port and a path");
+        return make_error("\"{}\" must contain only a host name, a port and a path", url);
     }
     return Ok{};
 }
@@ -37,11 +34,11 @@ Status check_url(std::string_view url) {
 
 Result<std::vector<std::string>> discovery_urls(std::string_view text) {
     if (!text.starts_with(kPatroni)) {
-        return complaint("the value must begin with \"patroni:\"");
+        return Error{"the value must begin with \"patroni:\""};
     }
     auto urls = parse_list(text.substr(kPatroni.size()));
     if (!urls || urls->empty()) {
-        return complaint("a list of URLs must follow \"patroni:\"");
+        return Error{"a list of URLs must follow \"patroni:\""};
     }
     for (std::string &url : *urls) {
         if (Status good = check_url(url); !good) {
@@ -133,8 +130,7 @@ std::string name_of_node(const BackendConfig &backend) {
 std::string members_text(std::span<const DiscoveredNode> members) {
     std::string text;
     for (const DiscoveredNode &member : members) {
-        text += std::to_string(member.number) + "\t" + std::to_string(member.port) + "\t" + member.host + "\t" +
-                member.name + "\t" + member.tags + "\n";
+        text += fmt::format("{}\t{}\t{}\t{}\t{}\n", member.number, member.port, member.host, member.name, member.tags);
     }
     return text;
 }
@@ -144,16 +140,15 @@ std::vector<DiscoveredNode> parse_members(std::string_view text) {
     while (!text.empty()) {
         std::string_view line = take_until(text, '\n');
         const auto number = parse_number<int>(take_until(line, '\t'));
-        const auto port = parse_number<int>(take_until(line, '\t'));
+        const auto port = number_or_zero<uint16_t>(take_until(line, '\t'));
         const std::string_view host = take_until(line, '\t');
         const std::string_view name = take_until(line, '\t');
         const bool known = std::ranges::find(members, name, &DiscoveredNode::name) != members.end();
-        if (number && port && *number >= -1 && *number<kMostNodes && * port> 0 && *port <= 65535 && !name.empty() &&
-            !known) {
+        if (number && *number >= -1 && *number < kMostNodes && port != 0 && !name.empty() && !known) {
             members.push_back({.number = *number,
                                .name = std::string(name),
                                .host = std::string(host),
-                               .port = static_cast<uint16_t>(*port),
+                               .port = port,
                                .tags = std::string(line)});
         }
     }

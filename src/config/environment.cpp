@@ -33,7 +33,7 @@ ConfigVariable variable_of(std::string_view variable, std::string_view value) {
 Result<std::string> value_in(const std::string &path) {
     const auto file = read_edited_file(path, kMaxConfigBytes);
     if (!file) {
-        return Error{"cannot read \"" + printable(path) + "\": " + file.error().message};
+        return make_error("cannot read \"{}\": {}", printable(path), file.error().message);
     }
     std::string_view text = file->text.view();
     while (text.ends_with('\n') || text.ends_with('\r')) {
@@ -104,13 +104,13 @@ Result<std::optional<int>> read_own_number(const std::string &path) {
     }
     const auto file = read_edited_file(path, kMostBytes);
     if (!file) {
-        return Error{"\"" + path + "\" cannot be read: " + file.error().message};
+        return make_error("\"{}\" cannot be read: {}", path, file.error().message);
     }
     const std::string_view text = file->text.view();
     const auto number = parse_number_of(Numbered::peer, text.substr(0, text.find_last_not_of(" \t\r\n") + 1));
     return number ? Result(number)
-                  : Error{"\"" + path + "\" must contain a number from 0 to " +
-                          std::to_string(highest_number(Numbered::peer)) + " and nothing else"};
+                  : make_error("\"{}\" must contain a number from 0 to {} and nothing else", path,
+                               highest_number(Numbered::peer));
 }
 
 int recognise_own_number(const std::vector<PeerConfig> &peers) {

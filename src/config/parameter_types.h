@@ -1,17 +1,20 @@
-// parameter_types.h: the types that make up one row of the parameter table.
+// parameter_types.h: the types that a parameter can have. Each type parses, checks and prints its own values. Pure.
 //
-// A Parameter names a setting. Its type holds a pointer to the member of Config that stores the value (or of
-// BackendConfig or PeerConfig, if the name ends in a number). All code that reads, prints, compares or copies
-// parameters works from these types (parameter_value.h), so a new parameter needs only a new row. All of it is
-// constexpr data; no process state.
+// A type is a struct with four members, which parameters.cpp uses for every parameter alike:
+//   field     gets and sets the member of Config, BackendConfig or PeerConfig that stores the value
+//   info()    describes the type for the manual and for the loader
+//   parse()   returns the value, or an error that is phrased to follow the quoted text ("is not an integer")
+//   print()   returns the value in a form that parse() reads
+// To add a type, write such a struct and list it in ParameterType.
 #pragma once
 
+#include "common/result.h"
+#include "common/words.h"
 #include "config/config.h"
 #include "config/value_text.h"
 
 #include <chrono>
 #include <cstdint>
-#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -21,26 +24,26 @@
 namespace pgbalancer {
 
 // The object that holds a parameter: the Config itself, or the node or peer with the number in the parameter's name.
-struct Part {
+struct ConfigPart {
     Config &config;
     BackendConfig *backend = nullptr;
     PeerConfig *peer = nullptr;
 };
-struct ConstPart {
+struct ConstConfigPart {
     const Config &config;
     const BackendConfig *backend = nullptr;
     const PeerConfig *peer = nullptr;
 };
 
-// The member of a Part that stores a value.
+// The member of a ConfigPart that stores a value.
 template <class T> class Field {
   public:
     constexpr Field(T Config::*member) : whole_(member) {}       // NOLINT: implicit, so that rows stay short
     constexpr Field(T BackendConfig::*member) : node_(member) {} // NOLINT
     constexpr Field(T PeerConfig::*member) : peer_(member) {}    // NOLINT
 
-    T &in(const Part &part) const { return find(part); }
-    const T &in(const ConstPart &part) const { return find(part); }
+    const T &get(const ConstConfigPart &part) const { return find(part); }
+    void set(const ConfigPart &part, T value) const { find(part) = std::move(value); }
 
   private:
     auto &find(const auto &part) const {
@@ -52,8 +55,29 @@ template <class T> class Field {
     T PeerConfig::*peer_ = nullptr;
 };
 
+struct TypeInfo {
+    // A number or word is bare. Other values are written in quotes, and a list's items may be in double quotes.
+    enum Form : uint8_t { bare, text, list };
+
+    std::string_view name;  // "integer"
+    std::string range = {}; // the permitted values: "1 .. 65535", "on, off", or empty
+    Form form = bare;
+    bool yaml_sequence = false;     // YAML may give the value as a sequence
+    bool yaml_mapping = false;      // YAML may give the value as a mapping
+    bool keeps_backslashes = false; // backslashes in the quoted value are literal, as regular expressions need
+};
+
+struct RawValue {
+    std::string_view text;
+    std::string_view base_directory; // where relative paths start
+};
+
 struct BoolType {
     Field<bool> field;
+
+    static TypeInfo info() { return {"boolean", "on, off"}; }
+    static Result<bool> parse(RawValue raw);
+    static std::string print(bool value) { return value ? "on" : "off"; }
 };
 
 struct IntType {
@@ -61,27 +85,47 @@ struct IntType {
     int min;
     int max;
     int (*automatic)() = nullptr; // if set, the word `auto` is accepted and means this function's value
+
+    TypeInfo info() const {
+        return {"integer", fmt::format("{}{} .. {}", automatic != nullptr ? "auto, or " : "", min, max)};
+    }
+    Result<int> parse(RawValue raw) const;
+    static std::string print(int value) { return std::to_string(value); }
 };
 
-struct PortType { // 1 .. 65535
+struct PortType {
     Field<uint16_t> field;
+
+    static TypeInfo info() { return {"integer", "1 .. 65535"}; }
+    static Result<uint16_t> parse(RawValue raw);
+    static std::string print(uint16_t value) { return std::to_string(value); }
 };
 
-struct PermissionsType { // octal, 0 .. 0777
+struct PermissionsType {
     Field<unsigned> field;
+
+    static TypeInfo info() { return {"octal number", "0000 .. 0777"}; }
+    static Result<unsigned> parse(RawValue raw);
+    static std::string print(unsigned value) { return fmt::format("0{:o}", value); }
 };
 
 struct RealType {
     Field<double> field;
     double min;
     double max;
+
+    TypeInfo info() const { return {"number", fmt::format("{} .. {}", print(min), print(max))}; }
+    Result<double> parse(RawValue raw) const;
+    static std::string print(double value) { return decimal_text(value); }
 };
 
-inline constexpr uint64_t kMostBytes = uint64_t{1} << 60;
-
-struct BytesType { // 0 .. kMostBytes
-
+struct BytesType {
+    static constexpr uint64_t kMax = uint64_t{1} << 60;
     Field<uint64_t> field;
+
+    static TypeInfo info() { return {"size (bytes)", fmt::format("0 .. {}", kMax)}; }
+    static Result<uint64_t> parse(RawValue raw);
+    static std::string print(uint64_t value) { return std::to_string(value); }
 };
 
 struct DurationType {
@@ -89,6 +133,13 @@ struct DurationType {
     DurationUnit unit;
     std::chrono::milliseconds min;
     std::chrono::milliseconds max;
+
+    TypeInfo info() const {
+        return {unit == DurationUnit::seconds ? "duration (seconds)" : "duration (milliseconds)",
+                fmt::format("{} .. {}", print(min), print(max))};
+    }
+    Result<std::chrono::milliseconds> parse(RawValue raw) const;
+    static std::string print(std::chrono::milliseconds value) { return duration_text(value); }
 };
 
 enum class TextKind : uint8_t {
@@ -105,6 +156,10 @@ enum class TextKind : uint8_t {
 struct TextType {
     Field<std::string> field;
     TextKind kind;
+
+    TypeInfo info() const;
+    Result<std::string> parse(RawValue raw) const;
+    static std::string print(const std::string &value) { return value; }
 };
 
 enum class ListKind : uint8_t { addresses, directories, networks, names };
@@ -112,130 +167,114 @@ enum class ListKind : uint8_t { addresses, directories, networks, names };
 struct ListType {
     Field<std::vector<std::string>> field;
     ListKind kind;
+
+    TypeInfo info() const;
+    Result<std::vector<std::string>> parse(RawValue raw) const;
+    static std::string print(const std::vector<std::string> &items) { return list_text(items); }
 };
 
-// Words for the values of an enum. The first word of a value is the one shown, others are synonyms.
-struct Word {
+// A word for a value of an enum. The first word of a value is the one shown, others are synonyms.
+struct EnumWord {
+    constexpr EnumWord(std::string_view word, auto enumerator) : text(word), value(static_cast<int>(enumerator)) {}
     std::string_view text;
     int value;
 };
 
 struct ChoiceType {
-    std::span<const Word> words;
-    int (*get)(const ConstPart &part);
-    void (*set)(const Part &part, int value);
+    struct EnumField {
+        int (*get)(const ConstConfigPart &part);
+        void (*set)(const ConfigPart &part, int value);
+    } field;
+    std::span<const EnumWord> words;
+
+    TypeInfo info() const;
+    Result<int> parse(RawValue raw) const;
+    std::string print(int value) const;
 };
 
 // "name:mode, name:mode"; the words are the modes.
 struct PoolModesType {
-    Field<std::vector<std::pair<std::string, PoolMode>>> field;
-    std::span<const Word> words;
+    using Modes = std::vector<std::pair<std::string, PoolMode>>;
+    Field<Modes> field;
+    std::span<const EnumWord> words;
+
+    TypeInfo info() const;
+    Result<Modes> parse(RawValue raw) const;
+    std::string print(const Modes &modes) const;
 };
 
-// Words joined by '|', each giving one member of a backend its value.
-struct FlagWord {
-    std::string_view text;
-    bool BackendConfig::*member;
-    bool value;
-};
-
+// Words joined by '|', which set two members of a node.
 struct BackendFlagsType {
-    std::span<const FlagWord> words;
+    using Flags = std::pair<bool, bool>; // allow_to_failover, always_primary
+    struct FlagsField {
+        static Flags get(const ConstConfigPart &part) {
+            return {part.backend->allow_to_failover, part.backend->always_primary};
+        }
+        static void set(const ConfigPart &part, Flags flags) {
+            part.backend->allow_to_failover = flags.first;
+            part.backend->always_primary = flags.second;
+        }
+    } field = {};
+
+    static TypeInfo info() {
+        return {"flags", "ALLOW_TO_FAILOVER, DISALLOW_TO_FAILOVER, ALWAYS_PRIMARY", TypeInfo::text};
+    }
+    static Result<Flags> parse(RawValue raw);
+    static std::string print(Flags flags);
 };
 
 struct TagsType {
     Field<NodeTags> field;
+
+    static TypeInfo info() {
+        return {
+            .name = "list of name or name=value", .form = TypeInfo::list, .yaml_sequence = true, .yaml_mapping = true};
+    }
+    static Result<NodeTags> parse(RawValue raw);
+    static std::string print(const NodeTags &tags) { return tags.text(); }
 };
 
-// Regular expressions: of names, separated by commas; of whole query texts, separated by semicolons.
+// Regular expressions, with pgpool's separators. Patterns of names are a list: `get_.*, "f{1,2}"`. Patterns of whole
+// queries are separated by semicolons: in "a.*;b", \; is a semicolon inside a pattern, and empty items are skipped.
+// The escapes of postgresql.conf do not apply (Setting::verbatim), except that \' is a quote.
 enum class PatternKind : uint8_t { names, queries };
 
 struct PatternsType {
     Field<std::vector<std::string>> field;
     PatternKind kind;
+
+    TypeInfo info() const;
+    Result<std::vector<std::string>> parse(RawValue raw) const;
+    std::string print(const std::vector<std::string> &patterns) const;
 };
 
-// "pattern:node(ratio), …"
+// "app[0-9]:standby, batch:1(0.5)": a pattern, then primary, standby or a node number, then an optional ratio.
 struct RedirectsType {
     Field<std::vector<RedirectEntry>> field;
+
+    static TypeInfo info() {
+        return {
+            .name = "list of pattern:node", .form = TypeInfo::list, .yaml_mapping = true, .keeps_backslashes = true};
+    }
+    static Result<std::vector<RedirectEntry>> parse(RawValue raw);
+    static std::string print(const std::vector<RedirectEntry> &entries);
 };
 
-// "user:server_user, database:user:server_user"
+// `alice:reports, shop:all:shop_app, "a:b":"x, y"`. An unquoted `all` matches every database or user.
 struct ServerUsersType {
     Field<std::vector<ServerUserEntry>> field;
+
+    static TypeInfo info() {
+        return {.name = "list of user:server_user or database:user:server_user",
+                .form = TypeInfo::list,
+                .yaml_mapping = true};
+    }
+    static Result<std::vector<ServerUserEntry>> parse(RawValue raw);
+    static std::string print(const std::vector<ServerUserEntry> &entries);
 };
 
 using ParameterType =
     std::variant<BoolType, IntType, PortType, PermissionsType, RealType, BytesType, DurationType, TextType, ListType,
                  ChoiceType, PoolModesType, BackendFlagsType, PatternsType, RedirectsType, TagsType, ServerUsersType>;
-
-enum class Section : uint8_t {
-    connections,
-    pooling,
-    backends, // exactly the parameters that end in a node number
-    load_balancing,
-    timeouts,
-    authentication,
-    behaviour,
-    encryption,
-    health,
-    failover,
-    watchdog,
-    peers, // exactly the parameters that end in the number of a pgbalancer
-    rest_api,
-    files_and_log,
-};
-
-// What is needed to change a parameter.
-struct Change {
-    bool reloadable; // if false, a change needs a restart
-    // The parameter gives more control over this machine or the servers than the rest of the REST API, so only an
-    // authenticated caller may change it there.
-    bool guarded;
-};
-
-// Whether a parameter's name ends in the number of a node or of a peer.
-enum class Numbered : uint8_t { no, node, peer };
-
-struct Parameter {
-    std::string_view name; // without the number
-    Section section;
-    ParameterType type;
-    std::string_view default_text; // as it would be written in the file, unquoted
-    Change change;
-    std::string_view help;      // one line
-    std::string_view note = {}; // further sentences, may be empty
-    // For a numbered parameter: the global parameter whose value it inherits unless it is set. If empty, that is the
-    // unnumbered parameter with the same name, if any.
-    std::string_view follows = {};
-
-    constexpr Numbered numbered() const {
-        return section == Section::backends ? Numbered::node
-               : section == Section::peers  ? Numbered::peer
-                                            : Numbered::no;
-    }
-};
-
-// A value, or an error message that is phrased to follow the text in a sentence.
-template <class T> using TextResult = std::variant<T, std::string>;
-
-// Parses query patterns such as "a.*;b". \; is a semicolon inside a pattern. Empty items are skipped.
-[[nodiscard]] TextResult<std::vector<std::string>> parse_query_patterns(std::string_view text);
-std::string query_patterns_text(const std::vector<std::string> &patterns);
-
-// Parses name patterns such as `get_.*, "f{1,2}"`, in the list syntax of list_text.h.
-[[nodiscard]] TextResult<std::vector<std::string>> parse_name_patterns(std::string_view text);
-
-// Parses "app[0-9]:standby, batch:1(0.5)": a pattern, then primary, standby or a node number, then an optional ratio.
-[[nodiscard]] TextResult<std::vector<RedirectEntry>> parse_redirects(std::string_view text);
-std::string redirects_text(const std::vector<RedirectEntry> &entries);
-
-// Parses `alice:reports, shop:all:shop_app, "a:b":"x, y"`. An unquoted `all` matches every database or user.
-[[nodiscard]] TextResult<std::vector<ServerUserEntry>> parse_server_users(std::string_view text);
-std::string server_users_text(const std::vector<ServerUserEntry> &entries);
-std::string server_user_text(const ServerUserEntry &entry);
-
-// Returns what is wrong with `host`, phrased to follow it in a sentence, or nullopt if it is valid.
-std::optional<std::string> host_complaint(std::string_view host);
 
 } // namespace pgbalancer

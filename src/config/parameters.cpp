@@ -1,6 +1,8 @@
 #include "config/parameters.h"
 
+#include "common/masking.h"
 #include "common/number_text.h"
+#include "common/typed_text.h"
 #include "common/words.h"
 #include "config/config_loader.h"
 #include "config/foreign_parameters.h"
@@ -41,10 +43,7 @@ struct NumberedName {
 };
 
 NumberedName split_number(std::string_view name) {
-    size_t end = name.size();
-    while (end > 0 && name[end - 1] >= '0' && name[end - 1] <= '9') {
-        end--;
-    }
+    const size_t end = name.find_last_not_of("0123456789") + 1; // npos + 1 is 0
     return {name.substr(0, end), name.substr(end)};
 }
 
@@ -88,22 +87,24 @@ std::set<int> numbers_in(const Config &config, Numbered kind) {
 template <class FoundPart, class AnyConfig>
 std::optional<FoundPart> part_of(AnyConfig &config, const ParameterRef &ref) {
     FoundPart part{.config = config};
-    const auto has_number = [&ref](const auto &one) { return one.id == ref.number; };
-    switch (ref.parameter->numbered()) {
-    case Numbered::no: return part;
-    case Numbered::node: {
-        const auto found = std::ranges::find_if(
-            config.backends, [&](const BackendConfig &backend) { return has_number(backend) && !backend.removed; });
-        part.backend = found == config.backends.end() ? nullptr : &*found;
-        return part.backend == nullptr ? std::nullopt : std::optional(part);
+    const Numbered kind = ref.parameter->numbered();
+    for (auto &backend : config.backends) {
+        if (kind == Numbered::node && backend.id == ref.number && !backend.removed) {
+            part.backend = &backend;
+            return part;
+        }
     }
-    case Numbered::peer: {
-        const auto found = std::ranges::find_if(config.peers, has_number);
-        part.peer = found == config.peers.end() ? nullptr : &*found;
-        return part.peer == nullptr ? std::nullopt : std::optional(part);
+    for (auto &peer : config.peers) {
+        if (kind == Numbered::peer && peer.id == ref.number) {
+            part.peer = &peer;
+            return part;
+        }
     }
-    }
-    return std::nullopt;
+    return kind == Numbered::no ? std::optional(part) : std::nullopt;
+}
+
+Secrets secrets_for(Viewer viewer) {
+    return viewer == Viewer::administrator ? Secrets::commands_plain : Secrets::masked;
 }
 
 } // namespace
@@ -133,7 +134,7 @@ std::string nearest_name(std::string_view unknown) {
     return best;
 }
 
-int highest_number(Numbered kind) { return kind == Numbered::node ? kMaxNodeNumber : kMostPeers - 1; }
+int highest_number(Numbered kind) { return kind == Numbered::node ? kMostNodes - 1 : kMostPeers - 1; }
 
 std::optional<int> parse_number_of(Numbered kind, std::string_view digits) {
     const auto number = parse_number<int>(digits);
@@ -142,11 +143,8 @@ std::optional<int> parse_number_of(Numbered kind, std::string_view digits) {
 }
 
 std::string ParameterRef::name() const {
-    std::string text{parameter->name};
-    if (parameter->numbered() != Numbered::no) {
-        text += std::to_string(number);
-    }
-    return text;
+    return parameter->numbered() == Numbered::no ? std::string(parameter->name)
+                                                 : fmt::format("{}{}", parameter->name, number);
 }
 
 std::optional<ParameterRef> find_parameter(std::string_view name) {
@@ -156,10 +154,7 @@ std::optional<ParameterRef> find_parameter(std::string_view name) {
     const auto [stem, digits] = split_number(name);
     const Parameter *row = find_row(stem, true);
     const std::optional<int> number = row == nullptr ? std::nullopt : parse_number_of(row->numbered(), digits);
-    if (!number) {
-        return std::nullopt;
-    }
-    return ParameterRef{row, *number};
+    return number ? std::optional(ParameterRef{row, *number}) : std::nullopt;
 }
 
 const Parameter *common_parameter(const Parameter &numbered) {
@@ -194,44 +189,83 @@ std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> co
 }
 
 std::string unknown_parameter_message(std::string_view name) {
-    std::string message = "unknown parameter \"" + printable(name) + "\"";
+    const std::string unknown = fmt::format("unknown parameter \"{}\"", printable(name));
     const auto [stem, digits] = split_number(name);
     if (const Parameter *row = find_row(stem, true)) {
         const bool of_node = row->numbered() == Numbered::node;
-        message += digits.empty() ? (of_node ? ": the name must end in a node number"
-                                             : ": the name must end in the number of a pgbalancer")
-                                  : std::string(of_node ? ": node numbers" : ": pgbalancer numbers") +
-                                        " range from 0 to " + std::to_string(highest_number(row->numbered()));
-        return message + ", as in " + ParameterRef{row, 0}.name();
+        return digits.empty()
+                   ? fmt::format("{}: the name must end in {}, as in {}0", unknown,
+                                 of_node ? "a node number" : "the number of a pgbalancer", row->name)
+                   : fmt::format("{}: {} numbers range from 0 to {}, as in {}0", unknown,
+                                 of_node ? "node" : "pgbalancer", highest_number(row->numbered()), row->name);
     }
     if (const std::string nearest = nearest_name(name); !nearest.empty()) {
-        return message + ", did you mean \"" + nearest + "\"?";
+        return fmt::format("{}, did you mean \"{}\"?", unknown, nearest);
     }
     const ForeignParameter *foreign = find_foreign_parameter(name);
-    return foreign == nullptr
-               ? message
-               : message + " of " + std::string(name_of(foreign->program)) + ": " + std::string(foreign->reason);
+    return foreign == nullptr ? unknown
+                              : fmt::format("{} of {}: {}", unknown, name_of(foreign->program), foreign->reason);
 }
 
-std::optional<ConstPart> find_part(const Config &config, const ParameterRef &ref) {
-    return part_of<ConstPart>(config, ref);
+std::optional<ConstConfigPart> find_part(const Config &config, const ParameterRef &ref) {
+    return part_of<ConstConfigPart>(config, ref);
 }
 
-std::optional<Part> find_part(Config &config, const ParameterRef &ref) { return part_of<Part>(config, ref); }
-
-const BackendConfig *find_backend(const Config &config, int node) {
-    const auto found = std::ranges::find_if(
-        config.backends, [node](const BackendConfig &backend) { return backend.id == node && !backend.removed; });
-    return found == config.backends.end() ? nullptr : &*found;
+std::optional<ConfigPart> find_part(Config &config, const ParameterRef &ref) {
+    return part_of<ConfigPart>(config, ref);
 }
 
-namespace {
-
-Secrets secrets_for(Viewer viewer) {
-    return viewer == Viewer::administrator ? Secrets::commands_plain : Secrets::masked;
+Status assign_parameter(const Parameter &parameter, RawValue raw, const ConfigPart &part) {
+    // SQL and shell commands keep their line ends, because a line end may end a comment or a command there.
+    std::string checked(raw.text);
+    if (parameter.name == "auth_query" || parameter.name.ends_with("_command") || parameter.name.ends_with("_cmd")) {
+        std::erase_if(checked, [](char c) { return c == '\n' || c == '\t'; });
+    }
+    if (has_control_character(checked)) {
+        return Error{"contains a control character"};
+    }
+    // In a text value, a Unicode space may be intended. In other values it was pasted by accident, so replace it.
+    const std::string plain =
+        std::holds_alternative<TextType>(parameter.type) ? std::string(raw.text) : with_plain_spaces(raw.text, '"');
+    const auto assign = [&](const auto &type) -> Status {
+        auto value = type.parse({plain, raw.base_directory});
+        if (!value) {
+            return value.error();
+        }
+        type.field.set(part, std::move(*value));
+        return Ok{};
+    };
+    return std::visit(assign, parameter.type);
 }
 
-} // namespace
+std::string parameter_text(const Parameter &parameter, const ConstConfigPart &part, Secrets secrets) {
+    const std::string text =
+        std::visit([&](const auto &type) { return type.print(type.field.get(part)); }, parameter.type);
+    const bool mask = (parameter.is_text(TextKind::secret) && secrets != Secrets::plain) ||
+                      (parameter.is_text(TextKind::command) && secrets == Secrets::masked);
+    return mask && !text.empty() ? std::string(kMask) : text;
+}
+
+std::string default_text(const Parameter &parameter) {
+    static const Config config;
+    static const BackendConfig backend;
+    static const PeerConfig peer;
+    const ConstConfigPart defaults{config, &backend, &peer};
+    if (!parameter.written_default.empty()) {
+        return std::string(parameter.written_default);
+    }
+    const auto *size = std::get_if<BytesType>(&parameter.type); // only defaults show a size with its unit
+    return size != nullptr ? size_with_unit(size->field.get(defaults))
+                           : parameter_text(parameter, defaults, Secrets::plain);
+}
+
+bool parameter_equal(const Parameter &parameter, const ConstConfigPart &a, const ConstConfigPart &b) {
+    return std::visit([&](const auto &type) { return type.field.get(a) == type.field.get(b); }, parameter.type);
+}
+
+void copy_parameter(const Parameter &parameter, const ConstConfigPart &from, const ConfigPart &to) {
+    std::visit([&](const auto &type) { type.field.set(to, type.field.get(from)); }, parameter.type);
+}
 
 std::optional<std::string> parameter_value(const Config &config, std::string_view name, Viewer viewer) {
     const auto ref = find_parameter(name);
@@ -252,11 +286,11 @@ std::vector<ParameterStatus> describe_parameters(const Config &config, Viewer vi
     for (const ParameterRef &ref : parameters_of({&config})) {
         statuses.push_back({.name = ref.name(),
                             .value = parameter_text(*ref.parameter, *find_part(config, ref), secrets_for(viewer)),
-                            .default_value = std::string(ref.parameter->default_text),
+                            .default_value = default_text(*ref.parameter),
                             .help = ref.parameter->help,
                             .reloadable = ref.parameter->change.reloadable,
                             .guarded = ref.parameter->change.guarded,
-                            .keeps_backslashes = keeps_backslashes(*ref.parameter)});
+                            .keeps_backslashes = ref.parameter->info().keeps_backslashes});
     }
     return statuses;
 }

@@ -1,6 +1,8 @@
-// parameters.h: the table of all parameters.
+// parameters.h: the parameter table, and what can be done with any of its rows: find it by name, and assign, show,
+// compare or copy its value. Pure.
 //
-// The only place where a parameter's name, type, range, default and description are written down. Constant data.
+// The table (parameter_table.cpp) is the only place where a parameter's name, type, range and description are written
+// down. The default is the initializer of the member in config.h.
 #pragma once
 
 #include "config/parameter_types.h"
@@ -15,6 +17,61 @@
 
 namespace pgbalancer {
 
+enum class Section : uint8_t {
+    connections,
+    pooling,
+    backends, // exactly the parameters that end in a node number
+    load_balancing,
+    timeouts,
+    authentication,
+    behaviour,
+    encryption,
+    health,
+    failover,
+    watchdog,
+    peers, // exactly the parameters that end in the number of a pgbalancer
+    rest_api,
+    files_and_log,
+};
+
+// What is needed to change a parameter.
+struct Change {
+    bool reloadable; // if false, a change needs a restart
+    // The parameter gives more control over this machine or the servers than the rest of the REST API, so only an
+    // authenticated caller may change it there.
+    bool guarded;
+};
+
+// Whether a parameter's name ends in the number of a node or of a peer.
+enum class Numbered : uint8_t { no, node, peer };
+
+struct Parameter {
+    std::string_view name; // without the number
+    Section section;
+    ParameterType type;
+    Change change;
+    std::string_view help;      // one line
+    std::string_view note = {}; // further sentences, may be empty
+    // For a numbered parameter: the global parameter whose value it inherits unless it is set. If empty, that is the
+    // unnumbered parameter with the same name, if any.
+    std::string_view follows = {};
+    // Set only if the default cannot be printed from the member's initializer; see with_default() in the table.
+    std::string_view written_default = {};
+
+    TypeInfo info() const {
+        return std::visit([](const auto &each) { return each.info(); }, type);
+    }
+    bool is_text(TextKind kind) const {
+        const auto *text = std::get_if<TextType>(&type);
+        return text != nullptr && text->kind == kind;
+    }
+    constexpr Numbered numbered() const {
+        return section == Section::backends ? Numbered::node
+               : section == Section::peers  ? Numbered::peer
+                                            : Numbered::no;
+    }
+};
+
 // Setting this parameter creates a node.
 inline constexpr std::string_view kBackendHostname = "backend_hostname";
 inline constexpr std::string_view kBackendPort = "backend_port";
@@ -25,7 +82,6 @@ inline constexpr std::string_view kPeerHostname = "hostname";
 std::span<const Parameter> parameter_table();
 std::string_view section_title(Section section);
 
-inline constexpr int kMaxNodeNumber = kMostNodes - 1;
 inline constexpr int kNoNumber = -1;
 
 // The highest number that nodes, or peers, can have.
@@ -58,16 +114,12 @@ std::string nearest_name(std::string_view name);
 std::string unknown_parameter_message(std::string_view name);
 
 // Returns the object that holds this parameter, or nullopt if the configuration has no node or peer with that number.
-std::optional<ConstPart> find_part(const Config &config, const ParameterRef &ref);
-std::optional<Part> find_part(Config &config, const ParameterRef &ref);
+std::optional<ConstConfigPart> find_part(const Config &config, const ParameterRef &ref);
+std::optional<ConfigPart> find_part(Config &config, const ParameterRef &ref);
 
-// The backend with that number, or null.
-const BackendConfig *find_backend(const Config &config, int node);
-
-// On an error, leaves the parameter unchanged and returns a message to follow the quoted text ("is not an integer").
-// Relative paths start from `base_directory`. For a numbered parameter, `part` holds the node or peer.
-std::optional<std::string> assign_parameter(const Parameter &parameter, std::string_view text,
-                                            const std::string &base_directory, const Part &part);
+// Parses the text by the parameter's type. An error leaves the parameter unchanged, and is phrased to follow the quoted
+// text ("is not an integer"). For a numbered parameter, `part` holds the node or peer.
+Status assign_parameter(const Parameter &parameter, RawValue raw, const ConfigPart &part);
 
 enum class Secrets : uint8_t {
     masked,         // passwords, keys and commands are masked
@@ -75,19 +127,13 @@ enum class Secrets : uint8_t {
     plain,
 };
 // The value as assign_parameter() reads it. A masked secret that is set is "********".
-std::string parameter_text(const Parameter &parameter, const ConstPart &part, Secrets secrets);
+std::string parameter_text(const Parameter &parameter, const ConstConfigPart &part, Secrets secrets);
 
-bool parameter_equal(const Parameter &parameter, const ConstPart &a, const ConstPart &b);
-void copy_parameter(const Parameter &parameter, const ConstPart &from, const Part &to);
+// The default as it would be written in the file, unquoted.
+std::string default_text(const Parameter &parameter);
 
-bool is_secret(const Parameter &parameter);
-// Whether the value is written in quotes in a configuration file.
-bool is_quoted(const Parameter &parameter);
-// Returns true if backslashes in the quoted value are literal, as for regular expressions.
-bool keeps_backslashes(const Parameter &parameter);
-// For the manual: "integer", "duration in seconds"; and the permitted values: "1 .. 65535", "on, off", or empty.
-std::string type_text(const Parameter &parameter);
-std::string range_text(const Parameter &parameter);
+bool parameter_equal(const Parameter &parameter, const ConstConfigPart &a, const ConstConfigPart &b);
+void copy_parameter(const Parameter &parameter, const ConstConfigPart &from, const ConfigPart &to);
 
 // Returns the number of insertions, deletions, replacements and swaps of neighbours that turn `a` into `b`, ignoring
 // case (optimal string alignment). Takes |a| x |b| steps, so limit the length of untrusted input.

@@ -1,5 +1,6 @@
 #include "config/value_text.h"
 
+#include "common/result.h"
 #include "common/words.h"
 
 #include <algorithm>
@@ -17,6 +18,7 @@ struct Unit {
 };
 
 constexpr Unit kUnits[] = {{"d", 86'400'000}, {"h", 3'600'000}, {"min", 60'000}, {"s", 1000}, {"ms", 1}};
+constexpr std::string_view kSizeUnits[] = {"B", "kB", "MB", "GB", "TB"};
 
 std::optional<int64_t> unit_milliseconds(std::string_view name, DurationUnit bare_unit) {
     if (name.empty()) {
@@ -57,14 +59,13 @@ std::string duration_text(std::chrono::milliseconds duration) {
     }
     for (const Unit &unit : kUnits) {
         if (duration.count() % unit.milliseconds == 0) {
-            return std::to_string(duration.count() / unit.milliseconds) + std::string(unit.name);
+            return fmt::format("{}{}", duration.count() / unit.milliseconds, unit.name);
         }
     }
     return {}; // not reached: every count is a multiple of 1 ms
 }
 
 std::optional<uint64_t> parse_bytes(std::string_view text) {
-    constexpr std::string_view kSizeUnits[] = {"B", "kB", "MB", "GB", "TB"};
     uint64_t value = 0;
     const char *end_of_text = text.data() + text.size();
     const auto [end, error] = std::from_chars(text.data(), end_of_text, value);
@@ -84,6 +85,14 @@ std::optional<uint64_t> parse_bytes(std::string_view text) {
     }
     const uint64_t unit_bytes = uint64_t{1} << shift;
     return (value << shift) + std::min(static_cast<uint64_t>(part * static_cast<double>(unit_bytes)), unit_bytes - 1);
+}
+
+std::string size_with_unit(uint64_t bytes) {
+    size_t unit = 0;
+    for (; bytes != 0 && bytes % 1024 == 0 && unit + 1 < std::size(kSizeUnits); unit++) {
+        bytes /= 1024;
+    }
+    return fmt::format("{}{}", bytes, unit == 0 ? "" : kSizeUnits[unit]);
 }
 
 std::vector<std::string_view> split_unquoted(std::string_view text, char separator) {

@@ -68,6 +68,43 @@ void CatalogFacts::abandon() { loading_.reset(); }
 
 void CatalogFacts::forget() { loaded_ = false; }
 
+const CatalogUse *CatalogFacts::find(const CatalogNames::Index &index, std::string_view name, uint32_t offset) const {
+    const auto known = index.find(CatalogNames::key_of(name));
+    return known == index.end() ? nullptr : &names_.uses[known->second + offset];
+}
+
+const CatalogUse *CatalogFacts::find_attribute(uint32_t hash) const {
+    const auto known = names_.attributes.find(hash);
+    return known == names_.attributes.end() ? nullptr : &names_.uses[known->second];
+}
+
+// Calls visit(use, if_unlisted) for each function that the statement calls, and for reading each of its relations.
+// `use` is null if the catalog does not list the name; `if_unlisted` then gives the effects to assume.
+template <class Visit> void CatalogFacts::for_each_call(const Classification &what, Visit visit) const {
+    for (const std::string &name : what.functions) {
+        visit(find(names_.functions, name), kHarm);
+    }
+    for (const std::string &name : what.builtins) {
+        visit(find(names_.functions, name), kNoEffect);
+    }
+    for (const std::string &name : what.relations) {
+        visit(find(names_.relations, name), kNoEffect);
+    }
+}
+
+// Like for_each_call(), for the operators, casts and row.name forms in the statement.
+template <class Visit> void CatalogFacts::for_each_implicit_call(const Classification &what, Visit visit) const {
+    for (const std::string &name : what.operators) {
+        visit(find(names_.operators, name), kHarm);
+    }
+    for (const std::string &name : what.types) {
+        visit(find(names_.types, name), kNoEffect);
+    }
+    for (const uint32_t hash : what.attributes) {
+        visit(find_attribute(hash), kNoEffect);
+    }
+}
+
 uint32_t CatalogFacts::effects_of(const Classification &what) const {
     if (!loaded_) {
         const bool user_relation = !std::ranges::all_of(what.relations, has_system_schema);
@@ -85,26 +122,14 @@ uint32_t CatalogFacts::effects_of(const Classification &what) const {
 
 std::string_view CatalogFacts::opaque_function(const Classification &what) const {
     uint32_t cause = 0;
-    const auto consider = [&cause](const CatalogUse *use) {
+    const auto consider = [&cause](const CatalogUse *use, uint32_t /*if_unlisted*/ = kNoEffect) {
         cause = cause == 0 && use != nullptr && (use->effects & kOpaque) != 0 ? use->cause : cause;
     };
-    const auto search = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, uint32_t offset) {
-        for (const std::string &name : names) {
-            consider(find(index, name, offset));
-        }
-    };
-    search(names_.functions, what.functions, 0);
-    search(names_.functions, what.builtins, 0);
-    search(names_.relations, what.relations, 0);
-    if (what.writes_relations) {
-        search(names_.relations, what.relations, kForWriting);
+    for_each_call(what, consider);
+    for (const std::string &name : what.relations) {
+        consider(what.writes_relations ? find(names_.relations, name, kForWriting) : nullptr);
     }
-    search(names_.operators, what.operators, 0);
-    search(names_.types, what.types, 0);
-    for (const uint32_t hash : what.attributes) {
-        const auto known = names_.attributes.find(hash);
-        consider(known != names_.attributes.end() ? &names_.uses[known->second] : nullptr);
-    }
+    for_each_implicit_call(what, consider);
     for (const std::string &name : what.functions) {
         if (cause == 0 && !knows_function(name)) {
             return name;
@@ -140,25 +165,11 @@ bool CatalogFacts::names_resetting_function(std::string_view text) const {
     return false;
 }
 
-const CatalogUse *CatalogFacts::find(const CatalogNames::Index &index, std::string_view name, uint32_t offset) const {
-    const auto known = index.find(CatalogNames::key_of(name));
-    return known == index.end() ? nullptr : &names_.uses[known->second + offset];
-}
-
-uint32_t CatalogFacts::listed_effects(const CatalogNames::Index &index, const std::vector<std::string> &names,
-                                      uint32_t if_unlisted) const {
-    uint32_t effects = kNoEffect;
-    for (const std::string &name : names) {
-        const CatalogUse *use = find(index, name);
-        effects |= use != nullptr ? use->effects : if_unlisted;
-    }
-    return effects;
-}
-
 uint32_t CatalogFacts::known_effects(const Classification &what) const {
-    uint32_t effects = unnamed_effects(what) | listed_effects(names_.functions, what.functions, kHarm) |
-                       listed_effects(names_.functions, what.builtins, kNoEffect) |
-                       listed_effects(names_.relations, what.relations, kNoEffect);
+    uint32_t effects = unnamed_effects(what);
+    for_each_call(what, [&effects](const CatalogUse *use, uint32_t if_unlisted) {
+        effects |= use != nullptr ? use->effects : if_unlisted;
+    });
     if (!what.writes_relations) {
         return effects;
     }
@@ -179,14 +190,10 @@ uint32_t CatalogFacts::known_effects(const Classification &what) const {
 
 // Returns the effects of code that runs without a function call in the text: operators, casts, event triggers.
 uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
-    uint32_t effects =
-        listed_effects(names_.operators, what.operators, kHarm) | listed_effects(names_.types, what.types, kNoEffect);
-    if (!names_.attributes.empty()) {
-        for (const uint32_t hash : what.attributes) {
-            const auto known = names_.attributes.find(hash);
-            effects |= known != names_.attributes.end() ? names_.uses[known->second].effects : kNoEffect;
-        }
-    }
+    uint32_t effects = kNoEffect;
+    for_each_implicit_call(what, [&effects](const CatalogUse *use, uint32_t if_unlisted) {
+        effects |= use != nullptr ? use->effects : if_unlisted;
+    });
     const bool may_use_unnamed = what.computes || !what.relations.empty() || !what.functions.empty();
     if (may_use_unnamed && (names_.unnamed.effects & (kOpaque | kRunsCode)) != 0) {
         effects |= names_.unnamed.effects & (kHarm | kRunsCode | kPinSequence);
@@ -215,8 +222,7 @@ void CatalogFacts::add_tables_of_calls(const Classification &what, StatementTabl
     add_all(names_.functions, what.builtins, false);
     add_all(names_.types, what.types, false);
     for (const uint32_t hash : what.attributes) {
-        const auto known = names_.attributes.find(hash);
-        add_use(known != names_.attributes.end() ? &names_.uses[known->second] : nullptr, tables);
+        add_use(find_attribute(hash), tables);
     }
     // Nearly every statement may use a cast or an operator. If their unknown tables counted, one extension's stable
     // function would keep all reads on the primary.

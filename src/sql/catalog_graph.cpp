@@ -438,9 +438,7 @@ CatalogNames CatalogGraph::finish() {
     finish_effects();
     names_.unnamed = names_.uses[unnamed];
     names_.unnamed.cause = (names_.unnamed.effects & (kOpaque | kRunsCode)) != 0 ? names_.unnamed.cause : 0;
-    std::vector<std::string> &settings = names_.reset_settings;
-    std::ranges::sort(settings);
-    settings.erase(std::unique(settings.begin(), settings.end()), settings.end());
+    sort_unique(names_.reset_settings);
     return std::move(names_);
 }
 

@@ -2,6 +2,7 @@
 // StatementClassifier; a table covers the other kinds.
 #include "sql/classifier.h"
 
+#include "common/words.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
 #include "sql/parse_tree.h"
@@ -37,7 +38,7 @@ class StatementClassifier {
     void by_kind(const PgQuery__Node &node);
     void inside(const ProtobufCMessage &tree, Inside how);
     void ddl(const PgQuery__Node &node, uint32_t effects = 0, Inside how = Inside::runs);
-    void concerns(const char *role_or_database);
+    void concerns(std::string_view role_or_database);
     void creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, Inside how);
     void fills(const PgQuery__RangeVar *relation);
     bool creates_in_schema(const PgQuery__Node &node);
@@ -65,36 +66,19 @@ class StatementClassifier {
 
 namespace {
 
-std::string ascii_lower(std::string_view text) {
-    std::string lower(text);
-    std::ranges::transform(lower, lower.begin(),
-                           [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; });
-    return lower;
-}
-
-std::string_view view(const char *text) { return text == nullptr ? std::string_view() : std::string_view(text); }
-
-template <class Message> const ProtobufCMessage &base(const Message &message) { return message.base; }
-
 // An explicitly temporary relation does not change the catalog for other sessions. A relation without a schema is
 // opaque: it is temporary if pg_temp comes first in the search_path, and the text does not show that.
 uint32_t effects_of_creating(const PgQuery__RangeVar *relation) {
-    if (relation != nullptr && view(relation->relpersistence) == "t") {
+    if (relation != nullptr && text_of(relation->relpersistence) == "t") {
         return kPinTempObject;
     }
-    return kDdl | (relation == nullptr || view(relation->schemaname).empty() ? kOpaque : kNoEffect);
+    return kDdl | (relation == nullptr || text_of(relation->schemaname).empty() ? kOpaque : kNoEffect);
 }
 
 // Returns the template of CREATE DATABASE, or "" if it is a string literal, which canonical_text() has replaced by 'x'.
-const char *template_of(const PgQuery__CreatedbStmt &stmt) {
-    for (const PgQuery__Node *option : std::span(stmt.options, stmt.n_options)) {
-        const PgQuery__DefElem &named = *option->def_elem;
-        if (view(named.defname) == "template" && named.arg != nullptr) {
-            const char *name = named.arg->node_case == PG_QUERY__NODE__NODE_STRING ? named.arg->string->sval : "";
-            return view(name) == "x" ? "" : name;
-        }
-    }
-    return "template1";
+std::string_view canonical_template(const PgQuery__CreatedbStmt &stmt) {
+    const std::string_view name = template_of(stmt);
+    return name == "x" ? "" : name;
 }
 
 } // namespace
@@ -129,12 +113,12 @@ void StatementClassifier::inside(const ProtobufCMessage &tree, Inside how) {
 void StatementClassifier::ddl(const PgQuery__Node &node, uint32_t effects, Inside how) {
     set_kind(StatementKind::ddl);
     add(kDdl | effects);
-    inside(base(node), how);
+    inside(node.base, how);
 }
 
 // Notes the affected role or database. CURRENT_USER and ALL add no name; an empty list means that it may be any.
-void StatementClassifier::concerns(const char *role_or_database) {
-    if (!view(role_or_database).empty()) {
+void StatementClassifier::concerns(std::string_view role_or_database) {
+    if (!role_or_database.empty()) {
         what_.concerned.emplace_back(role_or_database);
     }
 }
@@ -142,7 +126,7 @@ void StatementClassifier::concerns(const char *role_or_database) {
 void StatementClassifier::creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, Inside how) {
     set_kind(StatementKind::ddl);
     add(effects_of_creating(relation));
-    inside(base(node), how);
+    inside(node.base, how);
 }
 
 // Classifies a statement that creates a relation from a query's result: SELECT INTO or CREATE TABLE AS.
@@ -154,7 +138,7 @@ void StatementClassifier::fills(const PgQuery__RangeVar *relation) {
 }
 
 void StatementClassifier::select(const PgQuery__SelectStmt &stmt) {
-    inside(base(stmt), Inside::runs);
+    inside(stmt.base, Inside::runs);
     what_.runs_query = true;
     // SELECT INTO is allowed in the first arm of a set operation only.
     const PgQuery__SelectStmt *first = &stmt;
@@ -175,10 +159,10 @@ void StatementClassifier::transaction_options(std::span<PgQuery__Node *const> op
             continue;
         }
         // The grammar makes these constants from key words, so canonical_text() has not replaced their values.
-        const std::string_view name = view(node->def_elem->defname);
+        const std::string_view name = text_of(node->def_elem->defname);
         const PgQuery__AConst &value = *node->def_elem->arg->a_const;
         if (name == "transaction_isolation" && value.val_case == PG_QUERY__A__CONST__VAL_SVAL) {
-            const std::string_view level = view(value.sval->sval);
+            const std::string_view level = text_of(value.sval->sval);
             what_.isolation = level == "serializable"      ? TransactionIsolation::serializable
                               : level == "repeatable read" ? TransactionIsolation::repeatable_read
                               : level == "read committed"  ? TransactionIsolation::read_committed
@@ -210,7 +194,7 @@ void StatementClassifier::transaction(const PgQuery__TransactionStmt &stmt) {
 }
 
 void StatementClassifier::variable_set(const PgQuery__VariableSetStmt &stmt) {
-    what_.name = ascii_lower(view(stmt.name));
+    what_.name = lower_case(text_of(stmt.name));
     note_pooler_setting();
     if (stmt.kind == PG_QUERY__VARIABLE_SET_KIND__VAR_SET_MULTI) {
         // SET TRANSACTION …, SET TRANSACTION SNAPSHOT, SET SESSION CHARACTERISTICS AS TRANSACTION …
@@ -269,7 +253,7 @@ void StatementClassifier::discard(const PgQuery__DiscardStmt &stmt) {
 
 void StatementClassifier::deallocate(const PgQuery__DeallocateStmt &stmt) {
     set_kind(StatementKind::deallocate);
-    what_.name = view(stmt.name);
+    what_.name = text_of(stmt.name);
     add(kMayUnpin | (what_.name.empty() ? kDeallocatesAll : kNamesPrepared));
 }
 
@@ -278,35 +262,33 @@ void StatementClassifier::declare_cursor(const PgQuery__DeclareCursorStmt &stmt)
     set_kind(StatementKind::declare_cursor);
     add((stmt.options & kHold) != 0 ? kPinHoldCursor : kNoEffect);
     what_.runs_query = true;
-    inside(base(stmt), Inside::runs);
+    inside(stmt.base, Inside::runs);
 }
 
 void StatementClassifier::explain(const PgQuery__ExplainStmt &stmt) {
     // The option's value may be a literal, which canonical_text() replaces. So ANALYZE off also counts as ANALYZE.
-    const bool analyze = std::ranges::any_of(std::span(stmt.options, stmt.n_options), [](const PgQuery__Node *option) {
-        return option->node_case == PG_QUERY__NODE__NODE_DEF_ELEM && view(option->def_elem->defname) == "analyze";
-    });
+    const bool analyze = option_named({stmt.options, stmt.n_options}, "analyze") != nullptr;
     if (stmt.query != nullptr) {
         const bool execute = stmt.query->node_case == PG_QUERY__NODE__NODE_EXECUTE_STMT;
         if (analyze) {
             statement(*stmt.query);
         } else {
             add(execute ? kNamesPrepared | kOpaque : kNoEffect);
-            inside(base(*stmt.query), Inside::planned);
+            inside(stmt.query->base, Inside::planned);
             query_ = true;
         }
-        what_.name = execute ? view(stmt.query->execute_stmt->name) : std::string_view();
+        what_.name = execute ? text_of(stmt.query->execute_stmt->name) : std::string_view();
     }
     set_kind(StatementKind::explain);
 }
 
 void StatementClassifier::copy(const PgQuery__CopyStmt &stmt) {
-    inside(base(stmt), Inside::runs);
+    inside(stmt.base, Inside::runs);
     what_.runs_query = !stmt.is_from;
     if (stmt.is_from) {
         set_kind(StatementKind::copy_from);
         what_.writes_relations = true;
-    } else if (stmt.is_program || !view(stmt.filename).empty()) {
+    } else if (stmt.is_program || !text_of(stmt.filename).empty()) {
         set_kind(StatementKind::write); // writes a file on the server
     } else {
         set_kind(StatementKind::copy_to);
@@ -315,10 +297,10 @@ void StatementClassifier::copy(const PgQuery__CopyStmt &stmt) {
 }
 
 void StatementClassifier::create_table_as(const PgQuery__Node &node, const PgQuery__CreateTableAsStmt &stmt) {
-    const bool executes = stmt.query != nullptr && stmt.query->node_case == PG_QUERY__NODE__NODE_EXECUTE_STMT;
+    const bool executes = is_kind(stmt.query, PG_QUERY__NODE__NODE_EXECUTE_STMT);
     add(executes ? kNamesPrepared | kOpaque : kNoEffect);
     what_.uses_unnamed_tables |= executes;
-    inside(base(node), Inside::runs);
+    inside(node.base, Inside::runs);
     fills(stmt.into == nullptr ? nullptr : stmt.into->rel);
     what_.runs_query = stmt.objtype == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE && !executes;
 }
@@ -382,7 +364,7 @@ void StatementClassifier::plain(const PgQuery__Node &node) {
     const Plain &what = known == std::end(kPlain) ? kAnyOther : *known;
     set_kind(what.kind);
     add(what.effects);
-    inside(base(node), what.how);
+    inside(node.base, what.how);
     what_.runs_query = what_.writes_relations;
 }
 
@@ -391,30 +373,30 @@ bool StatementClassifier::concerns_roles_or_databases(const PgQuery__Node &node)
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_ALTER_ROLE_SET_STMT: {
         const PgQuery__AlterRoleSetStmt &stmt = *node.alter_role_set_stmt;
-        concerns(stmt.role != nullptr ? stmt.role->rolename : stmt.database);
+        concerns(text_of(stmt.role != nullptr ? stmt.role->rolename : stmt.database));
         ddl(node, kAltersDefaults, Inside::stored);
         return true;
     }
     case PG_QUERY__NODE__NODE_ALTER_DATABASE_SET_STMT:
-        concerns(node.alter_database_set_stmt->dbname);
+        concerns(text_of(node.alter_database_set_stmt->dbname));
         ddl(node, kAltersDefaults, Inside::stored);
         return true;
-    case PG_QUERY__NODE__NODE_CREATEDB_STMT: concerns(template_of(*node.createdb_stmt)); break;
-    case PG_QUERY__NODE__NODE_DROPDB_STMT: concerns(node.dropdb_stmt->dbname); break;
-    case PG_QUERY__NODE__NODE_ALTER_DATABASE_STMT: concerns(node.alter_database_stmt->dbname); break;
+    case PG_QUERY__NODE__NODE_CREATEDB_STMT: concerns(canonical_template(*node.createdb_stmt)); break;
+    case PG_QUERY__NODE__NODE_DROPDB_STMT: concerns(text_of(node.dropdb_stmt->dbname)); break;
+    case PG_QUERY__NODE__NODE_ALTER_DATABASE_STMT: concerns(text_of(node.alter_database_stmt->dbname)); break;
     case PG_QUERY__NODE__NODE_RENAME_STMT: {
         const PgQuery__RenameStmt &stmt = *node.rename_stmt;
         const bool role = stmt.rename_type == PG_QUERY__OBJECT_TYPE__OBJECT_ROLE;
         if (!role && stmt.rename_type != PG_QUERY__OBJECT_TYPE__OBJECT_DATABASE) {
             return false;
         }
-        concerns(stmt.subname);
+        concerns(text_of(stmt.subname));
         ddl(node, role ? kAltersDefaults : kNeedsIdleDatabase);
         return true;
     }
     case PG_QUERY__NODE__NODE_DROP_ROLE_STMT:
         for (const PgQuery__Node *role : std::span(node.drop_role_stmt->roles, node.drop_role_stmt->n_roles)) {
-            concerns(role->role_spec->rolename);
+            concerns(text_of(role->role_spec->rolename));
         }
         ddl(node, kAltersDefaults);
         return true;
@@ -462,26 +444,26 @@ void StatementClassifier::by_kind(const PgQuery__Node &node) {
     case PG_QUERY__NODE__NODE_VARIABLE_SET_STMT: return variable_set(*node.variable_set_stmt);
     case PG_QUERY__NODE__NODE_VARIABLE_SHOW_STMT:
         set_kind(StatementKind::show);
-        what_.name = ascii_lower(view(node.variable_show_stmt->name));
+        what_.name = lower_case(text_of(node.variable_show_stmt->name));
         return note_pooler_setting();
     case PG_QUERY__NODE__NODE_DISCARD_STMT: return discard(*node.discard_stmt);
     case PG_QUERY__NODE__NODE_PREPARE_STMT:
-        inside(base(node), Inside::runs);
+        inside(node.base, Inside::runs);
         set_kind(StatementKind::prepare);
-        what_.name = view(node.prepare_stmt->name);
+        what_.name = text_of(node.prepare_stmt->name);
         return add(kPinPrepare | kNamesPrepared);
     case PG_QUERY__NODE__NODE_EXECUTE_STMT:
-        inside(base(node), Inside::runs);
+        inside(node.base, Inside::runs);
         set_kind(StatementKind::execute);
         what_.uses_unnamed_tables = true;
-        what_.name = view(node.execute_stmt->name);
+        what_.name = text_of(node.execute_stmt->name);
         return add(kNamesPrepared | kOpaque);
     case PG_QUERY__NODE__NODE_DEALLOCATE_STMT: return deallocate(*node.deallocate_stmt);
     case PG_QUERY__NODE__NODE_DECLARE_CURSOR_STMT: return declare_cursor(*node.declare_cursor_stmt);
     case PG_QUERY__NODE__NODE_COPY_STMT: return copy(*node.copy_stmt);
     case PG_QUERY__NODE__NODE_EXPLAIN_STMT: return explain(*node.explain_stmt);
     case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
-        inside(base(node), Inside::runs);
+        inside(node.base, Inside::runs);
         set_kind(StatementKind::write);
         what_.writes_relations = true;
         return;
@@ -537,30 +519,19 @@ bool ignores_settings(StatementKind kind) {
     }
 }
 
-template <class Names> void sort_unique(Names &names) {
-    std::ranges::sort(names);
-    // Not std::ranges::unique: clang 14, which builds the fuzz targets, cannot compile libstdc++'s version.
-    names.erase(std::unique(names.begin(), names.end()), names.end());
-    names.shrink_to_fit();
-}
-
 void tidy(Classification &what) {
-    sort_unique(what.functions);
-    sort_unique(what.relations);
-    sort_unique(what.filled);
-    sort_unique(what.queries);
-    sort_unique(what.written);
-    sort_unique(what.operators);
-    sort_unique(what.types);
-    sort_unique(what.builtins);
+    const auto name_lists = {&what.functions, &what.relations, &what.filled,  &what.operators,
+                             &what.types,     &what.builtins,  &what.queries, &what.written};
+    for (auto *names : name_lists) {
+        sort_unique(*names);
+    }
     sort_unique(what.attributes);
     if (what.functions.size() + what.relations.size() + what.operators.size() + what.types.size() +
                 what.builtins.size() >
             kMostNames ||
         what.attributes.size() > kMostAttributes) {
         what.effects |= kOpaque | kSerialInsert | kNodeBound;
-        for (auto *names : {&what.functions, &what.relations, &what.filled, &what.operators, &what.types,
-                            &what.builtins, &what.queries, &what.written}) {
+        for (auto *names : name_lists) {
             *names = {};
         }
         what.uses_unnamed_tables = true;

@@ -16,65 +16,69 @@ namespace {
 
 // The C functions of these extensions leave no state in the session. Except for dblink and postgis_topology, they use
 // only tables that the statement names.
-constexpr std::string_view kKnownExtensions[] = {"adminpack",
-                                                 "amcheck",
-                                                 "bloom",
-                                                 "btree_gin",
-                                                 "btree_gist",
-                                                 "citext",
-                                                 "cube",
-                                                 "dblink",
-                                                 "earthdistance",
-                                                 "file_fdw",
-                                                 "fuzzystrmatch",
-                                                 "hstore",
-                                                 "intarray",
-                                                 "lo",
-                                                 "ltree",
-                                                 "moddatetime",
-                                                 "pageinspect",
-                                                 "pg_buffercache",
-                                                 "pg_freespacemap",
-                                                 "pg_prewarm",
-                                                 "pg_stat_statements",
-                                                 "pg_trgm",
-                                                 "pg_visibility",
-                                                 "pg_walinspect",
-                                                 "pgcrypto",
-                                                 "pgrowlocks",
-                                                 "pgstattuple",
-                                                 "postgis",
-                                                 "postgis_raster",
-                                                 "postgis_sfcgal",
-                                                 "postgis_topology",
-                                                 "postgres_fdw",
-                                                 "seg",
-                                                 "sslinfo",
-                                                 "tcn",
-                                                 "unaccent",
-                                                 "uuid-ossp",
-                                                 "vector"};
+constexpr std::string_view kKnownExtensions[] = {
+    "adminpack",
+    "amcheck",
+    "bloom",
+    "btree_gin",
+    "btree_gist",
+    "citext",
+    "cube",
+    "dblink",
+    "earthdistance",
+    "file_fdw",
+    "fuzzystrmatch",
+    "hstore",
+    "intarray",
+    "lo",
+    "ltree",
+    "moddatetime",
+    "pageinspect",
+    "pg_buffercache",
+    "pg_freespacemap",
+    "pg_prewarm",
+    "pg_stat_statements",
+    "pg_trgm",
+    "pg_visibility",
+    "pg_walinspect",
+    "pgcrypto",
+    "pgrowlocks",
+    "pgstattuple",
+    "postgis",
+    "postgis_raster",
+    "postgis_sfcgal",
+    "postgis_topology",
+    "postgres_fdw",
+    "seg",
+    "sslinfo",
+    "tcn",
+    "unaccent",
+    "uuid-ossp",
+    "vector",
+};
 
 // A function with one of these in its text, even in a literal, is opaque if it has dynamic SQL or another language than
 // SQL or PL/pgSQL. It needs the primary in any case, even if it is declared stable or immutable.
 constexpr std::string_view kSessionWords[] = {"set_config", "advisory_lock", "setseed", "dblink"};
 constexpr std::string_view kSequenceWords[] = {"currval", "lastval"};
 // A function with one of these in its text may return different results on different nodes.
-constexpr std::string_view kNodeWords[] = {"pg_stat",
-                                           "pg_locks",
-                                           "pg_is_in_recovery",
-                                           "pg_backend_pid",
-                                           "pg_postmaster",
-                                           "pg_last_",
-                                           "pg_xact",
-                                           "pg_current_",
-                                           "txid_",
-                                           "inet_server",
-                                           "inet_client",
-                                           "hot_standby",
-                                           "transaction_read_only",
-                                           "transaction_isolation",
-                                           "pg_settings"};
+constexpr std::string_view kNodeWords[] = {
+    "pg_stat",
+    "pg_locks",
+    "pg_is_in_recovery",
+    "pg_backend_pid",
+    "pg_postmaster",
+    "pg_last_",
+    "pg_xact",
+    "pg_current_",
+    "txid_",
+    "inet_server",
+    "inet_client",
+    "hot_standby",
+    "transaction_read_only",
+    "transaction_isolation",
+    "pg_settings",
+};
 
 constexpr std::string_view kDefiningCommands[] = {"create", "alter", "import"};
 constexpr std::string_view kModifiers[] = {"or",        "replace",      "unlogged", "unique", "constraint",
@@ -176,8 +180,7 @@ FunctionVerdict judge_source(const FunctionTraits &traits, std::string_view text
         for (const std::string_view word : every_word(text)) {
             body.functions.emplace_back(word); // a quoted name keeps its case
         }
-        std::ranges::sort(body.functions);
-        body.functions.erase(std::unique(body.functions.begin(), body.functions.end()), body.functions.end());
+        sort_unique(body.functions);
     }
     // PostgreSQL lets only volatile functions write.
     verdict.reads_unknown_tables = body.uses_unnamed_tables;

@@ -1,7 +1,3 @@
-// libpg_query builds a tree of protobuf messages, and returns it only in serialized form. Serializing the tree and
-// unpacking it again takes ten times as long as the grammar. So this file defines the two functions with which the
-// library serializes a tree. The dynamic linker prefers these definitions, and they pass the tree directly to the
-// reader. If the library is linked so that it uses its own definitions, the serialized tree is unpacked instead.
 #include "sql/parse_tree.h"
 
 #include "sql/classifier.h"
@@ -19,6 +15,13 @@
 
 namespace pgbalancer {
 
+// -- Parsing.
+//
+// libpg_query builds a tree of protobuf messages, and returns it only in serialized form. Serializing the tree and
+// unpacking it again takes ten times as long as the grammar. So this file defines the two functions with which the
+// library serializes a tree. The dynamic linker prefers these definitions, and they pass the tree directly to the
+// reader. If the library is linked so that it uses its own definitions, the serialized tree is unpacked instead.
+
 namespace {
 
 // The reader that still waits for its tree. It is global because the library's functions have no argument for it.
@@ -31,6 +34,20 @@ void show_to_reader(const PgQuery__ParseResult &tree) noexcept {
 }
 
 } // namespace
+
+const PgQuery__DefElem *option_named(std::span<PgQuery__Node *const> options, std::string_view name) {
+    for (const PgQuery__Node *option : options) {
+        if (is_kind(option, PG_QUERY__NODE__NODE_DEF_ELEM) && option->def_elem->defname == name) {
+            return option->def_elem;
+        }
+    }
+    return nullptr;
+}
+
+std::string_view template_of(const PgQuery__CreatedbStmt &stmt) {
+    const PgQuery__DefElem *option = option_named({stmt.options, stmt.n_options}, "template");
+    return option != nullptr && option->arg != nullptr ? string_of(option->arg) : "template1";
+}
 
 void read_parse_tree(const std::string &sql, const std::function<void(ParsedStatements)> &reader) {
     waiting_reader = &reader;
@@ -66,6 +83,8 @@ pg_query__parse_result__get_packed_size(const PgQuery__ParseResult *message) {
 
 namespace pgbalancer {
 
+// -- The names in a tree.
+
 namespace {
 
 // The last two parts of a qualified name. The grammar allows three, but the database part does not matter.
@@ -78,11 +97,6 @@ struct DottedName {
         return schema.empty() ? std::string(name) : std::string(schema) + '.' + std::string(name);
     }
 };
-
-std::string_view string_of(const PgQuery__Node *node) {
-    return node != nullptr && node->node_case == PG_QUERY__NODE__NODE_STRING ? std::string_view(node->string->sval)
-                                                                             : std::string_view();
-}
 
 DottedName dotted_name(PgQuery__Node *const *parts, size_t count) {
     DottedName result;
@@ -277,7 +291,7 @@ class Collector {
         on_function(function);
     }
     static const PgQuery__Node *without_casts(const PgQuery__Node *node) {
-        while (node != nullptr && node->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+        while (is_kind(node, PG_QUERY__NODE__NODE_TYPE_CAST)) {
             node = node->type_cast->arg;
         }
         return node;
@@ -374,6 +388,8 @@ std::string relation_name(const PgQuery__List &parts) { return dotted_name(parts
 bool is_temporary(const PgQuery__RangeVar &relation) {
     return is_temp_schema(relation.schemaname) || strcmp(relation.relpersistence, "t") == 0;
 }
+
+// -- What a utility statement changes.
 
 namespace {
 
@@ -537,8 +553,7 @@ namespace {
 bool detaches_concurrently(const PgQuery__AlterTableStmt &stmt) {
     return std::ranges::any_of(std::span(stmt.cmds, stmt.n_cmds), [](const PgQuery__Node *node) {
         const PgQuery__Node *def = node->alter_table_cmd->def;
-        return def != nullptr && def->node_case == PG_QUERY__NODE__NODE_PARTITION_CMD &&
-               def->partition_cmd->concurrent != 0;
+        return is_kind(def, PG_QUERY__NODE__NODE_PARTITION_CMD) && def->partition_cmd->concurrent != 0;
     });
 }
 

@@ -11,7 +11,7 @@
 #include <pg_query/pg_query.pb-c.h>
 #include <span>
 #include <string>
-#include <utility>
+#include <string_view>
 
 namespace pgbalancer {
 
@@ -21,16 +21,17 @@ using ParsedStatements = std::span<PgQuery__RawStmt *const>;
 // during that call. The reader must not parse another text.
 void read_parse_tree(const std::string &sql, const std::function<void(ParsedStatements)> &reader);
 
-// Returns the result of `reader` if the text is exactly one statement, else a value-initialized result.
-template <class Reader> auto read_only_statement(const std::string &sql, Reader reader) {
-    decltype(reader(std::declval<const PgQuery__Node *>())) result{};
-    read_parse_tree(sql, [&](ParsedStatements statements) {
-        if (statements.size() == 1 && statements[0]->stmt != nullptr) {
-            result = reader(statements[0]->stmt);
-        }
-    });
-    return result;
+inline bool is_kind(const PgQuery__Node *node, PgQuery__Node__NodeCase kind) {
+    return node != nullptr && node->node_case == kind;
 }
+// These return "" for null, and string_of() also for a node that is not a String.
+inline std::string_view text_of(const char *text) { return text == nullptr ? "" : text; }
+inline std::string_view string_of(const PgQuery__Node *node) {
+    return is_kind(node, PG_QUERY__NODE__NODE_STRING) ? node->string->sval : "";
+}
+// Returns null if a statement's options do not include this one.
+const PgQuery__DefElem *option_named(std::span<PgQuery__Node *const> options, std::string_view name);
+std::string_view template_of(const PgQuery__CreatedbStmt &stmt);
 
 // Collects the names of functions, operators, types and relations at any depth of a parse tree, and the effects of the
 // builtin ones. The kind of statement does not matter here. The walk follows protobuf's descriptors, so it misses no

@@ -3,6 +3,7 @@
 #include "common/number_text.h"
 #include "common/words.h"
 #include "sql/parse_tree.h"
+#include "sql/statement_text.h"
 
 #include <span>
 
@@ -10,20 +11,15 @@ namespace pgbalancer {
 
 namespace {
 
-// A longer text is not parsed, and does not count as a command for pgbalancer.
-constexpr size_t kLongestCommand = 4096;
-
-std::string text_of(const char *text) { return text == nullptr ? std::string() : std::string(text); }
-
-std::string text_of(const PgQuery__Node &argument) {
+std::string constant_text(const PgQuery__Node &argument) {
     if (argument.node_case != PG_QUERY__NODE__NODE_A_CONST) {
         return {};
     }
     const PgQuery__AConst &constant = *argument.a_const;
     switch (constant.val_case) {
-    case PG_QUERY__A__CONST__VAL_SVAL: return text_of(constant.sval->sval);
+    case PG_QUERY__A__CONST__VAL_SVAL: return std::string(text_of(constant.sval->sval));
     case PG_QUERY__A__CONST__VAL_IVAL: return std::to_string(constant.ival->ival);
-    case PG_QUERY__A__CONST__VAL_FVAL: return text_of(constant.fval->fval);
+    case PG_QUERY__A__CONST__VAL_FVAL: return std::string(text_of(constant.fval->fval));
     default: return {};
     }
 }
@@ -36,7 +32,7 @@ SettingCommand command_of(const PgQuery__VariableSetStmt &stmt) {
                            .name = lower_case(text_of(stmt.name)),
                            .value = {}};
     for (const PgQuery__Node *argument : std::span(stmt.args, stmt.n_args)) {
-        command.value += (command.value.empty() ? "" : ", ") + text_of(*argument);
+        command.value += (command.value.empty() ? "" : ", ") + constant_text(*argument);
     }
     return command;
 }
@@ -51,29 +47,10 @@ std::optional<SettingCommand> setting_command_in(const PgQuery__Node *node) {
     return std::nullopt;
 }
 
-} // namespace
-
-std::optional<SettingCommand> read_setting_command(std::string_view sql) {
-    return sql.size() <= kLongestCommand ? read_only_statement(std::string(sql), setting_command_in) : std::nullopt;
-}
-
-namespace {
-
-// A longer text is not parsed and counts as none of these statements. The limit also bounds the depth of the tree.
-constexpr size_t kLongestText = 4096;
-
-bool is_kind(const PgQuery__Node *node, PgQuery__Node__NodeCase kind) {
-    return node != nullptr && node->node_case == kind;
-}
-
-std::string_view word_of(const PgQuery__Node *node) {
-    return is_kind(node, PG_QUERY__NODE__NODE_STRING) ? std::string_view(node->string->sval) : std::string_view();
-}
-
 // Returns the name without its schema, or "" if the schema is not pg_catalog.
 std::string_view builtin_name(std::span<PgQuery__Node *const> parts) {
-    const bool builtin = parts.size() == 1 || (parts.size() == 2 && word_of(parts[0]) == "pg_catalog");
-    return builtin ? word_of(parts.back()) : std::string_view();
+    const bool builtin = parts.size() == 1 || (parts.size() == 2 && string_of(parts[0]) == "pg_catalog");
+    return builtin ? string_of(parts.back()) : std::string_view();
 }
 
 // Returns the column of a SELECT that has one column and no other clause; otherwise null.
@@ -117,15 +94,6 @@ bool read_pid(const PgQuery__Node *argument, BackendSignal &signal) {
     return signal.pid || (is_kind(argument, PG_QUERY__NODE__NODE_PARAM_REF) && argument->param_ref->number == 1);
 }
 
-const PgQuery__DefElem *option_named(std::span<PgQuery__Node *const> options, std::string_view name) {
-    for (const PgQuery__Node *option : options) {
-        if (is_kind(option, PG_QUERY__NODE__NODE_DEF_ELEM) && option->def_elem->defname == name) {
-            return option->def_elem;
-        }
-    }
-    return nullptr;
-}
-
 std::optional<BackendSignal> backend_signal_in(const PgQuery__Node *node) {
     const PgQuery__ResTarget *column = only_column(node);
     if (column == nullptr || !is_kind(column->val, PG_QUERY__NODE__NODE_FUNC_CALL)) {
@@ -163,22 +131,42 @@ std::optional<DatabaseCommand> database_command_in(const PgQuery__Node *node) {
         }
     }
     if (is_kind(node, PG_QUERY__NODE__NODE_CREATEDB_STMT)) {
-        const PgQuery__CreatedbStmt &stmt = *node->createdb_stmt;
-        const PgQuery__DefElem *option = option_named({stmt.options, stmt.n_options}, "template");
-        const bool named = option != nullptr && option->arg != nullptr;
-        return DatabaseCommand{Does::copy, std::string(named ? word_of(option->arg) : "template1")};
+        return DatabaseCommand{Does::copy, std::string(template_of(*node->createdb_stmt))};
     }
     return std::nullopt;
 }
 
+// Returns the result of `reader` if the text is exactly one statement.
+template <class Command>
+std::optional<Command> read_single_statement(std::string_view sql,
+                                             std::optional<Command> (*reader)(const PgQuery__Node *)) {
+    // A longer text is not parsed and counts as none of these commands. The limit also bounds the depth of the tree.
+    constexpr size_t kLongestText = 4096;
+    std::optional<Command> command;
+    if (sql.size() <= kLongestText) {
+        read_parse_tree(std::string(sql), [&](ParsedStatements statements) {
+            if (statements.size() == 1 && statements[0]->stmt != nullptr) {
+                command = reader(statements[0]->stmt);
+            }
+        });
+    }
+    return command;
+}
+
 } // namespace
 
+std::optional<SettingCommand> read_setting_command(std::string_view sql) {
+    return read_single_statement(sql, setting_command_in);
+}
+
 std::optional<BackendSignal> read_backend_signal(std::string_view sql) {
-    return sql.size() <= kLongestText ? read_only_statement(std::string(sql), backend_signal_in) : std::nullopt;
+    return read_single_statement(sql, backend_signal_in);
 }
 
 std::optional<DatabaseCommand> read_database_command(std::string_view sql) {
-    return sql.size() <= kLongestText ? read_only_statement(std::string(sql), database_command_in) : std::nullopt;
+    return read_single_statement(sql, database_command_in);
 }
+
+std::string_view hinted_ticket(std::string_view sql) { return routing_hint(sql).ticket; }
 
 } // namespace pgbalancer

@@ -1,5 +1,6 @@
 #include "sql/sequence_calls.h"
 
+#include "common/words.h"
 #include "sql/token_scanner.h"
 
 #include <algorithm>
@@ -188,11 +189,7 @@ std::vector<std::string> sequences_named(std::string_view sql, LexRules rules) {
         const bool quoted = name.ends_with('"');
         name.remove_suffix(quoted ? 1 : 0);
         name.remove_prefix(name.find_last_of(quoted ? '"' : '.') + 1); // npos + 1 is 0
-        names.emplace_back(name);
-        if (!quoted) {
-            std::ranges::transform(names.back(), names.back().begin(),
-                                   [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c; });
-        }
+        names.push_back(quoted ? std::string(name) : lower_case(name));
     }
     return names;
 }

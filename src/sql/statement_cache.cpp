@@ -136,13 +136,9 @@ constexpr ptrdiff_t kSafeDigits = 9; // nine digits always fit 32 bits, so the l
 } // namespace
 
 // A sink for scan_tokens() that records the positions of a text's integers.
-class KnownTexts::IntegersOf {
+class KnownTexts::IntegersOf : public IgnoreTokens {
   public:
     explicit IntegersOf(Text &text) : text_(text) {}
-    void word(const char *, size_t) {}
-    void quoted_word(const char *, size_t) {}
-    void literal(LiteralKind) {}
-    void operation(const char *, size_t) {}
     void integer(const char *from, const char *to) {
         if (text_.count < kMostIntegers) {
             const char *const begin = text_.sql.data();

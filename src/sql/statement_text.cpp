@@ -1,6 +1,5 @@
 #include "sql/statement_text.h"
 
-#include "sql/parsed_commands.h"
 #include "sql/token_scanner.h"
 
 #include <algorithm>
@@ -69,8 +68,6 @@ HintValue parse_comment(std::string_view inside) {
 
 } // namespace
 
-std::string_view hinted_ticket(std::string_view sql) { return routing_hint(sql).ticket; }
-
 HintValue routing_hint(std::string_view sql) {
     const char *p = sql.data();
     const char *const end = p + sql.size();
@@ -99,7 +96,7 @@ HintValue routing_hint(std::string_view sql) {
 namespace {
 
 // A sink for scan_tokens() that finds the highest parameter number.
-struct HighestParameter {
+struct HighestParameter : IgnoreTokens {
     uint32_t number = 0;
 
     void parameter(const char *digits, const char *end) {
@@ -107,10 +104,6 @@ struct HighestParameter {
         (void)std::from_chars(digits, end, found);
         number = std::max(number, found);
     }
-    void word(const char *, size_t) {}
-    void quoted_word(const char *, size_t) {}
-    void literal(LiteralKind) {}
-    void operation(const char *, size_t) {}
 };
 
 } // namespace
@@ -153,13 +146,10 @@ class StatementCounter {
 };
 
 // A sink for scan_tokens() that splits the text after every semicolon.
-struct StatementSplitter {
+struct StatementSplitter : IgnoreTokens {
     std::string_view left;
     std::vector<std::string_view> statements;
 
-    void word(const char *, size_t) {}
-    void quoted_word(const char *, size_t) {}
-    void literal(LiteralKind) {}
     void operation(const char *text, size_t) {
         if (*text == ';') {
             const auto size = static_cast<size_t>(text + 1 - left.data());
@@ -172,7 +162,7 @@ struct StatementSplitter {
 } // namespace
 
 std::vector<std::string_view> split_statements(std::string_view sql, LexRules rules) {
-    StatementSplitter splitter{.left = sql, .statements = {}};
+    StatementSplitter splitter{{}, sql, {}};
     if (!scan_tokens(sql, rules, splitter)) {
         return {};
     }

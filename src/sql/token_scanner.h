@@ -34,6 +34,14 @@ enum class LiteralKind : uint8_t {
     parameter,       // $1
 };
 
+// A sink that ignores every token. A sink derives from it, and hides the members for the tokens that it needs.
+struct IgnoreTokens {
+    void word(const char *, size_t) {}
+    void quoted_word(const char *, size_t) {}
+    void literal(LiteralKind) {}
+    void operation(const char *, size_t) {}
+};
+
 namespace token_scanner_detail {
 
 enum Class : uint8_t {

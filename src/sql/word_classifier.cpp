@@ -261,11 +261,6 @@ class WordReader {
     size_t next_ = 0;
 };
 
-template <class Names> void drop_repetitions(Names &names) {
-    std::ranges::sort(names);
-    names.erase(std::unique(names.begin(), names.end()), names.end());
-}
-
 Classification read_words(std::string_view text, LexRules rules, bool in_body) {
     Classification what;
     what.by_words = true;
@@ -275,10 +270,10 @@ Classification read_words(std::string_view text, LexRules rules, bool in_body) {
         return what;
     }
     WordReader(tokens.all, in_body, what).read();
-    drop_repetitions(what.relations);
-    drop_repetitions(what.functions);
-    drop_repetitions(what.operators);
-    drop_repetitions(what.attributes);
+    sort_unique(what.relations);
+    sort_unique(what.functions);
+    sort_unique(what.operators);
+    sort_unique(what.attributes);
     what.types = what.relations;
     return what;
 }

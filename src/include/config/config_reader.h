@@ -48,8 +48,13 @@ class ProblemList {
   public:
     explicit ProblemList(std::string file) : file_(std::move(file)) {}
 
-    void error(int line, std::string message) { add(line, std::move(message), ConfigSeverity::error); }
-    void warning(int line, std::string message) { add(line, std::move(message), ConfigSeverity::warning); }
+    void add(int line, std::string message, ConfigSeverity severity);
+    template <class... Args> void error(int line, fmt::format_string<Args...> format, Args &&...args) {
+        add(line, fmt::format(format, std::forward<Args>(args)...), ConfigSeverity::error);
+    }
+    template <class... Args> void warning(int line, fmt::format_string<Args...> format, Args &&...args) {
+        add(line, fmt::format(format, std::forward<Args>(args)...), ConfigSeverity::warning);
+    }
     // Adds an error that explains the other problems, and is listed first.
     void headline(std::string message);
 
@@ -58,8 +63,6 @@ class ProblemList {
     std::vector<ConfigProblem> take();
 
   private:
-    void add(int line, std::string message, ConfigSeverity severity);
-
     std::string file_;
     std::vector<ConfigProblem> headline_; // one at most
     std::vector<ConfigProblem> problems_;

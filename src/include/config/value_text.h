@@ -27,6 +27,8 @@ std::string duration_text(std::chrono::milliseconds duration);
 // Parses "10MB", "1.5 GB" or "100" (bytes). Units go up to TB and are powers of 1024, as in PostgreSQL. Fractions of a
 // byte are dropped. Returns nullopt if the text is not a size, and UINT64_MAX if the size is too large.
 std::optional<uint64_t> parse_bytes(std::string_view text);
+// The shortest form in whole units: "0", "100", "256MB".
+std::string size_with_unit(uint64_t bytes);
 
 // Parses a list: `a, "b,c"` has the items `a` and `b,c`. An empty text is an empty list. Returns nullopt if an unquoted
 // item is empty, or a double quote is misplaced.

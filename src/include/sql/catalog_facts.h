@@ -215,8 +215,9 @@ class CatalogFacts {
 
   private:
     const CatalogUse *find(const CatalogNames::Index &index, std::string_view name, uint32_t offset = 0) const;
-    uint32_t listed_effects(const CatalogNames::Index &index, const std::vector<std::string> &names,
-                            uint32_t if_unlisted) const;
+    const CatalogUse *find_attribute(uint32_t hash) const;
+    template <class Visit> void for_each_call(const Classification &what, Visit visit) const;
+    template <class Visit> void for_each_implicit_call(const Classification &what, Visit visit) const;
     uint32_t known_effects(const Classification &what) const;
     uint32_t unnamed_effects(const Classification &what) const;
     void add_tables_of_calls(const Classification &what, StatementTables &tables) const;

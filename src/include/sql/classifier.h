@@ -9,6 +9,7 @@
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
 
+#include <algorithm>
 #include <cstdint>
 #include <optional>
 #include <string_view>
@@ -19,6 +20,14 @@ namespace pgbalancer {
 constexpr uint32_t kUnknownEffects = kOpaque | kSetsSetting | kMayUnpin | kTransactionControl | kResetsInside;
 
 [[nodiscard]] Classification classify_text(std::string_view sql, LexRules rules);
+
+// Brings a list of names into the form that a Classification has: sorted and without repetitions.
+template <class Names> void sort_unique(Names &names) {
+    std::ranges::sort(names);
+    // Not std::ranges::unique: clang 14, which builds the fuzz targets, cannot compile libstdc++'s version.
+    names.erase(std::unique(names.begin(), names.end()), names.end());
+    names.shrink_to_fit();
+}
 
 // -- Classification from tokens, without the grammar (word_classifier.cpp).
 //

@@ -1,7 +1,7 @@
 // Reload: what differs, what of it a reload brings into force, what configurations say about themselves.
 #include "config/config_loader.h"
 #include "config/parameters.h"
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include <algorithm>
 
@@ -9,14 +9,6 @@
 
 using namespace pgbalancer;
 using namespace pgbalancer::test;
-
-Config config_of(std::string_view text) {
-    const ConfigLoad load = load_after_least(text);
-    if (!load.config) {
-        fail_msg("%s", problems_of(load).c_str());
-    }
-    return *load.config;
-}
 
 // "name: from -> to (reload)" each
 std::string changes(const Config &running, const Config &next) {
@@ -168,7 +160,7 @@ std::string other_value(const Parameter &parameter) {
         std::string operator()(const BackendFlagsType &) const { return "'ALWAYS_PRIMARY'"; }
         std::string operator()(const TagsType &) const { return "'nosync'"; }
         std::string operator()(const ServerUsersType &) const { return "'x:y'"; }
-        std::string_view default_text;
+        std::string default_text;
     };
     if (const auto *list = std::get_if<ListType>(&parameter.type); list && list->kind == ListKind::addresses) {
         return "'::1'";
@@ -179,7 +171,7 @@ std::string other_value(const Parameter &parameter) {
     if (parameter.name == "backend_discovery") {
         return "'patroni:http://other'";
     }
-    return std::visit(Other{.default_text = parameter.default_text}, parameter.type);
+    return std::visit(Other{.default_text = default_text(parameter)}, parameter.type);
 }
 
 // Each parameter by itself: it is the one change reported, and the merge has it exactly if it is reloadable.

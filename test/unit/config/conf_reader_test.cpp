@@ -5,31 +5,8 @@
 
 using namespace pgbalancer;
 
-struct Reading {
-    std::string settings; // "line name=<value>" each
-    std::string problems; // "line message" each
-};
-
-Reading read(std::string_view text) {
-    ProblemList list("f");
-    Reading reading;
-    for (const Setting &setting : read_conf(text, list).list) {
-        const bool readable = setting.shape == ValueShape::single;
-        reading.settings += std::to_string(setting.line) + " " + setting.name;
-        reading.settings += readable ? "=<" + setting.value + ">\n" : " unreadable" + setting.value + "\n";
-    }
-    for (const ConfigProblem &problem : list.take()) {
-        reading.problems += std::to_string(problem.line) + " " + problem.message + "\n";
-    }
-    return reading;
-}
-
-TEST(settings_are_read) {
-    struct Case {
-        std::string_view text;
-        const char *settings;
-    };
-    const Case cases[] = {
+TEST(conf_settings_are_read) {
+    const std::pair<std::string_view, const char *> cases[] = {
         {"", ""},
         {"\n\n  \n\t# port = 1\n", ""},
         {"port = 9999", "1 port=<9999>\n"},
@@ -54,26 +31,26 @@ TEST(settings_are_read) {
         {"a'x'", "1 a=<x>\n"},
         {"a = \"x\"", "1 a=<\"x\">\n"},
     };
-    for (const Case &c : cases) {
-        const Reading reading = read(c.text);
-        assert_string_equal(reading.settings.c_str(), c.settings);
+    for (const auto &[input, expected] : cases) {
+        const Reading reading = read_with(read_conf, input);
+        assert_string_equal(reading.settings.c_str(), expected);
         assert_string_equal(reading.problems.c_str(), "");
     }
 }
 
 TEST(bad_lines_are_reported_and_the_rest_is_read) {
-    const Reading reading = read("= 1\n"
-                                 "9port = 1\n"
-                                 "port\n"
-                                 "port =   # nothing\n"
-                                 "port = 1 2\n"
-                                 "port = '1' '2'\n"
-                                 "port = 1'2'\n"
-                                 "password = 'secret\n"
-                                 "password = 'secret\\\n"
-                                 "password = sec'ret'\n"
-                                 "pool-mode = session\n"
-                                 "max_pool = 3\n");
+    const Reading reading = read_with(read_conf, "= 1\n"
+                                                 "9port = 1\n"
+                                                 "port\n"
+                                                 "port =   # nothing\n"
+                                                 "port = 1 2\n"
+                                                 "port = '1' '2'\n"
+                                                 "port = 1'2'\n"
+                                                 "password = 'secret\n"
+                                                 "password = 'secret\\\n"
+                                                 "password = sec'ret'\n"
+                                                 "pool-mode = session\n"
+                                                 "max_pool = 3\n");
     const char *problems =
         "1 \"\" is not a parameter name\n"
         "2 \"9port\" is not a parameter name\n"
@@ -99,7 +76,7 @@ TEST(bad_lines_are_reported_and_the_rest_is_read) {
 }
 
 TEST(terminals_are_not_written_to_by_a_file) {
-    const Reading reading = read("\x1b[2J\x07");
+    const Reading reading = read_with(read_conf, "\x1b[2J\x07");
     assert_string_equal(reading.problems.c_str(), "1 \"?[2J?\" is not a parameter name\n");
 }
 
@@ -118,7 +95,7 @@ TEST(problems_are_bounded) {
 TEST(quoted_values_come_back) {
     for (const std::string_view value :
          {"", "plain", "it's", "'", "''", "\\", "\\'", "a\\nb", "a\n\tb", "# no comment", "  "}) {
-        const Reading reading = read("a = " + conf_quoted(value) + " # comment");
+        const Reading reading = read_with(read_conf, "a = " + conf_quoted(value) + " # comment");
         const std::string expected = "1 a=<" + std::string(value) + ">\n";
         assert_string_equal(reading.settings.c_str(), expected.c_str());
     }
@@ -126,21 +103,17 @@ TEST(quoted_values_come_back) {
 
 // What a parameter that keeps its backslashes takes, or "-".
 TEST(quoted_values_are_also_kept_verbatim) {
-    struct Case {
-        const char *line;
-        const char *verbatim;
-    };
-    const Case cases[] = {
+    const std::pair<const char *, const char *> cases[] = {
         {"a = plain", "-"},
         {"a = ''", ""},
         {"a = 'a\\.b\\;c\\'d''e'", "a\\.b\\;c\\'d'e"},
         {"a = '\\101\\n\\\\'", "\\101\\n\\\\"},
     };
-    for (const Case &c : cases) {
+    for (const auto &[input, expected] : cases) {
         ProblemList problems("f");
-        const Settings settings = read_conf(c.line, problems);
+        const Settings settings = read_conf(input, problems);
         const std::string found = settings.list.at(0).verbatim.value_or("-");
-        assert_string_equal(found.c_str(), c.verbatim);
+        assert_string_equal(found.c_str(), expected);
     }
     for (const std::string_view value : {"", "a\\.b", "it's", "\\\\"}) {
         ProblemList problems("f");

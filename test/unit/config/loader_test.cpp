@@ -1,40 +1,14 @@
 // Loading as a whole: all problems at once and where, what fits together, files.
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include <algorithm>
-#include <cstdlib>
 #include <filesystem>
-#include <fstream>
 #include <sys/stat.h>
-#include <unistd.h>
 
 #include "unit/test.h"
 
 using namespace pgbalancer;
 using namespace pgbalancer::test;
-
-// A directory of its own, removed with everything in it.
-class TempDirectory {
-  public:
-    TempDirectory() {
-        char name[] = "/tmp/config_loader_test.XXXXXX";
-        path_ = mkdtemp(name) == nullptr ? "" : name;
-    }
-    ~TempDirectory() { std::filesystem::remove_all(path_); }
-    TempDirectory(const TempDirectory &) = delete;
-    TempDirectory &operator=(const TempDirectory &) = delete;
-
-    std::string write(const std::string &name, std::string_view text, mode_t mode = 0600) const {
-        const std::string file = path_ + "/" + name;
-        std::ofstream(file) << text;
-        chmod(file.c_str(), mode);
-        return file;
-    }
-    const std::string &path() const { return path_; }
-
-  private:
-    std::string path_;
-};
 
 std::string without(std::string text, const std::string &part) {
     for (size_t at = text.find(part); !part.empty() && at != std::string::npos; at = text.find(part)) {
@@ -206,11 +180,8 @@ TEST(a_relative_file_is_made_absolute) {
 }
 
 TEST(parameters_that_do_not_fit_together) {
-    struct Case {
-        const char *text; // from line 4 on
-        const char *problems;
-    };
-    const Case cases[] = {
+    // text: from line 4 on
+    const std::pair<const char *, const char *> cases[] = {
         {"", ""},
         {"backend_hostname1 = ''", ""},
         {"backend_hostname1 = ''\nbackend_weight1 = 2",
@@ -275,22 +246,19 @@ TEST(parameters_that_do_not_fit_together) {
          "4: warning: no standby will receive reads: delay_threshold_by_time is set, but sr_check_period = 0 disables "
          "the measurement of lag\n"},
     };
-    for (const Case &c : cases) {
-        const ConfigLoad load = load_after_least(c.text);
+    for (const auto &[input, expected] : cases) {
+        const ConfigLoad load = load_after_least(input);
         const std::string problems = problems_of(load);
         const bool loaded = load.config.has_value();
-        assert_string_equal(problems.c_str(), c.problems);
+        assert_string_equal(problems.c_str(), expected);
         assert_int_equal(loaded, problems.find("error") == std::string::npos);
     }
 }
 
 TEST(what_listens_has_a_port_of_its_own) {
     const std::string nodes = "backend_hostname2 = b\ncluster_admin_user = x\n"; // lines 4 and 5
-    struct Case {
-        const char *text; // from line 6 on
-        const char *problems;
-    };
-    const Case cases[] = {
+    // text: from line 6 on
+    const std::pair<const char *, const char *> cases[] = {
         {"rest_api_patroni_port = 8008\nrest_api_helios_port = 9090", ""},
         {"rest_api_patroni_port = 8080", "6: error: rest_api_port and rest_api_patroni_port are the same port, 8080\n"},
         {"rest_api_helios_port = 9999", "6: error: port and rest_api_helios_port are the same port, 9999\n"},
@@ -312,9 +280,9 @@ TEST(what_listens_has_a_port_of_its_own) {
         {"port = 8080\nlisten_addresses = 'db.example.com'\nrest_api_hostname = '*'",
          "6: error: port and rest_api_port are the same port, 8080\n"},
     };
-    for (const Case &c : cases) {
-        const std::string problems = problems_of(load_after_least(nodes + c.text));
-        assert_string_equal(problems.c_str(), c.problems);
+    for (const auto &[input, expected] : cases) {
+        const std::string problems = problems_of(load_after_least(nodes + input));
+        assert_string_equal(problems.c_str(), expected);
     }
 }
 
@@ -363,8 +331,7 @@ TEST(files_are_read) {
     assert_string_equal(from_conf.config->source_path.c_str(), conf.c_str());
     assert_string_equal(from_conf.config->pool_passwd.c_str(), (directory.path() + "/p").c_str());
     const ConfigLoad again = load_config_text(from_conf.text, conf);
-    const bool nothing_changed = again.config && changed_parameters(*from_conf.config, *again.config).empty();
-    assert_true(nothing_changed);
+    assert_true(again.config && changed_parameters(*from_conf.config, *again.config).empty());
 }
 
 TEST(a_byte_order_mark_is_no_part_of_a_file) {

@@ -1,11 +1,10 @@
 // The generated texts: the sample loads, and with every comment sign taken away it still says the defaults.
 #include "config/config_reader.h"
 #include "config/parameters.h"
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include <cstdio>
 #include <cstdlib>
-#include <functional>
 
 #include "unit/test.h"
 
@@ -23,14 +22,6 @@ std::string printed(void (*print)(std::FILE *)) {
     return text;
 }
 
-void for_each_line(std::string_view text, const std::function<void(std::string_view)> &line_read) {
-    while (!text.empty()) {
-        const size_t end = std::min(text.find('\n'), text.size());
-        line_read(text.substr(0, end));
-        text.remove_prefix(std::min(end + 1, text.size()));
-    }
-}
-
 TEST(the_sample_starts_as_it_is) {
     const ConfigLoad load = load_conf(printed(print_sample));
     const ConfigLoad least = load_conf("backend_hostname0 = localhost\n");
@@ -42,13 +33,15 @@ TEST(the_sample_starts_as_it_is) {
 TEST(the_sample_shows_the_defaults_of_all_parameters) {
     std::string text;
     size_t settings = 0;
-    for_each_line(printed(print_sample), [&](std::string_view line) {
+    const std::string sample = printed(print_sample);
+    for (std::string_view rest = sample; !rest.empty();) {
+        const std::string_view line = take_until(rest, '\n');
         const bool comment = line.starts_with("# ") || line == "#";
         if (!line.empty() && !comment) {
             text += std::string(line.substr(line[0] == '#' ? 1 : 0)) + "\n";
             settings++;
         }
-    });
+    }
     const ConfigLoad load = load_conf(text);
     const ConfigLoad least = load_conf("backend_hostname0 = localhost\n");
     assert_int_equal(settings, parameter_table().size());
@@ -57,13 +50,13 @@ TEST(the_sample_shows_the_defaults_of_all_parameters) {
 }
 
 TEST(lines_are_not_too_long_and_have_no_space_at_the_end) {
-    for (auto *print : {print_sample, print_manual}) {
-        for_each_line(printed(print), [](std::string_view line) {
-            const bool whole = line.find("SELECT ") != std::string_view::npos; // a value that is a statement
-            if ((line.size() > 180 && !whole) || line.ends_with(' ')) {
-                fail_msg("%s", std::string(line).c_str());
-            }
-        });
+    const std::string both = printed(print_sample) + printed(print_manual);
+    for (std::string_view rest = both; !rest.empty();) {
+        const std::string_view line = take_until(rest, '\n');
+        const bool whole = line.find("SELECT ") != std::string_view::npos; // a value that is a statement
+        if ((line.size() > 180 && !whole) || line.ends_with(' ')) {
+            fail_msg("%s", std::string(line).c_str());
+        }
     }
 }
 
@@ -85,8 +78,7 @@ TEST(the_yaml_of_the_manual_loads) {
     const std::string manual = printed(print_manual);
     const size_t start = manual.find("```yaml\n") + 8;
     const ConfigLoad load = load_yaml(manual.substr(start, manual.find("```", start) - start));
-    const bool loaded = load.config.has_value();
-    assert_true(loaded);
+    assert_true(load.config.has_value());
     assert_int_equal(load.config->backends.size(), 2);
     assert_int_equal(load.config->backends[1].id, 7);
     assert_int_equal(load.config->peers.size(), 2);

@@ -1,7 +1,7 @@
 // Nodes that others know: which numbers they get, and what the configuration says of them.
 #include "config/config_loader.h"
 #include "config/discovery.h"
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include <algorithm>
 
@@ -129,10 +129,8 @@ TEST(what_is_kept_is_read_again) {
 }
 
 TEST(where_to_ask) {
-    const struct {
-        const char *text;
-        const char *urls; // or the complaint
-    } cases[] = {
+    // urls: or the complaint
+    const std::pair<const char *, const char *> cases[] = {
         {"patroni:http://db1:8008", "http://db1:8008 "},
         {"patroni:http://db1:8008/, https://[::1]:8008/a/", "http://db1:8008 https://[::1]:8008/a "},
         {"consul:http://db1", "the value must begin with \"patroni:\""},
@@ -146,14 +144,14 @@ TEST(where_to_ask) {
          "a URL must not contain a login: use backend_discovery_user and backend_discovery_password"},
         {"patroni:http://db1?x", "\"http://db1?x\" must contain only a host name, a port and a path"},
     };
-    for (const auto &c : cases) {
-        const auto urls = discovery_urls(c.text);
+    for (const auto &[input, expected] : cases) {
+        const auto urls = discovery_urls(input);
         std::string text = urls ? "" : urls.error().message;
         for (size_t i = 0; urls && i < urls->size(); i++) {
             text += (*urls)[i] + " ";
         }
-        if (text != c.urls) {
-            fail_msg("%s: %s", c.text, text.c_str());
+        if (text != expected) {
+            fail_msg("%s: %s", input, text.c_str());
         }
     }
 }

@@ -3,7 +3,7 @@
 #include "config/foreign_parameters.h"
 #include "config/parameters.h"
 #include "config/value_text.h"
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include <algorithm>
 #include <set>
@@ -18,12 +18,13 @@ constexpr const char *kBase = "/base";
 // One parameter of a configuration of its own.
 struct Bench {
     const Parameter &parameter;
-    Config config;
-    BackendConfig backend;
-    PeerConfig peer;
+    Config config = {};
+    BackendConfig backend = {};
+    PeerConfig peer = {};
 
     std::optional<std::string> assign(std::string_view text) {
-        return assign_parameter(parameter, text, kBase, {config, &backend, &peer});
+        const Status status = assign_parameter(parameter, {text, kBase}, {config, &backend, &peer});
+        return status ? std::nullopt : std::optional(status.error().message);
     }
     std::string shown(Secrets secrets = Secrets::plain) const {
         return parameter_text(parameter, {config, &backend, &peer}, secrets);
@@ -40,13 +41,12 @@ const Parameter &row(std::string_view name) {
 
 // "" if accepted, else the complaint.
 std::string complaint(std::string_view name, std::string_view text) {
-    Bench bench{.parameter = row(name), .config = {}, .backend = {}, .peer = {}};
-    return bench.assign(text).value_or("");
+    return Bench{row(name)}.assign(text).value_or("");
 }
 
 // What is shown after assigning the text, or "refused".
 std::string becomes(std::string_view name, std::string_view text) {
-    Bench bench{.parameter = row(name), .config = {}, .backend = {}, .peer = {}};
+    Bench bench{row(name)};
     return bench.assign(text) ? "refused" : bench.shown();
 }
 
@@ -73,16 +73,17 @@ TEST(rows_are_well_formed) {
     }
 }
 
-// The initializers of Config and BackendConfig and the table say the same, so that a Config made in a test of
-// another folder is like one that was loaded.
+// A Config made in a test of another folder is like one that was loaded, and a node's defaults are the global ones.
 TEST(defaults_are_those_of_the_struct) {
     const std::set<std::string_view> only_in_table = {"listen_addresses", "unix_socket_directories",
                                                       "num_init_children", "pid_file_name", "work_dir"};
     for (const Parameter &parameter : parameter_table()) {
-        Bench bench{.parameter = parameter, .config = {}, .backend = {}, .peer = {}};
+        Bench bench{parameter};
         const std::string initial = bench.shown();
-        const auto refusal = bench.assign(parameter.default_text);
+        const auto refusal = bench.assign(default_text(parameter));
         const std::string assigned = bench.shown();
+        const Parameter *common = common_parameter(parameter);
+        assert_true(common == nullptr || default_text(*common) == default_text(parameter));
         assert_false(refusal.has_value());
         if (!only_in_table.contains(parameter.name)) {
             assert_string_equal(assigned.c_str(), initial.c_str());
@@ -129,31 +130,32 @@ TEST(restart_is_needed_for_what_is_fixed_at_start) {
             names.insert(parameter.name);
         }
     }
-    const std::set<std::string_view> expected = {"listen_addresses",
-                                                 "port",
-                                                 "unix_socket_directories",
-                                                 "unix_socket_permissions",
-                                                 "unix_socket_group",
-                                                 "max_client_conn",
-                                                 "ssl_passphrase_command",
-                                                 "num_init_children",
-                                                 "max_pool",
-                                                 "statement_cache_size",
-                                                 "enable_rest_api",
-                                                 "rest_api_port",
-                                                 "rest_api_hostname",
-                                                 "pid_file_name",
-                                                 "pgbalancer_user",
-                                                 "work_dir",
-                                                 "use_watchdog",
-                                                 "pgbalancer_node_id",
-                                                 "wd_election_timeout",
-                                                 "wd_witness",
-                                                 "delegate_ip",
-                                                 "delegate_device",
-                                                 "pgbalancer_port"};
-    const bool same = names == expected;
-    assert_true(same);
+    const std::set<std::string_view> expected = {
+        "listen_addresses",
+        "port",
+        "unix_socket_directories",
+        "unix_socket_permissions",
+        "unix_socket_group",
+        "max_client_conn",
+        "ssl_passphrase_command",
+        "num_init_children",
+        "max_pool",
+        "statement_cache_size",
+        "enable_rest_api",
+        "rest_api_port",
+        "rest_api_hostname",
+        "pid_file_name",
+        "pgbalancer_user",
+        "work_dir",
+        "use_watchdog",
+        "pgbalancer_node_id",
+        "wd_election_timeout",
+        "wd_witness",
+        "delegate_ip",
+        "delegate_device",
+        "pgbalancer_port",
+    };
+    assert_true(names == expected);
 }
 
 // What a stranger may change over HTTP must not give him more than the API does. Most of what would can be told by its
@@ -180,7 +182,7 @@ TEST(power_is_guarded) {
 // Low and high are accepted and come back; what lies next to them outside is refused and changes nothing.
 void expect_range(const Parameter &parameter, std::string_view below, std::string_view low, std::string_view high,
                   std::string_view above) {
-    Bench bench{.parameter = parameter, .config = {}, .backend = {}, .peer = {}};
+    Bench bench{parameter};
     const bool low_refused = bench.assign(low).has_value();
     const std::string low_shown = bench.shown();
     const bool high_refused = bench.assign(high).has_value();
@@ -188,7 +190,7 @@ void expect_range(const Parameter &parameter, std::string_view below, std::strin
     const std::string below_complaint = bench.assign(below).value_or("accepted");
     const std::string above_complaint = bench.assign(above).value_or("accepted");
     const std::string at_the_end = bench.shown();
-    const std::string expected = "is outside the range " + range_text(parameter);
+    const std::string expected = "is outside the range " + parameter.info().range;
     assert_false(low_refused);
     assert_false(high_refused);
     assert_string_equal(low_shown.c_str(), std::string(low).c_str());
@@ -200,7 +202,7 @@ void expect_range(const Parameter &parameter, std::string_view below, std::strin
 
 void expect_refused(const Parameter &parameter, std::initializer_list<std::string_view> texts) {
     for (const std::string_view text : texts) {
-        Bench bench{.parameter = parameter, .config = {}, .backend = {}, .peer = {}};
+        Bench bench{parameter};
         const std::string before = bench.shown();
         const bool refused = bench.assign(text).has_value();
         const std::string after = bench.shown();
@@ -252,8 +254,8 @@ struct CheckRow {
         expect_refused(parameter, {"", "nan", "half", "1,5", "1s"});
     }
     void operator()(const BytesType &) const {
-        const std::string most = std::to_string(kMostBytes);
-        expect_range(parameter, std::to_string(kMostBytes + 1), "0", most, "99999999999999999999");
+        const std::string most = std::to_string(BytesType::kMax);
+        expect_range(parameter, std::to_string(BytesType::kMax + 1), "0", most, "99999999999999999999");
         expect_range(parameter, "2097152TB", "1", most, "1048577TB");
         assert_string_equal(becomes(parameter.name, "10kB").c_str(), "10240");
         assert_string_equal(becomes(parameter.name, "3 mb").c_str(), "3145728");
@@ -333,12 +335,12 @@ struct CheckRow {
         expect_refused(parameter, {"a,,b", ",", "\"", "\"\"", "a\nb"});
     }
     void operator()(const ChoiceType &type) const {
-        for (const Word &word : type.words) {
-            Bench bench{.parameter = parameter, .config = {}, .backend = {}, .peer = {}};
+        for (const EnumWord &word : type.words) {
+            Bench bench{parameter};
             const bool refused = bench.assign(word.text).has_value();
-            const ConstPart part{bench.config, &bench.backend, &bench.peer};
-            const int value = type.get(part);
-            const bool comes_back = !bench.assign(bench.shown()) && type.get(part) == value;
+            const ConstConfigPart part{bench.config, &bench.backend, &bench.peer};
+            const int value = type.field.get(part);
+            const bool comes_back = !bench.assign(bench.shown()) && type.field.get(part) == value;
             assert_false(refused);
             assert_int_equal(value, word.value);
             assert_true(comes_back);
@@ -377,53 +379,43 @@ struct CheckRow {
                                    "a:secondary", "(a:1", "a:1,", "a:primary standby", "a:1(0.5)x"});
     }
     void operator()(const ServerUsersType &) const {
-        struct Case {
-            const char *text;
-            const char *shown;
-        };
-        const Case cases[] = {
+        const std::pair<const char *, const char *> cases[] = {
             {"", ""},
             {"alice:reports,shop : all:shop_app", "alice:reports, shop:all:shop_app"},
             {"all:app, all:bob:x", "all:app, bob:x"},
             {"\"all\":\"all\", \"all\":all:\"a:b\"", "\"all\":\"all\", \"all\":all:\"a:b\""},
             {"\"a,b\":\"say \"\"x\"\"\", alice@corp.example:svc", "\"a,b\":\"say \"\"x\"\"\", alice@corp.example:svc"},
         };
-        for (const Case &c : cases) {
-            assert_string_equal(becomes(parameter.name, c.text).c_str(), c.shown);
-            assert_string_equal(becomes(parameter.name, c.shown).c_str(), c.shown);
+        for (const auto &[input, expected] : cases) {
+            assert_string_equal(becomes(parameter.name, input).c_str(), expected);
+            assert_string_equal(becomes(parameter.name, expected).c_str(), expected);
         }
         expect_refused(parameter, {"a", "a:", ":a", "a:b:c:d", "a:b,", "a::b", "a:all", "\"a:b", "a:\"\"", "a:b\"c\""});
     }
     void operator()(const TagsType &) const {
-        struct Case {
-            const char *text;
-            const char *shown;
-        };
-        const Case cases[] = {{"", ""},
-                              {"nofailover", "nofailover"},
-                              {"NoFailover=TRUE , nosync = false", "nofailover, nosync=false"},
-                              {"region=eu,rack=7", "region=eu, rack=7"},
-                              {"region:eu, url=http://a:1/?b=c", "region=eu, url=http://a:1/?b=c"},
-                              {"\"note=a, b\", empty=", "\"note=a, b\", empty="}};
-        for (const Case &c : cases) {
-            assert_string_equal(becomes(parameter.name, c.text).c_str(), c.shown);
+        const std::pair<const char *, const char *> cases[] = {
+            {"", ""},
+            {"nofailover", "nofailover"},
+            {"NoFailover=TRUE , nosync = false", "nofailover, nosync=false"},
+            {"region=eu,rack=7", "region=eu, rack=7"},
+            {"region:eu, url=http://a:1/?b=c", "region=eu, url=http://a:1/?b=c"},
+            {"\"note=a, b\", empty=", "\"note=a, b\", empty="}};
+        for (const auto &[input, expected] : cases) {
+            assert_string_equal(becomes(parameter.name, input).c_str(), expected);
         }
         expect_refused(parameter, {",", "a,", "=b", "a b", "a, a", "nosync, NOSYNC=false", "nofailover=maybe",
                                    "clonefrom=1", "\"a"});
     }
     void operator()(const BackendFlagsType &) const {
-        struct Case {
-            const char *text;
-            const char *shown;
-        };
-        const Case cases[] = {{"", "ALLOW_TO_FAILOVER"},
-                              {"allow_to_failover", "ALLOW_TO_FAILOVER"},
-                              {"DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER"},
-                              {"ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
-                              {"ALWAYS_PRIMARY | DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
-                              {"ALWAYS_PRIMARY|ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"}};
-        for (const Case &c : cases) {
-            assert_string_equal(becomes(parameter.name, c.text).c_str(), c.shown);
+        const std::pair<const char *, const char *> cases[] = {
+            {"", "ALLOW_TO_FAILOVER"},
+            {"allow_to_failover", "ALLOW_TO_FAILOVER"},
+            {"DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER"},
+            {"ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
+            {"ALWAYS_PRIMARY | DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
+            {"ALWAYS_PRIMARY|ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"}};
+        for (const auto &[input, expected] : cases) {
+            assert_string_equal(becomes(parameter.name, input).c_str(), expected);
         }
         expect_refused(parameter, {"|", "ALWAYS_PRIMARY|", "PRIMARY", "ALLOW_TO_FAILOVER,ALWAYS_PRIMARY",
                                    "ALLOW_TO_FAILOVER|DISALLOW_TO_FAILOVER"});
@@ -453,7 +445,7 @@ TEST(log_levels_of_pgpool_are_understood) {
 }
 
 TEST(secrets_are_masked_when_shown) {
-    Bench bench{.parameter = row("health_check_password"), .config = {}, .backend = {}, .peer = {}};
+    Bench bench{row("health_check_password")};
     const std::string unset = bench.shown(Secrets::masked);
     (void)bench.assign("s3cret");
     const std::string masked = bench.shown(Secrets::masked), plain = bench.shown();

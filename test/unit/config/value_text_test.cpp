@@ -15,11 +15,7 @@ int64_t parsed(std::string_view text, DurationUnit unit = DurationUnit::seconds)
 }
 
 TEST(durations_are_read) {
-    struct Case {
-        const char *text;
-        int64_t milliseconds;
-    };
-    const Case cases[] = {
+    const std::pair<const char *, int64_t> cases[] = {
         {"0", 0},
         {"10", 10'000},
         {"10s", 10'000},
@@ -51,9 +47,9 @@ TEST(durations_are_read) {
         {"1,5s", kRefused},
         {"99999999999999999999999999", kRefused},
     };
-    for (const Case &c : cases) {
-        const int64_t value = parsed(c.text);
-        assert_int_equal(value, c.milliseconds);
+    for (const auto &[input, expected] : cases) {
+        const int64_t value = parsed(input);
+        assert_int_equal(value, expected);
     }
     const int64_t bare = parsed("10", DurationUnit::milliseconds),
                   with_unit = parsed("10s", DurationUnit::milliseconds);
@@ -78,18 +74,14 @@ TEST(tags_have_types) {
 }
 
 TEST(durations_are_written_in_their_largest_unit_and_come_back) {
-    struct Case {
-        int64_t milliseconds;
-        const char *text;
-    };
-    const Case cases[] = {{0, "0"},           {1, "1ms"},         {200, "200ms"},   {1500, "1500ms"},
-                          {2000, "2s"},       {90'000, "90s"},    {60'000, "1min"}, {3'600'000, "1h"},
-                          {86'400'000, "1d"}, {90'000'000, "25h"}};
-    for (const Case &c : cases) {
-        const std::string text = duration_text(std::chrono::milliseconds(c.milliseconds));
+    const std::pair<int64_t, const char *> cases[] = {
+        {0, "0"},        {1, "1ms"},       {200, "200ms"},    {1500, "1500ms"},   {2000, "2s"},
+        {90'000, "90s"}, {60'000, "1min"}, {3'600'000, "1h"}, {86'400'000, "1d"}, {90'000'000, "25h"}};
+    for (const auto &[input, expected] : cases) {
+        const std::string text = duration_text(std::chrono::milliseconds(input));
         const int64_t back = parsed(text);
-        assert_string_equal(text.c_str(), c.text);
-        assert_int_equal(back, c.milliseconds);
+        assert_string_equal(text.c_str(), expected);
+        assert_int_equal(back, input);
     }
 }
 
@@ -104,11 +96,7 @@ std::string items(std::string_view text) {
 }
 
 TEST(lists_are_read) {
-    struct Case {
-        const char *text;
-        const char *items;
-    };
-    const Case cases[] = {
+    const std::pair<const char *, const char *> cases[] = {
         {"", ""},
         {"  ", ""},
         {"a", "a"},
@@ -130,17 +118,16 @@ TEST(lists_are_read) {
         {"\"a\"b\"", "refused"},
         {"a\"b\"", "refused"},
     };
-    for (const Case &c : cases) {
-        const std::string joined = items(c.text);
-        assert_string_equal(joined.c_str(), c.items);
+    for (const auto &[input, expected] : cases) {
+        const std::string joined = items(input);
+        assert_string_equal(joined.c_str(), expected);
     }
 }
 
 TEST(lists_come_back) {
     const std::vector<std::string> awkward = {"a", "", " ", "a,b", "a\"b", "\"", "::1", "'"};
     const auto back = parse_list(list_text(awkward));
-    const bool same = back && *back == awkward;
-    assert_true(same);
+    assert_true(back && *back == awkward);
     assert_string_equal(list_text({"::1", "x"}).c_str(), "::1, x");
 }
 
@@ -154,8 +141,7 @@ TEST(named_words_are_read_and_come_back) {
     assert_true(back);
     assert_true(empty);
     for (const char *wrong : {"shop", "shop:", ":session", "a:b,", ",", "\"a:b", "a:\"b\"", "\"a\"x:b"}) {
-        const bool refused = !parse_named_words(wrong);
-        assert_true(refused);
+        assert_true(!parse_named_words(wrong));
     }
 }
 

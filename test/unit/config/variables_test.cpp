@@ -1,7 +1,7 @@
 // Parameters that the environment sets.
 #include "config/config_loader.h"
 #include "config/config_reader.h"
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include <cstdio>
 #include <cstring>

@@ -1,14 +1,10 @@
 // Several pgbalancers: which of them this one is, what does not fit together, what a reload changes.
 #include "common/own_machine.h"
 #include "config/config_reader.h"
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include "config.h"
 
-#include <algorithm>
-#include <cstdlib>
-#include <filesystem>
-#include <fstream>
 #include <unistd.h>
 
 #include "unit/test.h"
@@ -18,49 +14,32 @@ using namespace pgbalancer::test;
 
 constexpr std::string_view kKey = "wd_authkey = '0123456789abcdef0123456789abcdef'\n";
 // Line 4 and so on of what is loaded.
-constexpr std::string_view kThree = "use_watchdog = on\n"
-                                    "hostname0 = 'a'\n"
-                                    "hostname1 = 'b'\n"
-                                    "hostname2 = 'c'\n"
-                                    "pgbalancer_node_id = 1\n"
-                                    "wd_authkey = '0123456789abcdef0123456789abcdef'\n";
-
-std::string text_of(std::initializer_list<std::string_view> parts) {
-    std::string text;
-    for (const std::string_view part : parts) {
-        text += part;
-    }
-    return text;
-}
-
-Config config_of(std::string_view text) {
-    const ConfigLoad load = load_after_least(text);
-    if (!load.config) {
-        fail_msg("%s", problems_of(load).c_str());
-    }
-    return *load.config;
-}
+const std::string kThree = "use_watchdog = on\n"
+                           "hostname0 = 'a'\n"
+                           "hostname1 = 'b'\n"
+                           "hostname2 = 'c'\n"
+                           "pgbalancer_node_id = 1\n"
+                           "wd_authkey = '0123456789abcdef0123456789abcdef'\n";
 
 TEST(three_are_understood) {
-    const ConfigLoad load = load_after_least(text_of({kThree, "port = 7000\nwd_priority = 5\nwd_priority2 = 7\n"
-                                                              "wd_port0 = 9001\npgbalancer_port2 = 7002\n"
-                                                              "wd_witness0 = yes\n"}));
+    const ConfigLoad load = load_after_least(kThree + "port = 7000\nwd_priority = 5\nwd_priority2 = 7\n"
+                                                      "wd_port0 = 9001\npgbalancer_port2 = 7002\n"
+                                                      "wd_witness0 = yes\n");
     assert_string_equal(problems_of(load).c_str(), "");
     const std::vector<PeerConfig> expected = {
         {.id = 0, .hostname = "a", .wd_port = 9001, .pgbalancer_port = 7000, .priority = 5, .witness = true},
         {.id = 1, .hostname = "b", .wd_port = 9000, .pgbalancer_port = 7000, .priority = 5, .witness = false},
         {.id = 2, .hostname = "c", .wd_port = 9000, .pgbalancer_port = 7002, .priority = 7, .witness = false}};
-    const bool same = load.config->peers == expected;
-    assert_true(same);
+    assert_true(load.config->peers == expected);
     assert_int_equal(load.config->pgbalancer_node_id, 1);
 }
 
 // Who wants reads to show all that was written gets none that may not, unless he says so.
 TEST(reads_without_a_majority) {
-    const std::string_view global = "read_your_writes = global\n";
+    const std::string global = "read_your_writes = global\n";
     const bool by_default = config_of(kThree).no_quorum_reads;
-    const bool with_global = config_of(text_of({kThree, global})).no_quorum_reads;
-    const bool as_set = config_of(text_of({kThree, global, "no_quorum_reads = on\n"})).no_quorum_reads;
+    const bool with_global = config_of(kThree + global).no_quorum_reads;
+    const bool as_set = config_of(kThree + global + "no_quorum_reads = on\n").no_quorum_reads;
     assert_true(by_default && !with_global && as_set);
 }
 
@@ -84,17 +63,13 @@ TEST(yaml_has_a_sequence_of_peers) {
     const std::vector<PeerConfig> expected = {
         {.id = 0, .hostname = "a", .wd_port = 9001},
         {.id = 4, .hostname = "b", .pgbalancer_port = 7, .priority = 3, .witness = true}};
-    const bool same = good.config->peers == expected;
-    assert_true(same);
+    assert_true(good.config->peers == expected);
 }
 
 TEST(what_does_not_fit_is_told) {
     const std::string path = "/etc/pgbalancer/pgbalancer_node_id";
     const std::string three(kThree), key(kKey);
-    const struct {
-        std::string text;
-        std::string problems;
-    } cases[] = {
+    const std::pair<std::string, std::string> cases[] = {
         {"use_watchdog = on\n" + key, "4: error: use_watchdog needs the list of pgbalancers, including this one: set "
                                       "hostname0, hostname1 and so on\n"},
         {"use_watchdog = on\nhostname0 = a\n" + key,
@@ -140,9 +115,9 @@ TEST(what_does_not_fit_is_told) {
          "4: warning: delegate_ip is not used unless use_watchdog is on\n"},
         {three + "wd_port1 = 9999\n", "10: error: port and wd_port1 are the same port, 9999\n"},
     };
-    for (const auto &c : cases) {
-        const std::string problems = problems_of(load_after_least(c.text));
-        assert_string_equal(problems.c_str(), c.problems.c_str());
+    for (const auto &[input, expected] : cases) {
+        const std::string problems = problems_of(load_after_least(input));
+        assert_string_equal(problems.c_str(), expected.c_str());
     }
 }
 
@@ -183,25 +158,6 @@ TEST(a_reload_leaves_the_own_number) {
 
 // ---- The same file on all machines ----
 
-class Directory {
-  public:
-    Directory() {
-        char name[] = "/tmp/config_watchdog_test.XXXXXX";
-        path_ = mkdtemp(name) == nullptr ? "" : name;
-    }
-    ~Directory() { std::filesystem::remove_all(path_); }
-    Directory(const Directory &) = delete;
-    Directory &operator=(const Directory &) = delete;
-
-    std::string write(const std::string &name, std::string_view text) const {
-        std::ofstream(path_ + "/" + name) << text;
-        return path_ + "/" + name;
-    }
-
-  private:
-    std::string path_;
-};
-
 std::string shared_text(const std::string &more) {
     return "backend_hostname0 = db\nhealth_check_user = h\nwork_dir = .\nclient_auth_method = trust\n"
            "use_watchdog = on\nhostname0 = 203.0.113.1\nhostname1 = 203.0.113.2\nhostname2 = 203.0.113.3\n" +
@@ -219,62 +175,59 @@ TEST(where_it_is_not_built_in_that_is_said) {
     if (PGBALANCER_HAS_WATCHDOG != 0) {
         skip();
     }
-    const Directory directory;
+    const TempDirectory directory;
     const ConfigLoad load =
         load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 1\n")));
-    const bool told = problems_of(load).find("this build has no watchdog") != std::string::npos;
-    assert_true(told);
+    assert_true(problems_of(load).find("this build has no watchdog") != std::string::npos);
     assert_false(load.config.has_value());
 }
 
 TEST(a_file_says_which_one_this_is) {
     skip_without_engine();
-    const struct {
-        std::string_view file;
-        int number; // -1 = refused
-    } cases[] = {{"2", 2},
-                 {"2\n", 2},
-                 {"\xef\xbb\xbf"
-                  "2\r\n",
-                  2},
-                 {"", -1},
-                 {"02\n", -1},
-                 {"two\n", -1},
-                 {"3", -1},
-                 {"16\n", -1},
-                 {"1 2\n", -1},
-                 {"-1", -1},
-                 {"2\n2\n", -1}};
-    for (const auto &c : cases) {
-        const Directory directory;
-        directory.write("pgbalancer_node_id", c.file);
+    // number: -1 = refused
+    const std::pair<std::string_view, int> cases[] = {{"2", 2},
+                                                      {"2\n", 2},
+                                                      {"\xef\xbb\xbf"
+                                                       "2\r\n",
+                                                       2},
+                                                      {"", -1},
+                                                      {"02\n", -1},
+                                                      {"two\n", -1},
+                                                      {"3", -1},
+                                                      {"16\n", -1},
+                                                      {"1 2\n", -1},
+                                                      {"-1", -1},
+                                                      {"2\n2\n", -1}};
+    for (const auto &[input, expected] : cases) {
+        const TempDirectory directory;
+        directory.write("pgbalancer_node_id", input);
         const ConfigLoad load = load_config_file(directory.write("pgbalancer.conf", shared_text("")));
         const int found = load.config ? load.config->pgbalancer_node_id : -1;
-        assert_int_equal(found, c.number);
+        assert_int_equal(found, expected);
         // Who is handed the text knows it, too, without reading that file.
         const ConfigLoad handed = load_config_text(load.text, "/nowhere/pgbalancer.conf");
         const int told = handed.config ? handed.config->pgbalancer_node_id : -1;
-        assert_int_equal(told, c.number);
+        assert_int_equal(told, expected);
     }
 }
 
 TEST(two_numbers_are_an_error) {
     skip_without_engine();
-    const Directory directory;
+    const TempDirectory directory;
     const std::string readable =
         "0: warning: this file contains a password and is readable by all users: restrict its permissions\n";
     const std::string own = directory.write("pgbalancer_node_id", "2\n");
     const ConfigLoad load =
-        load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 1\n")));
+        load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 1\n"), 0644));
     const std::string expected = "10: error: pgbalancer_node_id is 1 here, but 2 in \"" + own + "\"\n" + readable;
     assert_string_equal(problems_of(load).c_str(), expected.c_str());
     const ConfigLoad same =
-        load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 2\n")));
+        load_config_file(directory.write("pgbalancer.conf", shared_text("pgbalancer_node_id = 2\n"), 0644));
     assert_string_equal(problems_of(same).c_str(), readable.c_str());
 }
 
 TEST(what_is_changed_by_request_says_nothing_of_it) {
-    const Directory directory;
+    const TempDirectory directory;
     directory.write("pgbalancer.auto.conf", "pgbalancer_node_id = 1\n");
     directory.write("pgbalancer_node_id", "2\n");
     const ConfigLoad load = load_config_file(directory.write("pgbalancer.conf", shared_text("")));

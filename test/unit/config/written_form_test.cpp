@@ -1,5 +1,5 @@
 // Values as people type, paste and save them: read as they were meant, or with a message that names the cause.
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include "unit/test.h"
 

@@ -1,6 +1,6 @@
 // The same parameters in YAML: equal to what the other syntax gives, sugar, and what is refused.
 #include "config/config_reader.h"
-#include "unit/config_text.h"
+#include "unit/config/test_configs.h"
 
 #include "unit/test.h"
 
@@ -13,9 +13,9 @@ struct Reading {
     bool complete;
 };
 
-Reading read(std::string_view text) {
+Reading read_with(Settings (*reader)(std::string_view, ProblemList &), std::string_view text) {
     ProblemList list("f");
-    const Settings settings = read_yaml(text, list);
+    const Settings settings = reader(text, list);
     Reading reading{.settings = {}, .problems = {}, .complete = settings.complete};
     for (const Setting &setting : settings.list) {
         reading.settings += std::to_string(setting.line) + " " + setting.name;
@@ -23,7 +23,9 @@ Reading read(std::string_view text) {
         case ValueShape::single: reading.settings += "=<" + setting.value + ">\n"; break;
         case ValueShape::list: reading.settings += "=[" + setting.value + "]\n"; break;
         case ValueShape::named_words: reading.settings += "={" + setting.value + "}\n"; break;
-        case ValueShape::unreadable: reading.settings += " unreadable\n"; break;
+        case ValueShape::unreadable:
+            reading.settings += " unreadable" + (reader == read_conf ? setting.value : "") + "\n";
+            break;
         }
     }
     for (const ConfigProblem &problem : list.take()) {
@@ -32,12 +34,8 @@ Reading read(std::string_view text) {
     return reading;
 }
 
-TEST(settings_are_read) {
-    struct Case {
-        std::string_view text;
-        const char *settings;
-    };
-    const Case cases[] = {
+TEST(yaml_settings_are_read) {
+    const std::pair<std::string_view, const char *> cases[] = {
         {"", ""},
         {"# nothing\n", ""},
         {"---\n", ""},
@@ -70,9 +68,9 @@ TEST(settings_are_read) {
          "2 backend_hostname7=<a>\n4 backend_hostname0=<b>\n"},
         {"Backends:\n  - {hostname: a}\nport: 1\n", "2 backend_hostname0=<a>\n3 port=<1>\n"},
     };
-    for (const Case &c : cases) {
-        const Reading reading = read(c.text);
-        assert_string_equal(reading.settings.c_str(), c.settings);
+    for (const auto &[input, expected] : cases) {
+        const Reading reading = read_with(read_yaml, input);
+        assert_string_equal(reading.settings.c_str(), expected);
         assert_string_equal(reading.problems.c_str(), "");
         assert_true(reading.complete);
     }
@@ -126,7 +124,7 @@ TEST(misfits_are_reported_and_the_rest_is_read) {
          "2 backend_port0=<1>\n"},
     };
     for (const Case &c : cases) {
-        const Reading reading = read(c.text);
+        const Reading reading = read_with(read_yaml, c.text);
         assert_string_equal(reading.problems.c_str(), c.problems);
         assert_string_equal(reading.settings.c_str(), c.settings);
         assert_true(reading.complete);
@@ -136,14 +134,14 @@ TEST(misfits_are_reported_and_the_rest_is_read) {
 TEST(a_syntax_error_ends_reading) {
     for (const char *text : {"port: 1\nmax_pool: [1\n", "port: 1\nmax_pool: 2\n\tb: 3\n",
                              "port: 1\nlisten_addresses: *\n", "port: 1\nb: \"x\n", "port: 1\nb: %x\n"}) {
-        const Reading reading = read(text);
+        const Reading reading = read_with(read_yaml, text);
         const bool reported = reading.problems.find("not valid YAML: ") != std::string::npos;
         const bool before_is_kept = reading.settings.starts_with("1 port=<1>\n");
         assert_false(reading.complete);
         assert_true(reported);
         assert_true(before_is_kept);
     }
-    const Reading not_utf8 = read("port: \xff\xfe");
+    const Reading not_utf8 = read_with(read_yaml, "port: \xff\xfe");
     assert_false(not_utf8.complete);
     // Nothing is said to be missing when it may only not have been reached.
     const ConfigLoad load = load_yaml("port: 99999\nmax_pool: 3\n\tbackend_hostname0: db\n");
@@ -159,12 +157,12 @@ TEST(deep_nesting_ends_reading) {
         block += std::string(depth, ' ') + "- \n";
     }
     for (const std::string &text : {"a: " + std::string(200'000, '['), "a: " + std::string(100'000, '{'), block}) {
-        const Reading reading = read(text);
+        const Reading reading = read_with(read_yaml, text);
         const bool reported = reading.problems.find(" nested too deeply\n") != std::string::npos;
         assert_false(reading.complete);
         assert_true(reported);
     }
-    const Reading skipped = read("a: [[[[[[b]]]]]]\nb: 1\n");
+    const Reading skipped = read_with(read_yaml, "a: [[[[[[b]]]]]]\nb: 1\n");
     assert_string_equal(skipped.settings.c_str(), "1 a unreadable\n2 b=<1>\n");
 }
 

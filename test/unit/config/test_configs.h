@@ -1,10 +1,16 @@
-// config_text.h: loading configuration texts in tests of src/config.
+// test_configs.h: loads configuration texts and files in the tests of src/config.
 #pragma once
 
 #include "config/config_loader.h"
 
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
 #include <string>
 #include <string_view>
+#include <sys/stat.h>
+
+#include "unit/test.h"
 
 namespace pgbalancer::test {
 
@@ -29,5 +35,36 @@ inline ConfigLoad load_yaml(std::string_view text) { return load_config_text(tex
 
 // The text follows kLeast, so the text's first line is line 4.
 inline ConfigLoad load_after_least(std::string_view text) { return load_conf(std::string(kLeast) + std::string(text)); }
+
+inline Config config_of(std::string_view text) {
+    const ConfigLoad load = load_after_least(text);
+    if (!load.config) {
+        fail_msg("%s", problems_of(load).c_str());
+    }
+    return *load.config;
+}
+
+// A directory of its own, removed with everything in it.
+class TempDirectory {
+  public:
+    TempDirectory() {
+        char name[] = "/tmp/config_test.XXXXXX";
+        path_ = mkdtemp(name) == nullptr ? "" : name;
+    }
+    ~TempDirectory() { std::filesystem::remove_all(path_); }
+    TempDirectory(const TempDirectory &) = delete;
+    TempDirectory &operator=(const TempDirectory &) = delete;
+
+    std::string write(const std::string &name, std::string_view text, mode_t mode = 0600) const {
+        const std::string file = path_ + "/" + name;
+        std::ofstream(file) << text;
+        chmod(file.c_str(), mode);
+        return file;
+    }
+    const std::string &path() const { return path_; }
+
+  private:
+    std::string path_;
+};
 
 } // namespace pgbalancer::test
