@@ -1,4 +1,4 @@
-// currval() and lastval() in a text, answered with numbers that are known.
+// Replacing currval() and lastval() in a text with known values.
 #include "sql/sequence_calls.h"
 
 #include <string>

@@ -1,4 +1,4 @@
-// Reload: what differs, what of it a reload brings into force, what configurations say about themselves.
+// Reloads: which parameters differ, which changes apply, and how values are shown.
 #include "config/config_loader.h"
 #include "config/parameters.h"
 #include "unit/config/test_configs.h"

@@ -1,4 +1,4 @@
-// The generated texts: the sample loads, and with every comment sign taken away it still says the defaults.
+// The generated texts: the sample loads, and with its settings uncommented it still gives the defaults.
 #include "config/config_reader.h"
 #include "config/parameters.h"
 #include "unit/config/test_configs.h"

@@ -1,4 +1,4 @@
-// SET, RESET and SHOW with their values, in every spelling; and what the classifier says of pgbalancer's own settings.
+// SET, RESET and SHOW with their values, in every spelling; and how the classifier marks pgbalancer's own settings.
 #include "sql/classifier.h"
 #include "sql/parsed_commands.h"
 

@@ -1,4 +1,4 @@
-// Nodes that others know: which numbers they get, and what the configuration says of them.
+// Discovered nodes: which numbers they get, and which configured parameters apply to them.
 #include "config/config_loader.h"
 #include "config/discovery.h"
 #include "unit/config/test_configs.h"

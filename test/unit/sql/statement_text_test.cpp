@@ -1,4 +1,4 @@
-// What is left of a Query when its first statements have been answered.
+// Splitting a text into statements, removing the answered ones, and counting parameters.
 #include "sql/statement_text.h"
 
 #include <string>
@@ -48,4 +48,11 @@ TEST(each_statement_has_its_semicolon) {
     }
     assert_string_equal(cut.c_str(), "<A ';';>< B /* ; */;><;><C>");
     assert_true(split_statements("A 'B; C", {}).empty());
+}
+
+TEST(the_highest_number_counts) {
+    assert_int_equal(parameter_count("SELECT 1", {}), 0);
+    assert_int_equal(parameter_count("SELECT $1, $3 + $2", {}), 3);
+    assert_int_equal(parameter_count("SELECT $12::int, '$13', \"$14\", $a$ $15 $a$ /* $16 */ -- $17", {}), 12);
+    assert_int_equal(parameter_count("SELECT $1 'unterminated", {}), 0);
 }
