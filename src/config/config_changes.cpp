@@ -28,12 +28,12 @@ const BackendConfig *find_backend(const Config &config, int node) {
 }
 
 // Puts the nodes at the indexes that the supervisor has assigned (`next.places`).
-std::vector<BackendConfig> follow_places(const Config &running, const Config &next) {
+std::vector<BackendConfig> use_assigned_slots(const Config &running, const Config &next) {
     std::vector<BackendConfig> places = running.backends;
     places.resize(next.places.size());
     for (size_t i = 0; i < places.size(); i++) {
-        const bool there = i < running.backends.size() && !places[i].removed && places[i].id == next.places[i];
-        const BackendConfig *node = there ? &running.backends[i] : find_backend(next, next.places[i]);
+        const bool unchanged = i < running.backends.size() && !places[i].removed && places[i].id == next.places[i];
+        const BackendConfig *node = unchanged ? &running.backends[i] : find_backend(next, next.places[i]);
         if (node != nullptr) {
             places[i] = *node;
         }
@@ -44,19 +44,19 @@ std::vector<BackendConfig> follow_places(const Config &running, const Config &ne
 
 // Assigns an index to each node. A removed node keeps its index while any process may still use it. A new node takes a
 // vacant index, or is appended.
-std::vector<BackendConfig> place_backends(const Config &running, const Config &next) {
+std::vector<BackendConfig> assign_slots(const Config &running, const Config &next) {
     if (!next.places.empty()) {
-        return follow_places(running, next);
+        return use_assigned_slots(running, next);
     }
     std::vector<BackendConfig> places = running.backends;
-    for (BackendConfig &place : places) {
-        place.removed = std::ranges::none_of(
-            next.backends, [&place](const BackendConfig &backend) { return is_same_node(backend, place); });
-        place.vacant = place.vacant && place.removed;
+    for (BackendConfig &slot : places) {
+        slot.removed = std::ranges::none_of(
+            next.backends, [&slot](const BackendConfig &backend) { return is_same_node(backend, slot); });
+        slot.vacant = slot.vacant && slot.removed;
     }
     for (const BackendConfig &backend : next.backends) {
         if (std::ranges::any_of(places,
-                                [&backend](const BackendConfig &place) { return is_same_node(backend, place); })) {
+                                [&backend](const BackendConfig &slot) { return is_same_node(backend, slot); })) {
             continue;
         }
         if (const auto vacant = std::ranges::find_if(places, &BackendConfig::vacant); vacant != places.end()) {
@@ -68,19 +68,19 @@ std::vector<BackendConfig> place_backends(const Config &running, const Config &n
     return places;
 }
 
-bool have_places(const Config &running, const Config &next) {
-    return place_backends(running, next).size() <= running.backend_places;
+bool slots_suffice(const Config &running, const Config &next) {
+    return assign_slots(running, next).size() <= running.backend_places;
 }
 
-bool follows_common(const Parameter &parameter, const ConstConfigPart &part) {
-    const Parameter *common = common_parameter(parameter);
-    return common != nullptr && parameter_text(parameter, part, Secrets::plain) ==
-                                    parameter_text(*common, {.config = part.config}, Secrets::plain);
+bool inherits_global(const Parameter &parameter, const ConstConfigPart &part) {
+    const Parameter *global = global_parameter(parameter);
+    return global != nullptr && parameter_text(parameter, part, Secrets::plain) ==
+                                    parameter_text(*global, {.config = part.config}, Secrets::plain);
 }
 
 // Returns true for this pgbalancer's own peer parameters, which are fixed at the start, except wd_priorityN. Other
 // peers can be added, removed and moved by a reload.
-bool is_settled(const ParameterRef &ref, const Config &running) {
+bool is_fixed_at_start(const ParameterRef &ref, const Config &running) {
     return ref.parameter->numbered() == Numbered::peer && ref.number == running.pgbalancer_node_id &&
            ref.parameter->name != "wd_priority";
 }
@@ -89,11 +89,11 @@ bool is_settled(const ParameterRef &ref, const Config &running) {
 std::vector<PeerConfig> merge_peers(const Config &running, const Config &next) {
     std::vector<PeerConfig> peers = next.peers;
     for (const PeerConfig &known : running.peers) {
-        const auto place = std::ranges::lower_bound(peers, known.id, {}, &PeerConfig::id);
-        if (place != peers.end() && place->id == known.id) {
-            *place = known;
+        const auto slot = std::ranges::lower_bound(peers, known.id, {}, &PeerConfig::id);
+        if (slot != peers.end() && slot->id == known.id) {
+            *slot = known;
         } else if (known.id == running.pgbalancer_node_id) {
-            peers.insert(place, known);
+            peers.insert(slot, known);
         }
     }
     return peers;
@@ -108,12 +108,12 @@ std::string hostname_in(const std::optional<ConstConfigPart> &part) {
 
 std::vector<ParameterChange> changed_parameters(const Config &running, const Config &next) {
     std::vector<ParameterChange> changes;
-    const bool nodes_may_change = have_places(running, next);
+    const bool nodes_may_change = slots_suffice(running, next);
     for (const ParameterRef &ref : parameters_of({&running, &next})) {
         const Parameter &parameter = *ref.parameter;
         const auto from = find_part(running, ref), to = find_part(next, ref);
-        const bool reloadable =
-            parameter.change.reloadable && !is_settled(ref, running) && (!is_address(parameter) || nodes_may_change);
+        const bool reloadable = parameter.change.reloadable && !is_fixed_at_start(ref, running) &&
+                                (!is_address(parameter) || nodes_may_change);
         if (!from || !to) {
             if (parameter.name == kBackendHostname || parameter.name == kPeerHostname) {
                 changes.push_back(
@@ -122,7 +122,7 @@ std::vector<ParameterChange> changed_parameters(const Config &running, const Con
             continue;
         }
         // A value that is inherited from the global parameter is reported only for that parameter.
-        if (follows_common(parameter, *from) && follows_common(parameter, *to)) {
+        if (inherits_global(parameter, *from) && inherits_global(parameter, *to)) {
             continue;
         }
         if (!parameter_equal(parameter, *from, *to)) {
@@ -148,14 +148,15 @@ std::vector<std::string> changes_needing_restart(const Config &running, const Co
 Config reloadable_part(const Config &running, const Config &next) {
     Config merged = running;
     merged.members = next.members;
-    if (have_places(running, next)) {
-        merged.backends = place_backends(running, next);
+    if (slots_suffice(running, next)) {
+        merged.backends = assign_slots(running, next);
     }
     merged.peers = merge_peers(running, next);
     for (const ParameterRef &ref : parameters_of({&merged})) {
         const auto to = find_part(merged, ref);
         const auto from = find_part(next, ref);
-        if (ref.parameter->change.reloadable && from && !is_address(*ref.parameter) && !is_settled(ref, running)) {
+        if (ref.parameter->change.reloadable && from && !is_address(*ref.parameter) &&
+            !is_fixed_at_start(ref, running)) {
             copy_parameter(*ref.parameter, *from, *to);
         }
     }

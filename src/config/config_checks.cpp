@@ -23,7 +23,7 @@ namespace pgbalancer {
 namespace {
 
 // With discovery, nodes may appear that are not in the configuration yet.
-bool discovers(const ConfigCheck &check) { return !check.config.backend_discovery.empty(); }
+bool uses_discovery(const ConfigCheck &check) { return !check.config.backend_discovery.empty(); }
 
 bool may_become_primary(const BackendConfig &backend) {
     return !backend.hostname.empty() && !backend.removed && backend.allow_to_failover;
@@ -31,7 +31,7 @@ bool may_become_primary(const BackendConfig &backend) {
 
 // Returns true if pgbalancer, and not another tool, replaces a lost primary.
 bool does_failover(const ConfigCheck &check) {
-    return !discovers(check) && std::ranges::count_if(check.config.backends, may_become_primary) > 1 &&
+    return !uses_discovery(check) && std::ranges::count_if(check.config.backends, may_become_primary) > 1 &&
            std::ranges::none_of(check.config.backends, &BackendConfig::always_primary);
 }
 
@@ -39,7 +39,7 @@ void check_node_without_hostname(const ConfigCheck &check, const BackendConfig &
     const std::string hostname = numbered_name(kBackendHostname, backend.id);
     for (const Parameter &row : parameter_table()) {
         const std::string name = numbered_name(row.name, backend.id);
-        if (row.numbered() == Numbered::node && name != hostname && check.places.contains(name)) {
+        if (row.numbered() == Numbered::node && name != hostname && check.origins.contains(name)) {
             check.error(name, "{} is set but {} is not", name, hostname);
         }
     }
@@ -61,7 +61,7 @@ void check_backends(const ConfigCheck &check) {
     const BackendConfig *primary = nullptr;
     for (const BackendConfig &backend : check.config.backends) {
         if (check.is_missing(numbered_name(kBackendHostname, backend.id), backend.hostname)) {
-            if (!discovers(check)) {
+            if (!uses_discovery(check)) {
                 check_node_without_hostname(check, backend);
             }
             continue;
@@ -74,13 +74,13 @@ void check_backends(const ConfigCheck &check) {
         }
         primary = backend.always_primary ? &backend : primary;
     }
-    if (!any && check.complete && !discovers(check)) {
+    if (!any && check.complete && !uses_discovery(check)) {
         check.problems.error(0, "no node is configured: set backend_hostname0");
     }
 }
 
 void check_discovery(const ConfigCheck &check) {
-    if (const auto urls = discovery_urls(check.config.backend_discovery); discovers(check) && !urls) {
+    if (const auto urls = discovery_urls(check.config.backend_discovery); uses_discovery(check) && !urls) {
         check.error("backend_discovery", "backend_discovery: {}", urls.error().message);
     }
 }
@@ -90,13 +90,13 @@ void check_redirects(const ConfigCheck &check, std::string_view name, const std:
         const bool exists = std::ranges::any_of(check.config.backends, [&](const BackendConfig &backend) {
             return backend.id == entry.node_id && !backend.hostname.empty();
         });
-        if (entry.kind == RedirectEntry::Kind::node && !exists && check.complete && !discovers(check)) {
+        if (entry.kind == RedirectEntry::Kind::node && !exists && check.complete && !uses_discovery(check)) {
             check.error(name, "{}: there is no node {}", name, entry.node_id);
         }
     }
 }
 
-void check_positions(const ConfigCheck &check) {
+void check_lag_limits(const ConfigCheck &check) {
     const Config &config = check.config;
     if (config.sr_check_period.count() > 0) {
         return;
@@ -316,10 +316,11 @@ void check_log(const ConfigCheck &check) {
         check.warning("log_file", "log_file is not used unless log_destination is file");
     }
 }
+
 // -- Ports. pgbalancer's own listeners must not share a port. A conflict with another program appears only when the
 // port is opened.
 
-struct Claim {
+struct ListenPort {
     std::string_view parameter;
     int port;
     std::vector<std::string> addresses;
@@ -346,7 +347,7 @@ bool covers(std::string_view one, std::string_view other) {
            (one == "::" && is_ipv6(other));
 }
 
-bool meet(const Claim &one, const Claim &other) {
+bool conflict(const ListenPort &one, const ListenPort &other) {
     return one.port == other.port && std::ranges::any_of(one.addresses, [&](const std::string &address) {
                return std::ranges::any_of(other.addresses, [&](const std::string &another) {
                    return covers(address, another) || covers(another, address);
@@ -354,18 +355,18 @@ bool meet(const Claim &one, const Claim &other) {
            });
 }
 
-std::vector<Claim> claims_of(const Config &config) {
-    std::vector<Claim> claims{{.parameter = "port", .port = config.port, .addresses = config.listen_addresses}};
+std::vector<ListenPort> listen_ports(const Config &config) {
+    std::vector<ListenPort> ports{{.parameter = "port", .port = config.port, .addresses = config.listen_addresses}};
     const auto add = [&](std::string_view parameter, int port, int node = 0) {
-        claims.push_back(
+        ports.push_back(
             {.parameter = parameter, .port = port + node, .addresses = {config.rest_api_hostname}, .node = node});
     };
     if (const PeerConfig *own = config.use_watchdog ? config.own_peer() : nullptr) {
         const std::string address = is_numeric(own->hostname) ? own->hostname : "*";
-        claims.push_back({.parameter = "wd_port", .port = own->wd_port, .addresses = {address}, .peer = own->id});
+        ports.push_back({.parameter = "wd_port", .port = own->wd_port, .addresses = {address}, .peer = own->id});
     }
     if (!config.enable_rest_api) {
-        return claims;
+        return ports;
     }
     add("rest_api_port", config.rest_api_port);
     if (config.rest_api_helios_port != 0) {
@@ -379,24 +380,23 @@ std::vector<Claim> claims_of(const Config &config) {
             }
         }
     }
-    return claims;
+    return ports;
 }
 
 void check_ports(const ConfigCheck &check) {
-    const std::vector<Claim> claims = claims_of(check.config);
-    for (auto claim = claims.begin(); claim != claims.end(); ++claim) {
+    const std::vector<ListenPort> ports = listen_ports(check.config);
+    for (auto port = ports.begin(); port != ports.end(); ++port) {
         const auto other =
-            std::find_if(claims.begin(), claim, [&](const Claim &earlier) { return meet(earlier, *claim); });
-        const SettingPlace first = check.place_of(other->full_name());
-        const SettingPlace second = check.place_of(claim->full_name());
-        if (other == claim || !first.accepted || !second.accepted) {
+            std::find_if(ports.begin(), port, [&](const ListenPort &earlier) { return conflict(earlier, *port); });
+        const SettingOrigin first = check.origin_of(other->full_name());
+        const SettingOrigin second = check.origin_of(port->full_name());
+        if (other == port || !first.accepted || !second.accepted) {
             continue;
         }
         // A discovered node must not make the whole configuration invalid.
-        const bool discovered =
-            claim->node != 0 && !check.places.contains(numbered_name(kBackendHostname, claim->node));
+        const bool discovered = port->node != 0 && !check.origins.contains(numbered_name(kBackendHostname, port->node));
         check.problems.add(std::max(first.line, second.line),
-                           fmt::format("{} and {} are the same port, {}", other->name(), claim->name(), claim->port),
+                           fmt::format("{} and {} are the same port, {}", other->name(), port->name(), port->port),
                            discovered ? ConfigSeverity::warning : ConfigSeverity::error);
     }
 }
@@ -406,7 +406,7 @@ void check_ports(const ConfigCheck &check) {
 
 // Returns true if the parameter is explicitly set to an empty value.
 bool is_emptied(const ConfigCheck &check, std::string_view name, const std::string &value) {
-    return value.empty() && check.places.contains(name) && check.place_of(name).accepted;
+    return value.empty() && check.origins.contains(name) && check.origin_of(name).accepted;
 }
 
 void check_pgpool_login(const ConfigCheck &check, const std::string &prefix, const std::string &user,
@@ -441,8 +441,8 @@ void check_pgpool_meanings(const ConfigCheck &check) {
     check_pgpool_login(check, "sr_check_", config.sr_check_user, config.sr_check_password, config.sr_check_database);
     if (does_failover(check) && is_emptied(check, "failover_command", config.failover_command)) {
         check.warning("failover_command", "failover_command is empty, so pgbalancer itself promotes a standby when the "
-                                          "primary is lost, unlike pgpool-II; if "
-                                          "another tool handles failover, set backend_flagN = DISALLOW_TO_FAILOVER");
+                                          "primary is lost, unlike pgpool-II; if another tool handles failover, set "
+                                          "backend_flagN = DISALLOW_TO_FAILOVER");
     }
     if (!config.recovery_command.empty() && config.recovery_timeout > 0ms && config.recovery_timeout < 10min) {
         check.warning("recovery_timeout",
@@ -488,7 +488,7 @@ void check_consistency(const ConfigCheck &check) {
     check_redirects(check, "user_redirect_preference_list", config.user_redirect_preference_list);
     check_redirects(check, "database_redirect_preference_list", config.database_redirect_preference_list);
     check_redirects(check, "app_name_redirect_preference_list", config.app_name_redirect_preference_list);
-    check_positions(check);
+    check_lag_limits(check);
     check_listeners(check);
     check_ports(check);
     check_authentication(check);
@@ -554,7 +554,7 @@ std::optional<FormProblem> find_form_problem(const Setting &setting, const Param
     if ((value.starts_with("${") && value.ends_with('}')) || (value.starts_with("{{") && value.ends_with("}}"))) {
         return warning("variables are not expanded: the value is used as written");
     }
-    if (setting.meets_comment) {
+    if (setting.ends_at_comment) {
         return warning(
             "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
     }

@@ -15,27 +15,27 @@
 namespace pgbalancer {
 
 // Where each parameter was last set, by its full name. A parameter without an entry has its default.
-struct SettingPlace {
+struct SettingOrigin {
     int line;
     bool accepted; // false if the value was refused, so the Config holds a different value
 };
-using SettingPlaces = std::map<std::string, SettingPlace, std::less<>>;
+using SettingOrigins = std::map<std::string, SettingOrigin, std::less<>>;
 
 // A configuration whose settings have all been read, and the list that receives its problems.
 struct ConfigCheck {
     const Config &config;
-    const SettingPlaces &places;
+    const SettingOrigins &origins;
     bool complete; // false if part of the text was unreadable; then no parameter is reported as missing
     ProblemList &problems;
 
-    SettingPlace place_of(std::string_view name) const {
-        const auto found = places.find(name);
-        return found == places.end() ? SettingPlace{.line = 0, .accepted = true} : found->second;
+    SettingOrigin origin_of(std::string_view name) const {
+        const auto found = origins.find(name);
+        return found == origins.end() ? SettingOrigin{.line = 0, .accepted = true} : found->second;
     }
-    int line_of(std::string_view name) const { return place_of(name).line; }
+    int line_of(std::string_view name) const { return origin_of(name).line; }
     // Returns true if the value is empty because it was not set, and not because its setting was unreadable.
     bool is_missing(std::string_view name, const std::string &value) const {
-        return value.empty() && complete && place_of(name).accepted;
+        return value.empty() && complete && origin_of(name).accepted;
     }
 
     // These report a problem at the line that sets the parameter `name`.

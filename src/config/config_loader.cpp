@@ -29,7 +29,7 @@ constexpr char kBorder = '\0'; // between the parts of a ConfigText
 constexpr size_t kSpareBackends = 16;
 constexpr size_t kSpareMembers = 32; // with discovery, no node may be known yet at the start
 
-bool says_where_it_runs(std::string_view parameter) { return parameter == "work_dir" || parameter == "pid_file_name"; }
+bool identifies_instance(std::string_view parameter) { return parameter == "work_dir" || parameter == "pid_file_name"; }
 
 bool exists(const std::string &path) {
     struct stat status {};
@@ -75,7 +75,7 @@ class ConfigBuilder {
             return;
         }
         if (is_pgbouncer_text(text)) { // skip the whole file
-            problems_.headline(made_for(ForeignProgram::pgbouncer));
+            problems_.headline(foreign_file_message(ForeignProgram::pgbouncer));
             return;
         }
         const Settings settings =
@@ -84,14 +84,14 @@ class ConfigBuilder {
             apply(setting, problems_);
         }
         if (std::ranges::any_of(settings.list, is_pgpool_only)) {
-            problems_.headline(made_for(ForeignProgram::pgpool));
+            problems_.headline(foreign_file_message(ForeignProgram::pgpool));
         }
         complete_ = settings.complete;
     }
 
     // Applies environment variables, which override the main file. `unreadable` lists the variables that had errors.
     void read_variables(const std::vector<ConfigVariable> &variables, std::vector<ConfigProblem> unreadable = {}) {
-        SettingPlaces of_main = std::exchange(places_, {});
+        SettingOrigins of_main = std::exchange(origins_, {});
         has_errors_ = has_errors_ || !unreadable.empty();
         std::ranges::move(unreadable, std::back_inserter(other_problems_));
         for (const ConfigVariable &variable : variables) {
@@ -112,7 +112,7 @@ class ConfigBuilder {
             }
             take_problems(problems);
         }
-        add_places_to(std::move(of_main));
+        add_origins_to(std::move(of_main));
     }
 
     void read_overrides(std::string_view text) {
@@ -120,7 +120,7 @@ class ConfigBuilder {
         if (!is_too_large(text, problems)) {
             const std::string work_dir = config_.work_dir;
             const int own_number = config_.pgbalancer_node_id;
-            SettingPlaces of_main = std::exchange(places_, {});
+            SettingOrigins of_main = std::exchange(origins_, {});
             for (const Setting &setting : read_conf(text, problems).list) {
                 apply(setting, problems);
             }
@@ -130,10 +130,10 @@ class ConfigBuilder {
             if (config_.pgbalancer_node_id != own_number) { // run-time changes apply to all machines
                 problems.error(0, "pgbalancer_node_id can only be changed in the configuration file");
             }
-            for (const auto &[name, place] : places_) {
+            for (const auto &[name, origin] : origins_) {
                 variables_.erase(name);
             }
-            add_places_to(std::move(of_main));
+            add_origins_to(std::move(of_main));
         }
         take_problems(problems);
     }
@@ -152,7 +152,7 @@ class ConfigBuilder {
                 backend.port = member.port;
                 backend.application_name = member.name;
                 const auto tags = NodeTags::parse(member.tags);
-                if (tags && !places_.contains("backend_tags" + std::to_string(member.number))) {
+                if (tags && !origins_.contains("backend_tags" + std::to_string(member.number))) {
                     backend.tags = *tags;
                 }
             }
@@ -172,25 +172,25 @@ class ConfigBuilder {
         }
         const std::string path = own_number_path(config_);
         const auto file = pgbalancer::read_own_number(path);
-        const int said = config_.pgbalancer_node_id;
+        const int configured = config_.pgbalancer_node_id;
         if (!file) {
             problems_.error(0, "{}", file.error().message);
             return -1;
         }
-        if (said >= 0 && file->value_or(said) != said) {
-            checker().error("pgbalancer_node_id", "pgbalancer_node_id is {} here, but {} in \"{}\"", said, **file,
+        if (configured >= 0 && file->value_or(configured) != configured) {
+            checker().error("pgbalancer_node_id", "pgbalancer_node_id is {} here, but {} in \"{}\"", configured, **file,
                             path);
         }
-        if (said < 0) {
-            read_own_number(*file ? **file : recognise_own_number(config_.peers));
+        if (configured < 0) {
+            read_own_number(*file ? **file : detect_own_number(config_.peers));
         }
-        return said < 0 ? config_.pgbalancer_node_id : -1;
+        return configured < 0 ? config_.pgbalancer_node_id : -1;
     }
 
     void check() {
-        follow_common();
+        inherit_globals();
         if (config_.use_watchdog && config_.read_your_writes == ReadYourWrites::global &&
-            !places_.contains("no_quorum_reads")) {
+            !origins_.contains("no_quorum_reads")) {
             config_.no_quorum_reads = false;
         }
         check_consistency(checker());
@@ -207,16 +207,16 @@ class ConfigBuilder {
             for (BackendConfig &backend : config_.backends) {
                 backend.application_name = name_of_node(backend);
             }
-            for (const auto &[name, place] : places_) {
+            for (const auto &[name, origin] : origins_) {
                 const auto variable = variables_.find(name);
                 load.sources.emplace(name, variable != variables_.end() ? variable->second
-                                           : place.line == 0            ? "API"
-                                                             : fmt::format("{}:{}", config_.source_path, place.line));
+                                           : origin.line == 0           ? "API"
+                                                              : fmt::format("{}:{}", config_.source_path, origin.line));
             }
             config_.backend_places =
                 config_.backends.size() + (config_.backend_discovery.empty() ? kSpareBackends : kSpareMembers);
             load.config = std::move(config_);
-        } else if (complete_ && tells_instance_) {
+        } else if (complete_ && instance_is_known_) {
             load.flawed = std::move(config_);
         }
         load.problems = problems_.take();
@@ -225,9 +225,9 @@ class ConfigBuilder {
     }
 
   private:
-    ConfigCheck checker() { return {config_, places_, complete_, problems_}; }
+    ConfigCheck checker() { return {config_, origins_, complete_, problems_}; }
 
-    static std::string made_for(ForeignProgram program) {
+    static std::string foreign_file_message(ForeignProgram program) {
         return fmt::format("this looks like a configuration file of {}: convert it with \"pgbalancer import FILE\"",
                            name_of(program));
     }
@@ -248,30 +248,30 @@ class ConfigBuilder {
         std::ranges::move(problems.take(), std::back_inserter(other_problems_));
     }
 
-    // Merges places_ into `of_main`. Only lines of the main file are used in messages, so other settings get line 0.
-    void add_places_to(SettingPlaces of_main) {
-        for (const auto &[name, place] : places_) {
-            of_main.insert_or_assign(name, SettingPlace{.line = 0, .accepted = place.accepted});
+    // Merges origins_ into `of_main`. Only lines of the main file are used in messages, so other settings get line 0.
+    void add_origins_to(SettingOrigins of_main) {
+        for (const auto &[name, origin] : origins_) {
+            of_main.insert_or_assign(name, SettingOrigin{.line = 0, .accepted = origin.accepted});
         }
-        places_ = std::move(of_main);
+        origins_ = std::move(of_main);
     }
 
     void apply(const Setting &setting, ProblemList &problems) {
         const auto ref = find_parameter(setting.name);
         if (!ref) {
             problems.error(setting.line, "{}", unknown_parameter_message(setting.name));
-            tells_instance_ = tells_instance_ && !says_where_it_runs(nearest_name(setting.name));
+            instance_is_known_ = instance_is_known_ && !identifies_instance(nearest_name(setting.name));
             return;
         }
         const std::string name = ref->name();
-        const auto before = places_.find(name);
-        if (before != places_.end()) {
+        const auto before = origins_.find(name);
+        if (before != origins_.end()) {
             problems.warning(setting.line, "{} is set again; line {} has no effect", name, before->second.line);
         }
-        const ConfigPart part = part_about(*ref);
+        const ConfigPart part = part_for(*ref);
         const bool accepted = setting.shape != ValueShape::unreadable && assign(*ref, setting, part, problems);
-        places_.insert_or_assign(name, SettingPlace{.line = setting.line, .accepted = accepted});
-        tells_instance_ = tells_instance_ && (accepted || !says_where_it_runs(name));
+        origins_.insert_or_assign(name, SettingOrigin{.line = setting.line, .accepted = accepted});
+        instance_is_known_ = instance_is_known_ && (accepted || !identifies_instance(name));
     }
 
     bool assign(const ParameterRef &ref, const Setting &setting, const ConfigPart &part, ProblemList &problems) {
@@ -298,11 +298,11 @@ class ConfigBuilder {
     }
 
     // A per-node or per-peer parameter that is not set inherits the value of the global parameter.
-    void follow_common() {
+    void inherit_globals() {
         for (const ParameterRef &ref : parameters_of({&config_})) {
-            const Parameter *common = common_parameter(*ref.parameter);
-            if (common != nullptr && !places_.contains(ref.name())) {
-                const std::string text = parameter_text(*common, {.config = config_}, Secrets::plain);
+            const Parameter *global = global_parameter(*ref.parameter);
+            if (global != nullptr && !origins_.contains(ref.name())) {
+                const std::string text = parameter_text(*global, {.config = config_}, Secrets::plain);
                 if (!assign_parameter(*ref.parameter, {text, base_directory_}, *find_part(config_, ref))) {
                     abort(); // the two rows accept different values: a defect of the table
                 }
@@ -310,7 +310,7 @@ class ConfigBuilder {
         }
     }
 
-    ConfigPart part_about(const ParameterRef &ref) {
+    ConfigPart part_for(const ParameterRef &ref) {
         const Numbered kind = ref.parameter->numbered();
         return {.config = config_,
                 .backend = kind == Numbered::node ? &with_id(config_.backends, ref.number) : nullptr,
@@ -330,9 +330,9 @@ class ConfigBuilder {
     ProblemList problems_;
     Config config_;
     std::string base_directory_;
-    SettingPlaces places_;
+    SettingOrigins origins_;
     bool complete_ = false;
-    bool tells_instance_ = true; // false if a faulty setting may have been meant as work_dir or pid_file_name
+    bool instance_is_known_ = true; // false if a faulty setting may have been meant as work_dir or pid_file_name
     std::map<std::string, std::string, std::less<>> variables_; // variable names, by the parameter that they set
     bool has_errors_ = false;                                   // errors outside the main file
     std::vector<ConfigProblem> other_problems_;

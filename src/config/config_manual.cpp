@@ -125,10 +125,10 @@ std::string default_as_written(const Parameter &parameter) {
 
 std::string sample_entry(const Parameter &parameter) {
     std::string text = wrapped("# ", parameter.help) + wrapped("# ", parameter.note);
-    if (const Parameter *common = common_parameter(parameter)) {
+    if (const Parameter *global = global_parameter(parameter)) {
         text += wrapped("# ", fmt::format("While the line below is commented out, the value of {0} applies. If you "
                                           "remove the #, the value shown overrides {0}.",
-                                          common->name));
+                                          global->name));
     }
     const TypeInfo type = parameter.info();
     text += wrapped("# ", fmt::format("({}{}{}; a change needs a {})", type.name, type.range.empty() ? "" : ": ",
@@ -156,8 +156,8 @@ std::string manual_type(const Parameter &parameter) {
 
 // The default, which for a numbered parameter may be the value of another parameter.
 std::string manual_default(const Parameter &parameter) {
-    if (const Parameter *common = common_parameter(parameter)) {
-        return fmt::format("; default as `{}`", common->name);
+    if (const Parameter *global = global_parameter(parameter)) {
+        return fmt::format("; default as `{}`", global->name);
     }
     return default_text(parameter).empty() ? "" : fmt::format("; default `{}`", default_as_written(parameter));
 }

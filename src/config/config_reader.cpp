@@ -179,7 +179,7 @@ void read_line(std::string_view line, int number, std::vector<Setting> &settings
     }
     std::optional<std::string> value = reader.value(setting.verbatim);
     setting.bare = !setting.verbatim;
-    setting.meets_comment = setting.bare && reader.rest().starts_with('#');
+    setting.ends_at_comment = setting.bare && reader.rest().starts_with('#');
     if (!value) {
         problems.error(number, "the quoted value of \"{}\" has no closing quote on this line", printable(name));
         return;
@@ -232,7 +232,7 @@ namespace {
 // A sequence of mappings in place of parameters that end in a number.
 struct Group {
     std::string_view key;
-    std::string_view one; // names one entry in messages
+    std::string_view entry_name; // names one entry in messages
     Numbered kind;
     std::string_view prefix; // added to a key, unless the key already is a parameter name
 };
@@ -428,20 +428,20 @@ class YamlReader {
             return;
         }
         std::vector<int> numbers;
-        for (int place = 0; advance() && !event_.is(YAML_SEQUENCE_END_EVENT); place++) {
+        for (int position = 0; advance() && !event_.is(YAML_SEQUENCE_END_EVENT); position++) {
             if (!event_.is(YAML_MAPPING_START_EVENT)) {
                 problems_.error(event_.line(), "{} must be a sequence of mappings", group.key);
                 skip_node();
                 continue;
             }
-            read_one(group, place, numbers);
+            read_entry(group, position, numbers);
         }
     }
 
-    void read_one(const Group &group, int place, std::vector<int> &numbers) {
+    void read_entry(const Group &group, int position, std::vector<int> &numbers) {
         const int line = event_.line();
         std::vector<Setting> members;
-        std::optional<int> number = place;
+        std::optional<int> number = position;
         read_mapping([&](std::string key, int key_line) {
             if (!key.empty() && key.back() >= '0' && key.back() <= '9') { // the digits would merge with the appended id
                 problems_.error(key_line, "in {}, names must not end in a number", group.key);
@@ -457,11 +457,12 @@ class YamlReader {
             return;
         }
         if (!number || *number > highest_number(group.kind)) {
-            problems_.error(line, "the id of {} must be a number from 0 to {}", group.one, highest_number(group.kind));
+            problems_.error(line, "the id of {} must be a number from 0 to {}", group.entry_name,
+                            highest_number(group.kind));
             return;
         }
         if (std::ranges::find(numbers, *number) != numbers.end()) {
-            problems_.error(line, "{} {} appears twice in {}", group.one.substr(2), *number, group.key);
+            problems_.error(line, "{} {} appears twice in {}", group.entry_name.substr(2), *number, group.key);
             return;
         }
         numbers.push_back(*number);

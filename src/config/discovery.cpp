@@ -55,49 +55,49 @@ namespace {
 
 class Numbering {
   public:
-    Numbering(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> described) : members_(members) {
-        for (const BackendConfig &backend : described) {
-            described_[static_cast<size_t>(backend.id)] = true;
+    Numbering(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> configured) : members_(members) {
+        for (const BackendConfig &backend : configured) {
+            configured_[static_cast<size_t>(backend.id)] = true;
         }
     }
 
     // Gives each unnumbered member the number of a configured node that `fits` it and is not taken yet.
-    template <class Fits> void match(std::span<const BackendConfig> described, Fits fits) {
+    template <class Fits> void match(std::span<const BackendConfig> configured, Fits fits) {
         for (DiscoveredNode &member : members_) {
-            const auto found = std::ranges::find_if(described, [&](const BackendConfig &backend) {
+            const auto found = std::ranges::find_if(configured, [&](const BackendConfig &backend) {
                 return owner_[static_cast<size_t>(backend.id)] == nullptr && fits(backend, member);
             });
-            if (!settled(member) && found != described.end()) {
-                give(member, found->id);
+            if (!is_numbered(member) && found != configured.end()) {
+                assign(member, found->id);
             }
         }
     }
 
     void keep() {
         for (DiscoveredNode &member : members_) {
-            if (!settled(member) && member.number >= 0 && is_free(member.number)) {
-                give(member, member.number);
+            if (!is_numbered(member) && member.number >= 0 && is_free(member.number)) {
+                assign(member, member.number);
             }
         }
     }
 
     // Gives each remaining member the lowest free number or, if none is free, the number of a member that is gone.
-    void find_new() {
+    void number_the_rest() {
         for (DiscoveredNode &member : members_) {
-            if (settled(member)) {
+            if (is_numbered(member)) {
                 continue;
             }
             member.number = -1;
-            for (int number = 0; number < kMostNodes && !settled(member) && !member.host.empty(); number++) {
+            for (int number = 0; number < kMaxNodes && !is_numbered(member) && !member.host.empty(); number++) {
                 if (is_free(number)) {
-                    give(member, number);
+                    assign(member, number);
                 }
             }
-            for (int number = 0; number < kMostNodes && !settled(member) && !member.host.empty(); number++) {
+            for (int number = 0; number < kMaxNodes && !is_numbered(member) && !member.host.empty(); number++) {
                 DiscoveredNode *owner = owner_[static_cast<size_t>(number)];
-                if (owner != nullptr && owner->host.empty() && !described_[static_cast<size_t>(number)]) {
+                if (owner != nullptr && owner->host.empty() && !configured_[static_cast<size_t>(number)]) {
                     owner->number = -1;
-                    give(member, number);
+                    assign(member, number);
                 }
             }
         }
@@ -106,19 +106,19 @@ class Numbering {
 
   private:
     bool is_free(int number) const {
-        return !described_[static_cast<size_t>(number)] && owner_[static_cast<size_t>(number)] == nullptr;
+        return !configured_[static_cast<size_t>(number)] && owner_[static_cast<size_t>(number)] == nullptr;
     }
-    bool settled(const DiscoveredNode &member) const {
+    bool is_numbered(const DiscoveredNode &member) const {
         return member.number >= 0 && owner_[static_cast<size_t>(member.number)] == &member;
     }
-    void give(DiscoveredNode &member, int number) {
+    void assign(DiscoveredNode &member, int number) {
         member.number = number;
         owner_[static_cast<size_t>(number)] = &member;
     }
 
     std::vector<DiscoveredNode> &members_;
-    std::array<bool, kMostNodes> described_{};
-    std::array<DiscoveredNode *, kMostNodes> owner_{};
+    std::array<bool, kMaxNodes> configured_{};
+    std::array<DiscoveredNode *, kMaxNodes> owner_{};
 };
 
 } // namespace
@@ -144,7 +144,7 @@ std::vector<DiscoveredNode> parse_members(std::string_view text) {
         const std::string_view host = take_until(line, '\t');
         const std::string_view name = take_until(line, '\t');
         const bool known = std::ranges::find(members, name, &DiscoveredNode::name) != members.end();
-        if (number && *number >= -1 && *number < kMostNodes && port != 0 && !name.empty() && !known) {
+        if (number && *number >= -1 && *number < kMaxNodes && port != 0 && !name.empty() && !known) {
             members.push_back({.number = *number,
                                .name = std::string(name),
                                .host = std::string(host),
@@ -179,16 +179,16 @@ std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, st
     return known;
 }
 
-void number_members(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> described) {
-    Numbering numbering(members, described);
-    numbering.match(described, [](const BackendConfig &backend, const DiscoveredNode &member) {
+void number_members(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> configured) {
+    Numbering numbering(members, configured);
+    numbering.match(configured, [](const BackendConfig &backend, const DiscoveredNode &member) {
         return name_of_node(backend) == member.name;
     });
-    numbering.match(described, [](const BackendConfig &backend, const DiscoveredNode &member) {
+    numbering.match(configured, [](const BackendConfig &backend, const DiscoveredNode &member) {
         return !backend.hostname.empty() && backend.hostname == member.host && backend.port == member.port;
     });
     numbering.keep();
-    numbering.find_new();
+    numbering.number_the_rest();
 }
 
 } // namespace pgbalancer

@@ -54,19 +54,19 @@ std::vector<ConfigVariable> find_config_variables(const char *const *environment
             continue;
         }
         ConfigVariable variable = variable_of(name, value);
-        const auto complain = [&](std::string text) {
+        const auto report = [&](std::string text) {
             problems.push_back({.file = variable.variable, .line = 0, .message = std::move(text)});
         };
         if (names_file(name.substr(kPrefix.size()))) {
             const Result<std::string> read = value_in(variable.value);
             if (!read) {
-                complain(read.error().message);
+                report(read.error().message);
                 continue;
             }
             variable.value = *read;
         }
         if (has_control_character(variable.value)) {
-            complain("the value contains a control character or more than one line");
+            report("the value contains a control character or more than one line");
             continue;
         }
         found.push_back(std::move(variable));
@@ -98,11 +98,11 @@ std::string own_number_path(const Config &config) {
 }
 
 Result<std::optional<int>> read_own_number(const std::string &path) {
-    constexpr size_t kMostBytes = 1024;
+    constexpr size_t kMaxBytes = 1024;
     if (access(path.c_str(), F_OK) != 0 && errno == ENOENT) {
         return std::optional<int>();
     }
-    const auto file = read_edited_file(path, kMostBytes);
+    const auto file = read_edited_file(path, kMaxBytes);
     if (!file) {
         return make_error("\"{}\" cannot be read: {}", path, file.error().message);
     }
@@ -113,7 +113,7 @@ Result<std::optional<int>> read_own_number(const std::string &path) {
                                highest_number(Numbered::peer));
 }
 
-int recognise_own_number(const std::vector<PeerConfig> &peers) {
+int detect_own_number(const std::vector<PeerConfig> &peers) {
     const auto is_own = [](const PeerConfig &peer) {
         return is_own_address(peer.hostname) || is_own_name(peer.hostname);
     };

@@ -16,9 +16,9 @@ constexpr std::string_view kAlwaysWritten = "log lines already include this info
 constexpr std::string_view kFixedForm = "the format of log lines is fixed";
 constexpr std::string_view kRotation = "use logrotate and SIGUSR1 to rotate the log";
 constexpr std::string_view kWorkers = "each worker serves many clients and runs permanently";
-constexpr std::string_view kAtOnce = "clients are accepted at once, up to max_client_conn";
+constexpr std::string_view kAcceptedAtOnce = "clients are accepted at once, up to max_client_conn";
 constexpr std::string_view kParsed = "pgbalancer parses statements, so white space and comments need no setting";
-constexpr std::string_view kSizedByItself = "pgbalancer manages its catalog cache automatically";
+constexpr std::string_view kCatalogCache = "pgbalancer manages its catalog cache automatically";
 constexpr std::string_view kReplication = "this parameter is for replication_mode, which is not supported";
 constexpr std::string_view kParallel = "this parameter is for parallel_mode, which is not supported";
 constexpr std::string_view kQueryCache = "pgbalancer has no query cache";
@@ -28,7 +28,7 @@ constexpr std::string_view kLostConnection =
 constexpr std::string_view kRecovery = "recovery uses recovery_command and cluster_admin_user instead";
 constexpr std::string_view kWatchdog = "the pgbalancers monitor each other automatically";
 constexpr std::string_view kAddress = "pgbalancer sets the virtual IP address without external programs";
-constexpr std::string_view kItself = "pgbalancer does not need this setting";
+constexpr std::string_view kNotNeeded = "pgbalancer does not need this setting";
 constexpr std::string_view kOneFile = "include directives are not supported: put all parameters in one file";
 constexpr std::string_view kNoStandbys =
     "pgbalancer sends writes only to the primary, so servers that are not standbys would miss them";
@@ -47,8 +47,8 @@ constexpr ForeignParameter kForeign[] = {
     {"process_management_strategy", pgpool, obsolete, "", kWorkers},
     {"min_spare_children", pgpool, obsolete, "", kWorkers},
     {"max_spare_children", pgpool, obsolete, "", kWorkers},
-    {"listen_backlog_multiplier", pgpool, obsolete, "", kAtOnce},
-    {"serialize_accept", pgpool, obsolete, "", kAtOnce},
+    {"listen_backlog_multiplier", pgpool, obsolete, "", kAcceptedAtOnce},
+    {"serialize_accept", pgpool, obsolete, "", kAcceptedAtOnce},
     {"connection_cache", pgpool, missing, "", "server connections are always pooled; the closest alternative is pool_mode = session", "on"},
     {"reset_query_list", pgpool, obsolete, "", "pgbalancer resets session state automatically"},
     {"include", postgresql, translated, "", kOneFile},
@@ -63,8 +63,8 @@ constexpr ForeignParameter kForeign[] = {
     {"allow_sql_comments", pgpool, obsolete, "", kParsed},
     {"check_temp_table", pgpool, obsolete, "", "pgbalancer always detects temporary and unlogged tables"},
     {"check_unlogged_table", pgpool, obsolete, "", "pgbalancer always detects temporary and unlogged tables"},
-    {"relcache_size", pgpool, obsolete, "", kSizedByItself},
-    {"enable_shared_relcache", pgpool, obsolete, "", kSizedByItself},
+    {"relcache_size", pgpool, obsolete, "", kCatalogCache},
+    {"enable_shared_relcache", pgpool, obsolete, "", kCatalogCache},
     {"relcache_query_target", pgpool, obsolete, "", "pgbalancer chooses the node for catalog queries automatically"},
     {"dml_adaptive_object_relationship_list", pgpool, missing, "", "use read_your_writes or disable_load_balance_on_write instead", ""},
 
@@ -242,29 +242,29 @@ constexpr ForeignParameter kForeign[] = {
     {"log_pooler_errors", pgbouncer, obsolete, "", "errors are always logged"},
     {"log_stats", pgbouncer, obsolete, "", "statistics are available as metrics instead"},
     {"stats_period", pgbouncer, obsolete, "", "statistics are available as metrics instead"},
-    {"tcp_*", pgbouncer, obsolete, "", kItself},
-    {"dns_*", pgbouncer, obsolete, "", kItself},
-    {"server_login_retry", pgbouncer, obsolete, "", kItself},
-    {"server_fast_close", pgbouncer, obsolete, "", kItself},
-    {"server_round_robin", pgbouncer, obsolete, "", kItself},
-    {"cancel_wait_timeout", pgbouncer, obsolete, "", kItself},
-    {"suspend_timeout", pgbouncer, obsolete, "", kItself},
-    {"query_wait_notify", pgbouncer, obsolete, "", kItself},
-    {"login_notify_message", pgbouncer, obsolete, "", kItself},
-    {"resolv_conf", pgbouncer, obsolete, "", kItself},
-    {"autodb_idle_timeout", pgbouncer, obsolete, "", kItself},
-    {"pool_idle_timeout", pgbouncer, obsolete, "", kItself},
-    {"user_idle_timeout", pgbouncer, obsolete, "", kItself},
-    {"peer_id", pgbouncer, obsolete, "", kItself},
-    {"so_reuseport", pgbouncer, obsolete, "", kItself},
-    {"listen_backlog", pgbouncer, obsolete, "", kItself},
-    {"pkt_buf", pgbouncer, obsolete, "", kItself},
-    {"max_packet_size", pgbouncer, obsolete, "", kItself},
-    {"sbuf_loopcnt", pgbouncer, obsolete, "", kItself},
-    {"scram_iterations", pgbouncer, obsolete, "", kItself},
-    {"service_name", pgbouncer, obsolete, "", kItself},
-    {"job_name", pgbouncer, obsolete, "", kItself},
-    {"conffile", pgbouncer, obsolete, "", kItself},
+    {"tcp_*", pgbouncer, obsolete, "", kNotNeeded},
+    {"dns_*", pgbouncer, obsolete, "", kNotNeeded},
+    {"server_login_retry", pgbouncer, obsolete, "", kNotNeeded},
+    {"server_fast_close", pgbouncer, obsolete, "", kNotNeeded},
+    {"server_round_robin", pgbouncer, obsolete, "", kNotNeeded},
+    {"cancel_wait_timeout", pgbouncer, obsolete, "", kNotNeeded},
+    {"suspend_timeout", pgbouncer, obsolete, "", kNotNeeded},
+    {"query_wait_notify", pgbouncer, obsolete, "", kNotNeeded},
+    {"login_notify_message", pgbouncer, obsolete, "", kNotNeeded},
+    {"resolv_conf", pgbouncer, obsolete, "", kNotNeeded},
+    {"autodb_idle_timeout", pgbouncer, obsolete, "", kNotNeeded},
+    {"pool_idle_timeout", pgbouncer, obsolete, "", kNotNeeded},
+    {"user_idle_timeout", pgbouncer, obsolete, "", kNotNeeded},
+    {"peer_id", pgbouncer, obsolete, "", kNotNeeded},
+    {"so_reuseport", pgbouncer, obsolete, "", kNotNeeded},
+    {"listen_backlog", pgbouncer, obsolete, "", kNotNeeded},
+    {"pkt_buf", pgbouncer, obsolete, "", kNotNeeded},
+    {"max_packet_size", pgbouncer, obsolete, "", kNotNeeded},
+    {"sbuf_loopcnt", pgbouncer, obsolete, "", kNotNeeded},
+    {"scram_iterations", pgbouncer, obsolete, "", kNotNeeded},
+    {"service_name", pgbouncer, obsolete, "", kNotNeeded},
+    {"job_name", pgbouncer, obsolete, "", kNotNeeded},
+    {"conffile", pgbouncer, obsolete, "", kNotNeeded},
 
     // --- PostgreSQL ---
     {"ssl_cert_file", postgresql, translated, "ssl_cert", ""},

@@ -37,14 +37,15 @@ constexpr DurationType milliseconds(std::chrono::milliseconds Config::*field, st
     return {.field = field, .unit = DurationUnit::milliseconds, .min = min, .max = max};
 }
 
-constexpr Change kReload{.reloadable = true, .guarded = false};
-constexpr Change kRestart{.reloadable = false, .guarded = false};
+constexpr ChangeRule kReload{.reloadable = true, .guarded = false};
+constexpr ChangeRule kRestart{.reloadable = false, .guarded = false};
 // For parameters that name a program, a file or a server, hold a credential, or control who may log in and how.
-constexpr Change kGuardedReload{.reloadable = true, .guarded = true};
-constexpr Change kGuardedRestart{.reloadable = false, .guarded = true};
+constexpr ChangeRule kGuardedReload{.reloadable = true, .guarded = true};
+constexpr ChangeRule kGuardedRestart{.reloadable = false, .guarded = true};
 
 // Gives a row a default that the loader assigns. A Config that was not loaded then names no socket or file, and `auto`
-// is resolved on the running machine. The manual shows the text as it is written here.
+// is resolved on the running machine. The manual shows the text as it is written here, so relcache_expire
+// repeats its initializer to appear as 60s.
 constexpr Parameter with_default(std::string_view text, Parameter row) {
     row.written_default = text;
     return row;
@@ -673,7 +674,7 @@ constexpr Parameter kTable[] = {
     {"rest_api_helios_port", rest_api, IntType{&Config::rest_api_helios_port, 0, 65535}, kGuardedReload,
      "Port for the HeliosProxy-compatible admin API, usually 9090.",
      "0 disables this API. The address, TLS settings, users and limits of the REST API apply."},
-    {"rest_api_patroni_port", rest_api, IntType{&Config::rest_api_patroni_port, 0, 65535 - (kMostNodes - 1)}, kGuardedReload,
+    {"rest_api_patroni_port", rest_api, IntType{&Config::rest_api_patroni_port, 0, 65535 - (kMaxNodes - 1)}, kGuardedReload,
      "Base port of the Patroni-compatible API, which has one port per node; usually 8008.",
      "Node N uses this port plus N. 0 disables this API. The REST API's settings apply, but reading needs no credentials."},
     {"rest_api_patroni_scope", rest_api, TextType{&Config::rest_api_patroni_scope, TextKind::plain}, kReload,

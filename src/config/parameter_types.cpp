@@ -102,7 +102,7 @@ Result<std::chrono::milliseconds> DurationType::parse(RawValue raw) const {
 namespace {
 
 // Returns true for the characters of host names, and for "*", which means every address.
-bool is_of_names(char c) {
+bool is_host_name_character(char c) {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' || c == '.' ||
            c == '_' || c == '*';
 }
@@ -133,7 +133,8 @@ Status check_host(std::string_view host) {
     if (host.starts_with('[') && host.ends_with(']')) {
         return Error{"is an address in brackets: remove the brackets"};
     }
-    const bool is_name = !host.empty() && host.size() <= kLongestHostName && std::ranges::all_of(host, is_of_names);
+    const bool is_name =
+        !host.empty() && host.size() <= kLongestHostName && std::ranges::all_of(host, is_host_name_character);
     return is_name && !is_wrong_ipv4(host) ? Status(Ok{}) : Error{"is neither a host name nor an address"};
 }
 
@@ -318,7 +319,7 @@ Result<NodeTags> TagsType::parse(RawValue raw) {
 namespace {
 
 // Replaces \' with a quote, and keeps every other backslash.
-std::string unquoted_quotes(std::string_view text) {
+std::string unescape_quotes(std::string_view text) {
     std::string out;
     for (size_t i = 0; i < text.size(); i++) {
         if (text[i] == '\\' && i + 1 < text.size()) {
@@ -389,7 +390,7 @@ bool take_target(std::string_view target, RedirectEntry &entry) {
     entry.kind = RedirectEntry::Kind::node;
     const auto id = parse_number<decltype(entry.node_id)>(target);
     entry.node_id = id.value_or(0);
-    return id && *id < kMostNodes;
+    return id && *id < kMaxNodes;
 }
 
 } // namespace
@@ -403,7 +404,7 @@ TypeInfo PatternsType::info() const {
 
 Result<std::vector<std::string>> PatternsType::parse(RawValue raw) const {
     const bool queries = kind == PatternKind::queries;
-    const std::string text = unquoted_quotes(raw.text);
+    const std::string text = unescape_quotes(raw.text);
     auto patterns = queries ? split_query_patterns(text) : parse_list(text);
     if (!patterns) {
         return Error{"is not a list of items separated by commas"};
@@ -431,7 +432,7 @@ std::string PatternsType::print(const std::vector<std::string> &patterns) const 
 }
 
 Result<std::vector<RedirectEntry>> RedirectsType::parse(RawValue raw) {
-    const auto pairs = parse_named_words(unquoted_quotes(raw.text));
+    const auto pairs = parse_named_words(unescape_quotes(raw.text));
     if (!pairs) {
         return Error{"is not of the form name:node, name:node(ratio)"};
     }

@@ -63,7 +63,7 @@ ParameterRef with_number(const Parameter &row, std::string_view digits) {
 }
 
 // Returns pgbalancer's name for another program's parameter, or an empty string if no parameter takes its values.
-std::string name_here(const ForeignParameter &foreign, std::string_view name) {
+std::string translated_name(const ForeignParameter &foreign, std::string_view name) {
     const bool has_row = foreign.here.empty() || find_row(foreign.here, false) != nullptr;
     const Parameter *numbered = has_row ? nullptr : find_row(foreign.here, true);
     return numbered == nullptr ? std::string(foreign.here) : with_number(*numbered, split_number(name).digits).name();
@@ -112,13 +112,13 @@ Secrets secrets_for(Viewer viewer) {
 // A name counts as near if a typo could explain the difference. Another program's parameter is never taken for a typo.
 std::string nearest_name(std::string_view unknown) {
     if (const ForeignParameter *foreign = find_foreign_parameter(unknown)) {
-        return name_here(*foreign, unknown);
+        return translated_name(*foreign, unknown);
     }
     const auto [stem, digits] = split_number(unknown);
     size_t best_distance = std::max<size_t>(1, std::min<size_t>(4, unknown.size() / 4)) + 1;
     std::string best;
     for (const Parameter &row : parameter_table()) {
-        if (digits.empty() && common_parameter(row) != nullptr) { // without a number, the global parameter is meant
+        if (digits.empty() && global_parameter(row) != nullptr) { // without a number, the global parameter is meant
             continue;
         }
         const std::string_view name = row.numbered() != Numbered::no ? stem : unknown;
@@ -134,7 +134,7 @@ std::string nearest_name(std::string_view unknown) {
     return best;
 }
 
-int highest_number(Numbered kind) { return kind == Numbered::node ? kMostNodes - 1 : kMostPeers - 1; }
+int highest_number(Numbered kind) { return kind == Numbered::node ? kMaxNodes - 1 : kMostPeers - 1; }
 
 std::optional<int> parse_number_of(Numbered kind, std::string_view digits) {
     const auto number = parse_number<int>(digits);
@@ -157,10 +157,10 @@ std::optional<ParameterRef> find_parameter(std::string_view name) {
     return number ? std::optional(ParameterRef{row, *number}) : std::nullopt;
 }
 
-const Parameter *common_parameter(const Parameter &numbered) {
+const Parameter *global_parameter(const Parameter &numbered) {
     return numbered.numbered() == Numbered::no
                ? nullptr
-               : find_row(numbered.follows.empty() ? numbered.name : numbered.follows, false);
+               : find_row(numbered.inherits.empty() ? numbered.name : numbered.inherits, false);
 }
 
 std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs) {

@@ -35,7 +35,7 @@ enum class Section : uint8_t {
 };
 
 // What is needed to change a parameter.
-struct Change {
+struct ChangeRule {
     bool reloadable; // if false, a change needs a restart
     // The parameter gives more control over this machine or the servers than the rest of the REST API, so only an
     // authenticated caller may change it there.
@@ -49,12 +49,12 @@ struct Parameter {
     std::string_view name; // without the number
     Section section;
     ParameterType type;
-    Change change;
+    ChangeRule change;
     std::string_view help;      // one line
     std::string_view note = {}; // further sentences, may be empty
     // For a numbered parameter: the global parameter whose value it inherits unless it is set. If empty, that is the
     // unnumbered parameter with the same name, if any.
-    std::string_view follows = {};
+    std::string_view inherits = {};
     // Set only if the default cannot be printed from the member's initializer; see with_default() in the table.
     std::string_view written_default = {};
 
@@ -102,7 +102,7 @@ struct ParameterRef {
 std::optional<ParameterRef> find_parameter(std::string_view name);
 
 // Returns the global parameter that a per-node or per-peer parameter inherits unless it is set, or null if none.
-const Parameter *common_parameter(const Parameter &numbered);
+const Parameter *global_parameter(const Parameter &numbered);
 
 // Returns every parameter of these configurations, in the order of the manual. Numbered ones are grouped by number.
 std::vector<ParameterRef> parameters_of(std::initializer_list<const Config *> configs);

@@ -22,7 +22,7 @@ void check_peers_without_hostname(const ConfigCheck &check) {
         const std::string hostname = numbered_name(kPeerHostname, peer.id);
         for (const Parameter &row : parameter_table()) {
             const std::string name = numbered_name(row.name, peer.id);
-            if (row.numbered() == Numbered::peer && check.places.contains(name) && !check.places.contains(hostname) &&
+            if (row.numbered() == Numbered::peer && check.origins.contains(name) && !check.origins.contains(hostname) &&
                 check.complete) {
                 check.error(name, "{} is set but {} is not", name, hostname);
             }
@@ -50,11 +50,11 @@ void check_own_number(const ConfigCheck &check) {
 
 // Warns if this machine has another peer's address, for example because the number was copied from that machine.
 void check_own_address(const ConfigCheck &check) {
-    const auto is_here = [](const PeerConfig &peer) {
+    const auto is_local = [](const PeerConfig &peer) {
         return is_own_address(peer.hostname) || is_own_name(peer.hostname);
     };
-    const auto other = std::ranges::find_if(check.config.peers, is_here);
-    if (this_peer(check) != nullptr && other != check.config.peers.end() && !is_here(*this_peer(check))) {
+    const auto other = std::ranges::find_if(check.config.peers, is_local);
+    if (this_peer(check) != nullptr && other != check.config.peers.end() && !is_local(*this_peer(check))) {
         check.warning("pgbalancer_node_id",
                       "this machine is pgbalancer {} ({}), but it has the address of pgbalancer {} ({}): check "
                       "pgbalancer_node_id",
@@ -158,6 +158,7 @@ void check_virtual_address(const ConfigCheck &check) {
                                "no client can connect to delegate_ip: listen_addresses is not '*'");
     }
 }
+
 } // namespace
 
 void check_watchdog(const ConfigCheck &check) {

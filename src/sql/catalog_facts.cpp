@@ -10,7 +10,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr uint32_t kHarm = kOpaque | kVolatile;
+constexpr uint32_t kUnknownCode = kOpaque | kVolatile;
 constexpr uint32_t kForWriting = 1; // offset from a relation's read entry to its write entry
 
 bool has_system_schema(std::string_view name) {
@@ -82,7 +82,7 @@ const CatalogUse *CatalogFacts::find_attribute(uint32_t hash) const {
 // `use` is null if the catalog does not list the name; `if_unlisted` then gives the effects to assume.
 template <class Visit> void CatalogFacts::for_each_call(const Classification &what, Visit visit) const {
     for (const std::string &name : what.functions) {
-        visit(find(names_.functions, name), kHarm);
+        visit(find(names_.functions, name), kUnknownCode);
     }
     for (const std::string &name : what.builtins) {
         visit(find(names_.functions, name), kNoEffect);
@@ -95,7 +95,7 @@ template <class Visit> void CatalogFacts::for_each_call(const Classification &wh
 // Like for_each_call(), for the operators, casts and row.name forms in the statement.
 template <class Visit> void CatalogFacts::for_each_implicit_call(const Classification &what, Visit visit) const {
     for (const std::string &name : what.operators) {
-        visit(find(names_.operators, name), kHarm);
+        visit(find(names_.operators, name), kUnknownCode);
     }
     for (const std::string &name : what.types) {
         visit(find(names_.types, name), kNoEffect);
@@ -111,7 +111,7 @@ uint32_t CatalogFacts::effects_of(const Classification &what) const {
         // A builtin's name counts too, because it may resolve to a user's overload.
         const bool unknown = user_relation || what.computes || !what.functions.empty() || !what.builtins.empty() ||
                              (what.effects & kDdl) != 0;
-        return (unknown ? kHarm : uint32_t{kNoEffect}) |
+        return (unknown ? kUnknownCode : uint32_t{kNoEffect}) |
                (user_relation && what.writes_relations ? kSerialInsert : kNoEffect) |
                (known_effects(what) & (kResetsInside | kPinSession | kDdl));
     }
@@ -196,10 +196,10 @@ uint32_t CatalogFacts::unnamed_effects(const Classification &what) const {
     });
     const bool may_use_unnamed = what.computes || !what.relations.empty() || !what.functions.empty();
     if (may_use_unnamed && (names_.unnamed.effects & (kOpaque | kRunsCode)) != 0) {
-        effects |= names_.unnamed.effects & (kHarm | kRunsCode | kPinSequence);
+        effects |= names_.unnamed.effects & (kUnknownCode | kRunsCode | kPinSequence);
     }
     if (names_.event_triggers && ((what.effects & kDdl) != 0 || what.has_relation_ddl())) {
-        effects |= kHarm;
+        effects |= kUnknownCode;
     }
     return effects;
 }

@@ -34,7 +34,7 @@ constexpr uint32_t kToSharedName = ~uint32_t{0};
 constexpr uint32_t kLeavesState = kOpaque | kPinSession;
 constexpr uint32_t kOfSession = kLeavesState | kDynamicQuery | kMovesSequences;
 
-// Returns the object name with the same OID and another letter (see catalog_facts_query.cpp).
+// Returns the object name with the same OID and another letter (see catalog_queries.cpp).
 std::string as_object(char letter, std::string_view object) {
     return letter + std::string(object.substr(std::min<size_t>(object.size(), 1)));
 }
@@ -174,7 +174,7 @@ void CatalogGraph::add_relation(const CatalogRow &row) {
 void CatalogGraph::add_function(const CatalogRow &row) {
     const Vertex vertex = vertex_of(row.object);
     if (!function_ || function_->vertex != vertex) {
-        judge_last_function();
+        classify_last_function();
         function_ = {.vertex = vertex,
                      .schema = unescaped(row.schema),
                      .name = unescaped(row.name),
@@ -191,12 +191,12 @@ void CatalogGraph::add_effects(Vertex vertex, uint32_t effects, std::string caus
     names_.causes.push_back(std::move(cause));
 }
 
-void CatalogGraph::judge_last_function() {
+void CatalogGraph::classify_last_function() {
     if (!function_) {
         return;
     }
     const FunctionTraits traits(function_->traits);
-    FunctionVerdict verdict = judge_function(traits, function_->name, function_->text);
+    FunctionEffects verdict = classify_function(traits, function_->name, function_->text);
     std::string full_name = function_->schema + '.' + function_->name;
     if (is_stateless_ && (is_stateless_(function_->name) || is_stateless_(full_name))) {
         roles_[function_->vertex] |= kStateless;
@@ -293,7 +293,7 @@ void CatalogGraph::add_reset(const CatalogRow &row) {
 // -- After the last row.
 
 // Links a function to the objects in its text. Unlisted names are variables, columns, key words or temporary tables.
-void CatalogGraph::link_body(Vertex function, const FunctionVerdict &verdict) {
+void CatalogGraph::link_body(Vertex function, const FunctionEffects &verdict) {
     const Classification &body = verdict.body;
     const auto link = [&](const CatalogNames::Index &index, const std::vector<std::string> &names, Vertex offset,
                           uint32_t passing) {
@@ -424,7 +424,7 @@ void CatalogGraph::finish_effects() {
 }
 
 CatalogNames CatalogGraph::finish() {
-    judge_last_function();
+    classify_last_function();
     const Vertex unnamed = vertex_of("x");
     names_.defaults = vertex_of("d");
     if (objects_.contains("e")) {

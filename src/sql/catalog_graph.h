@@ -39,7 +39,7 @@ struct FunctionTraits {
 
 // What a user's function does by itself, judged from its declaration and its text (function_traits.cpp). CatalogGraph
 // adds what the function does through other objects.
-struct FunctionVerdict {
+struct FunctionEffects {
     // Includes kReadsSequenceState if the text has currval or lastval, and kPinSequence if it may advance a sequence.
     uint32_t effects = kNoEffect;
     bool reads_unknown_tables = false;
@@ -47,8 +47,8 @@ struct FunctionVerdict {
     bool creates_objects = false; // its text has CREATE, ALTER or IMPORT for something that the catalog facts describe
     Classification body;          // see classify_body()
 };
-[[nodiscard]] FunctionVerdict judge_function(const FunctionTraits &traits, std::string_view name,
-                                             std::string_view text);
+[[nodiscard]] FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name,
+                                                std::string_view text);
 
 class CatalogGraph {
   public:
@@ -94,8 +94,8 @@ class CatalogGraph {
     void add_reset(const CatalogRow &row);
 
     void add_effects(Vertex vertex, uint32_t effects, std::string cause);
-    void judge_last_function();
-    void link_body(Vertex function, const FunctionVerdict &verdict);
+    void classify_last_function();
+    void link_body(Vertex function, const FunctionEffects &verdict);
     void mark_tables();
     uint32_t effects_along(const Edge &edge) const;
     void propagate();
@@ -119,7 +119,7 @@ class CatalogGraph {
     std::vector<Edge> edges_;
     std::vector<Table> tables_;
     std::optional<Function> function_; // the function of the last row; later rows may continue its text
-    std::vector<std::pair<Vertex, FunctionVerdict>> bodies_;
+    std::vector<std::pair<Vertex, FunctionEffects>> bodies_;
 };
 
 } // namespace pgbalancer

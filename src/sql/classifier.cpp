@@ -18,7 +18,7 @@
 namespace pgbalancer {
 
 // How much of a statement's content (its expressions and subqueries) is executed when the statement runs.
-enum class Inside {
+enum class ContentUse {
     runs,    // all of it
     planned, // only functions that the planner may call: EXPLAIN
     stored,  // nothing: the body of a view, a column's default
@@ -35,15 +35,15 @@ class StatementClassifier {
     bool was_query() const { return query_; }
 
   private:
-    void by_kind(const PgQuery__Node &node);
-    void inside(const ProtobufCMessage &tree, Inside how);
-    void ddl(const PgQuery__Node &node, uint32_t effects = 0, Inside how = Inside::runs);
-    void concerns(std::string_view role_or_database);
-    void creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, Inside how);
+    void dispatch(const PgQuery__Node &node);
+    void read_content(const ProtobufCMessage &tree, ContentUse how);
+    void ddl(const PgQuery__Node &node, uint32_t effects = 0, ContentUse how = ContentUse::runs);
+    void note_role_or_database(std::string_view role_or_database);
+    void creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, ContentUse how);
     void fills(const PgQuery__RangeVar *relation);
     bool creates_in_schema(const PgQuery__Node &node);
-    bool concerns_roles_or_databases(const PgQuery__Node &node);
-    void plain(const PgQuery__Node &node);
+    bool affects_roles_or_databases(const PgQuery__Node &node);
+    void classify_by_table(const PgQuery__Node &node);
 
     void select(const PgQuery__SelectStmt &stmt);
     void transaction(const PgQuery__TransactionStmt &stmt);
@@ -83,17 +83,17 @@ std::string_view canonical_template(const PgQuery__CreatedbStmt &stmt) {
 
 } // namespace
 
-void StatementClassifier::inside(const ProtobufCMessage &tree, Inside how) {
-    if (how == Inside::runs) {
+void StatementClassifier::read_content(const ProtobufCMessage &tree, ContentUse how) {
+    if (how == ContentUse::runs) {
         collect_names(tree, what_);
         return;
     }
-    if (how == Inside::unread) {
+    if (how == ContentUse::unread) {
         return;
     }
     Classification found;
     collect_names(tree, found);
-    if (how == Inside::stored) {
+    if (how == ContentUse::stored) {
         // An object in a temporary schema, or one that depends on a temporary object, ends with the session.
         add(found.effects & kPinTempObject);
     } else {
@@ -110,23 +110,23 @@ void StatementClassifier::inside(const ProtobufCMessage &tree, Inside how) {
     }
 }
 
-void StatementClassifier::ddl(const PgQuery__Node &node, uint32_t effects, Inside how) {
+void StatementClassifier::ddl(const PgQuery__Node &node, uint32_t effects, ContentUse how) {
     set_kind(StatementKind::ddl);
     add(kDdl | effects);
-    inside(node.base, how);
+    read_content(node.base, how);
 }
 
 // Notes the affected role or database. CURRENT_USER and ALL add no name; an empty list means that it may be any.
-void StatementClassifier::concerns(std::string_view role_or_database) {
+void StatementClassifier::note_role_or_database(std::string_view role_or_database) {
     if (!role_or_database.empty()) {
         what_.concerned.emplace_back(role_or_database);
     }
 }
 
-void StatementClassifier::creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, Inside how) {
+void StatementClassifier::creates(const PgQuery__Node &node, const PgQuery__RangeVar *relation, ContentUse how) {
     set_kind(StatementKind::ddl);
     add(effects_of_creating(relation));
-    inside(node.base, how);
+    read_content(node.base, how);
 }
 
 // Classifies a statement that creates a relation from a query's result: SELECT INTO or CREATE TABLE AS.
@@ -138,7 +138,7 @@ void StatementClassifier::fills(const PgQuery__RangeVar *relation) {
 }
 
 void StatementClassifier::select(const PgQuery__SelectStmt &stmt) {
-    inside(stmt.base, Inside::runs);
+    read_content(stmt.base, ContentUse::runs);
     what_.runs_query = true;
     // SELECT INTO is allowed in the first arm of a set operation only.
     const PgQuery__SelectStmt *first = &stmt;
@@ -262,7 +262,7 @@ void StatementClassifier::declare_cursor(const PgQuery__DeclareCursorStmt &stmt)
     set_kind(StatementKind::declare_cursor);
     add((stmt.options & kHold) != 0 ? kPinHoldCursor : kNoEffect);
     what_.runs_query = true;
-    inside(stmt.base, Inside::runs);
+    read_content(stmt.base, ContentUse::runs);
 }
 
 void StatementClassifier::explain(const PgQuery__ExplainStmt &stmt) {
@@ -274,7 +274,7 @@ void StatementClassifier::explain(const PgQuery__ExplainStmt &stmt) {
             statement(*stmt.query);
         } else {
             add(execute ? kNamesPrepared | kOpaque : kNoEffect);
-            inside(stmt.query->base, Inside::planned);
+            read_content(stmt.query->base, ContentUse::planned);
             query_ = true;
         }
         what_.name = execute ? text_of(stmt.query->execute_stmt->name) : std::string_view();
@@ -283,7 +283,7 @@ void StatementClassifier::explain(const PgQuery__ExplainStmt &stmt) {
 }
 
 void StatementClassifier::copy(const PgQuery__CopyStmt &stmt) {
-    inside(stmt.base, Inside::runs);
+    read_content(stmt.base, ContentUse::runs);
     what_.runs_query = !stmt.is_from;
     if (stmt.is_from) {
         set_kind(StatementKind::copy_from);
@@ -300,7 +300,7 @@ void StatementClassifier::create_table_as(const PgQuery__Node &node, const PgQue
     const bool executes = is_kind(stmt.query, PG_QUERY__NODE__NODE_EXECUTE_STMT);
     add(executes ? kNamesPrepared | kOpaque : kNoEffect);
     what_.uses_unnamed_tables |= executes;
-    inside(node.base, Inside::runs);
+    read_content(node.base, ContentUse::runs);
     fills(stmt.into == nullptr ? nullptr : stmt.into->rel);
     what_.runs_query = stmt.objtype == PG_QUERY__OBJECT_TYPE__OBJECT_TABLE && !executes;
 }
@@ -313,90 +313,92 @@ namespace {
 
 // Statements whose node type alone decides their kind. Any other statement (CREATE, ALTER, GRANT, COMMENT …)
 // gets kAnyOther: it changes the catalog and nothing in the session.
-struct Plain {
+struct StatementRule {
     PgQuery__Node__NodeCase node;
     StatementKind kind;
     uint32_t effects;
-    Inside how;
+    ContentUse how;
 };
-constexpr Plain kPlain[] = {
-    {PG_QUERY__NODE__NODE_INSERT_STMT, StatementKind::write, kNoEffect, Inside::runs},
-    {PG_QUERY__NODE__NODE_UPDATE_STMT, StatementKind::write, kNoEffect, Inside::runs},
-    {PG_QUERY__NODE__NODE_DELETE_STMT, StatementKind::write, kNoEffect, Inside::runs},
-    {PG_QUERY__NODE__NODE_MERGE_STMT, StatementKind::write, kNoEffect, Inside::runs},
-    {PG_QUERY__NODE__NODE_FETCH_STMT, StatementKind::fetch_or_close, kNoEffect, Inside::unread},
-    {PG_QUERY__NODE__NODE_CLOSE_PORTAL_STMT, StatementKind::fetch_or_close, kMayUnpin, Inside::unread},
-    {PG_QUERY__NODE__NODE_LISTEN_STMT, StatementKind::listen, kPinListen, Inside::unread},
-    {PG_QUERY__NODE__NODE_UNLISTEN_STMT, StatementKind::unlisten, kMayUnpin, Inside::unread},
-    {PG_QUERY__NODE__NODE_NOTIFY_STMT, StatementKind::notify, kNoEffect, Inside::unread},
-    {PG_QUERY__NODE__NODE_LOCK_STMT, StatementKind::lock, kLocks, Inside::runs},
-    {PG_QUERY__NODE__NODE_CALL_STMT, StatementKind::call, kRunsCode, Inside::runs},
+constexpr StatementRule kStatementRules[] = {
+    {PG_QUERY__NODE__NODE_INSERT_STMT, StatementKind::write, kNoEffect, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_UPDATE_STMT, StatementKind::write, kNoEffect, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_DELETE_STMT, StatementKind::write, kNoEffect, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_MERGE_STMT, StatementKind::write, kNoEffect, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_FETCH_STMT, StatementKind::fetch_or_close, kNoEffect, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_CLOSE_PORTAL_STMT, StatementKind::fetch_or_close, kMayUnpin, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_LISTEN_STMT, StatementKind::listen, kPinListen, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_UNLISTEN_STMT, StatementKind::unlisten, kMayUnpin, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_NOTIFY_STMT, StatementKind::notify, kNoEffect, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_LOCK_STMT, StatementKind::lock, kLocks, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_CALL_STMT, StatementKind::call, kRunsCode, ContentUse::runs},
     // DO counts as DDL, because it is mostly used for migrations.
-    {PG_QUERY__NODE__NODE_DO_STMT, StatementKind::do_block, kOpaque | kDdl | kResetsInside, Inside::unread},
-    {PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT, StatementKind::set_local, kNoEffect, Inside::unread},
-    {PG_QUERY__NODE__NODE_LOAD_STMT, StatementKind::write, kPinLoad, Inside::unread},
-    {PG_QUERY__NODE__NODE_CHECK_POINT_STMT, StatementKind::write, kNoEffect, Inside::unread},
-    {PG_QUERY__NODE__NODE_ALTER_SYSTEM_STMT, StatementKind::write, kAltersDefaults, Inside::unread},
+    {PG_QUERY__NODE__NODE_DO_STMT, StatementKind::do_block, kOpaque | kDdl | kResetsInside, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_CONSTRAINTS_SET_STMT, StatementKind::set_local, kNoEffect, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_LOAD_STMT, StatementKind::write, kPinLoad, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_CHECK_POINT_STMT, StatementKind::write, kNoEffect, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_ALTER_SYSTEM_STMT, StatementKind::write, kAltersDefaults, ContentUse::unread},
     // These statements run the functions in indexes, statistics and stored queries, which only the catalog knows.
-    {PG_QUERY__NODE__NODE_VACUUM_STMT, StatementKind::write, kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_CLUSTER_STMT, StatementKind::write, kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_REINDEX_STMT, StatementKind::write, kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_REFRESH_MAT_VIEW_STMT, StatementKind::write, kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_INDEX_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
+    {PG_QUERY__NODE__NODE_VACUUM_STMT, StatementKind::write, kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_CLUSTER_STMT, StatementKind::write, kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_REINDEX_STMT, StatementKind::write, kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_REFRESH_MAT_VIEW_STMT, StatementKind::write, kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_INDEX_STMT, StatementKind::ddl, kDdl | kOpaque, ContentUse::runs},
     // These statements run scripts or further commands.
-    {PG_QUERY__NODE__NODE_CREATE_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_ALTER_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_IMPORT_FOREIGN_SCHEMA_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_CREATE_SCHEMA_STMT, StatementKind::ddl, kDdl | kOpaque, Inside::runs},
-    {PG_QUERY__NODE__NODE_RULE_STMT, StatementKind::ddl, kDdl, Inside::stored},
-    {PG_QUERY__NODE__NODE_CREATE_TRIG_STMT, StatementKind::ddl, kDdl, Inside::stored},
-    {PG_QUERY__NODE__NODE_CREATE_POLICY_STMT, StatementKind::ddl, kDdl, Inside::stored},
-    {PG_QUERY__NODE__NODE_ALTER_POLICY_STMT, StatementKind::ddl, kDdl, Inside::stored},
-    {PG_QUERY__NODE__NODE_DROP_STMT, StatementKind::ddl, kDdl | kMayUnpin, Inside::unread},
-    {PG_QUERY__NODE__NODE_DROP_OWNED_STMT, StatementKind::ddl, kDdl | kMayUnpin, Inside::unread},
+    {PG_QUERY__NODE__NODE_CREATE_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_ALTER_EXTENSION_STMT, StatementKind::ddl, kDdl | kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_IMPORT_FOREIGN_SCHEMA_STMT, StatementKind::ddl, kDdl | kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_CREATE_SCHEMA_STMT, StatementKind::ddl, kDdl | kOpaque, ContentUse::runs},
+    {PG_QUERY__NODE__NODE_RULE_STMT, StatementKind::ddl, kDdl, ContentUse::stored},
+    {PG_QUERY__NODE__NODE_CREATE_TRIG_STMT, StatementKind::ddl, kDdl, ContentUse::stored},
+    {PG_QUERY__NODE__NODE_CREATE_POLICY_STMT, StatementKind::ddl, kDdl, ContentUse::stored},
+    {PG_QUERY__NODE__NODE_ALTER_POLICY_STMT, StatementKind::ddl, kDdl, ContentUse::stored},
+    {PG_QUERY__NODE__NODE_DROP_STMT, StatementKind::ddl, kDdl | kMayUnpin, ContentUse::unread},
+    {PG_QUERY__NODE__NODE_DROP_OWNED_STMT, StatementKind::ddl, kDdl | kMayUnpin, ContentUse::unread},
 };
-constexpr Plain kAnyOther = {PG_QUERY__NODE__NODE__NOT_SET, StatementKind::ddl, kDdl, Inside::runs};
+constexpr StatementRule kAnyOther = {PG_QUERY__NODE__NODE__NOT_SET, StatementKind::ddl, kDdl, ContentUse::runs};
 
 } // namespace
 
-void StatementClassifier::plain(const PgQuery__Node &node) {
-    const auto *known = std::ranges::find(kPlain, node.node_case, &Plain::node);
-    const Plain &what = known == std::end(kPlain) ? kAnyOther : *known;
+void StatementClassifier::classify_by_table(const PgQuery__Node &node) {
+    const auto *known = std::ranges::find(kStatementRules, node.node_case, &StatementRule::node);
+    const StatementRule &what = known == std::end(kStatementRules) ? kAnyOther : *known;
     set_kind(what.kind);
     add(what.effects);
-    inside(node.base, what.how);
+    read_content(node.base, what.how);
     what_.runs_query = what_.writes_relations;
 }
 
 // Classifies a statement that affects the defaults or connections of a role or database. Returns false for others.
-bool StatementClassifier::concerns_roles_or_databases(const PgQuery__Node &node) {
+bool StatementClassifier::affects_roles_or_databases(const PgQuery__Node &node) {
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_ALTER_ROLE_SET_STMT: {
         const PgQuery__AlterRoleSetStmt &stmt = *node.alter_role_set_stmt;
-        concerns(text_of(stmt.role != nullptr ? stmt.role->rolename : stmt.database));
-        ddl(node, kAltersDefaults, Inside::stored);
+        note_role_or_database(text_of(stmt.role != nullptr ? stmt.role->rolename : stmt.database));
+        ddl(node, kAltersDefaults, ContentUse::stored);
         return true;
     }
     case PG_QUERY__NODE__NODE_ALTER_DATABASE_SET_STMT:
-        concerns(text_of(node.alter_database_set_stmt->dbname));
-        ddl(node, kAltersDefaults, Inside::stored);
+        note_role_or_database(text_of(node.alter_database_set_stmt->dbname));
+        ddl(node, kAltersDefaults, ContentUse::stored);
         return true;
-    case PG_QUERY__NODE__NODE_CREATEDB_STMT: concerns(canonical_template(*node.createdb_stmt)); break;
-    case PG_QUERY__NODE__NODE_DROPDB_STMT: concerns(text_of(node.dropdb_stmt->dbname)); break;
-    case PG_QUERY__NODE__NODE_ALTER_DATABASE_STMT: concerns(text_of(node.alter_database_stmt->dbname)); break;
+    case PG_QUERY__NODE__NODE_CREATEDB_STMT: note_role_or_database(canonical_template(*node.createdb_stmt)); break;
+    case PG_QUERY__NODE__NODE_DROPDB_STMT: note_role_or_database(text_of(node.dropdb_stmt->dbname)); break;
+    case PG_QUERY__NODE__NODE_ALTER_DATABASE_STMT:
+        note_role_or_database(text_of(node.alter_database_stmt->dbname));
+        break;
     case PG_QUERY__NODE__NODE_RENAME_STMT: {
         const PgQuery__RenameStmt &stmt = *node.rename_stmt;
         const bool role = stmt.rename_type == PG_QUERY__OBJECT_TYPE__OBJECT_ROLE;
         if (!role && stmt.rename_type != PG_QUERY__OBJECT_TYPE__OBJECT_DATABASE) {
             return false;
         }
-        concerns(text_of(stmt.subname));
+        note_role_or_database(text_of(stmt.subname));
         ddl(node, role ? kAltersDefaults : kNeedsIdleDatabase);
         return true;
     }
     case PG_QUERY__NODE__NODE_DROP_ROLE_STMT:
         for (const PgQuery__Node *role : std::span(node.drop_role_stmt->roles, node.drop_role_stmt->n_roles)) {
-            concerns(text_of(role->role_spec->rolename));
+            note_role_or_database(text_of(role->role_spec->rolename));
         }
         ddl(node, kAltersDefaults);
         return true;
@@ -408,9 +410,9 @@ bool StatementClassifier::concerns_roles_or_databases(const PgQuery__Node &node)
 
 // Classifies a statement that creates an object which may go into a temporary schema. Returns false for others.
 bool StatementClassifier::creates_in_schema(const PgQuery__Node &node) {
-    const auto relation = [&](const PgQuery__RangeVar *name) { creates(node, name, Inside::stored); };
+    const auto relation = [&](const PgQuery__RangeVar *name) { creates(node, name, ContentUse::stored); };
     // An object whose name has no schema may become temporary, so the statement is opaque.
-    const auto other = [&](size_t name_parts) { ddl(node, name_parts < 2 ? kOpaque : kNoEffect, Inside::stored); };
+    const auto other = [&](size_t name_parts) { ddl(node, name_parts < 2 ? kOpaque : kNoEffect, ContentUse::stored); };
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_CREATE_STMT: relation(node.create_stmt->relation); break;
     case PG_QUERY__NODE__NODE_VIEW_STMT: relation(node.view_stmt->view); break;
@@ -431,13 +433,13 @@ void StatementClassifier::statement(const PgQuery__Node &node) {
     const size_t transient = what_.transient.size();
     what_.effects &= ~earlier;
     query_ = false;
-    by_kind(node);
+    dispatch(node);
     collect_changes(node, (what_.effects & kDdl) != 0, what_);
     what_.lasting_temporary |= (what_.effects & kPinTempObject) != 0 && what_.transient.size() == transient;
     add(earlier);
 }
 
-void StatementClassifier::by_kind(const PgQuery__Node &node) {
+void StatementClassifier::dispatch(const PgQuery__Node &node) {
     switch (node.node_case) {
     case PG_QUERY__NODE__NODE_SELECT_STMT: return select(*node.select_stmt);
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT: return transaction(*node.transaction_stmt);
@@ -448,12 +450,12 @@ void StatementClassifier::by_kind(const PgQuery__Node &node) {
         return note_pooler_setting();
     case PG_QUERY__NODE__NODE_DISCARD_STMT: return discard(*node.discard_stmt);
     case PG_QUERY__NODE__NODE_PREPARE_STMT:
-        inside(node.base, Inside::runs);
+        read_content(node.base, ContentUse::runs);
         set_kind(StatementKind::prepare);
         what_.name = text_of(node.prepare_stmt->name);
         return add(kPinPrepare | kNamesPrepared);
     case PG_QUERY__NODE__NODE_EXECUTE_STMT:
-        inside(node.base, Inside::runs);
+        read_content(node.base, ContentUse::runs);
         set_kind(StatementKind::execute);
         what_.uses_unnamed_tables = true;
         what_.name = text_of(node.execute_stmt->name);
@@ -463,7 +465,7 @@ void StatementClassifier::by_kind(const PgQuery__Node &node) {
     case PG_QUERY__NODE__NODE_COPY_STMT: return copy(*node.copy_stmt);
     case PG_QUERY__NODE__NODE_EXPLAIN_STMT: return explain(*node.explain_stmt);
     case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
-        inside(node.base, Inside::runs);
+        read_content(node.base, ContentUse::runs);
         set_kind(StatementKind::write);
         what_.writes_relations = true;
         return;
@@ -473,8 +475,8 @@ void StatementClassifier::by_kind(const PgQuery__Node &node) {
     case PG_QUERY__NODE__NODE_CREATE_TABLE_AS_STMT: return create_table_as(node, *node.create_table_as_stmt);
     default: break;
     }
-    if (!creates_in_schema(node) && !concerns_roles_or_databases(node)) {
-        plain(node);
+    if (!creates_in_schema(node) && !affects_roles_or_databases(node)) {
+        classify_by_table(node);
     }
 }
 
@@ -484,10 +486,10 @@ constexpr size_t kLongestParsed = 64 * 1024;
 // Limit for CanonicalText::nesting. It allows two megabytes of the usual eight-megabyte stack.
 constexpr size_t kDeepestParsed = 1000;
 // Limit for nesting times text length, because at every level libpg_query copies everything below that level.
-constexpr size_t kMostCopied = 16 * 1024 * 1024;
+constexpr size_t kMaxCopiedBytes = 16 * 1024 * 1024;
 // A statement with more names than this counts as opaque, and its names are not kept.
-constexpr size_t kMostNames = 500;
-constexpr size_t kMostAttributes = 2000;
+constexpr size_t kMaxNames = 500;
+constexpr size_t kMaxAttributes = 2000;
 
 // With any of these effects, a statement of kind `read` becomes `write`, because it is not proven to be harmless.
 constexpr uint32_t kNotARead = ~uint32_t{kNow | kNodeBound | kShowsSetting | kNamesPrepared};
@@ -519,7 +521,7 @@ bool ignores_settings(StatementKind kind) {
     }
 }
 
-void tidy(Classification &what) {
+void normalize(Classification &what) {
     const auto name_lists = {&what.functions, &what.relations, &what.filled,  &what.operators,
                              &what.types,     &what.builtins,  &what.queries, &what.written};
     for (auto *names : name_lists) {
@@ -528,8 +530,8 @@ void tidy(Classification &what) {
     sort_unique(what.attributes);
     if (what.functions.size() + what.relations.size() + what.operators.size() + what.types.size() +
                 what.builtins.size() >
-            kMostNames ||
-        what.attributes.size() > kMostAttributes) {
+            kMaxNames ||
+        what.attributes.size() > kMaxAttributes) {
         what.effects |= kOpaque | kSerialInsert | kNodeBound;
         for (auto *names : name_lists) {
             *names = {};
@@ -582,14 +584,14 @@ Classification classify_statements(ParsedStatements statements) {
     }
     what.pooler_setting =
         what.pooler_setting || (what.only_queries && (what.effects & (kSetsSetting | kSetsLocally)) != 0);
-    tidy(what);
+    normalize(what);
     return what;
 }
 
 Classification classify_canonical(const CanonicalText &canonical) {
     Classification what = unknown();
     if (!canonical.too_long && canonical.text.size() <= kLongestParsed && canonical.nesting <= kDeepestParsed &&
-        canonical.text.size() * canonical.nesting <= kMostCopied) {
+        canonical.text.size() * canonical.nesting <= kMaxCopiedBytes) {
         read_parse_tree(canonical.text, [&what](ParsedStatements parsed) { what = classify_statements(parsed); });
     }
     return what;

@@ -408,12 +408,12 @@ class TokenList {
     }
 
     const std::vector<Token> &tokens() const { return tokens_; }
-    // Whether there were more than kMostTokens tokens. If so, the contents of the list are meaningless.
+    // Whether there were more than kMaxTokens tokens. If so, the contents of the list are meaningless.
     bool overflowed() const { return overflowed_; }
 
   private:
     void put(Token token) {
-        if (tokens_.size() < kMostTokens) {
+        if (tokens_.size() < kMaxTokens) {
             tokens_.push_back(token);
         } else {
             overflowed_ = true;

@@ -127,9 +127,9 @@ bool reads_sequence(const std::vector<std::string_view> &words) {
            }) != words.end();
 }
 
-FunctionVerdict judge_compiled(const FunctionTraits &traits, std::string_view name) {
+FunctionEffects classify_compiled(const FunctionTraits &traits, std::string_view name) {
     const bool known = traits.has_known_extension();
-    FunctionVerdict verdict;
+    FunctionEffects verdict;
     if (traits.is_volatile) {
         verdict.effects = known && name != "set_limit" ? kVolatile : kOpaque;
     } else if (traits.stable) {
@@ -149,10 +149,10 @@ bool leaves_state(const FunctionTraits &traits, const Classification &body, bool
            (body.uses_unnamed_tables && (traits.is_volatile || has_session_word));
 }
 
-FunctionVerdict judge_source(const FunctionTraits &traits, std::string_view text) {
+FunctionEffects classify_source(const FunctionTraits &traits, std::string_view text) {
     const std::string lowered = lower_case(text);
     const std::vector<std::string_view> words = every_word(lowered);
-    FunctionVerdict verdict;
+    FunctionEffects verdict;
     Classification &body = verdict.body;
     if (traits.sql) {
         body = classify_body(text);
@@ -211,13 +211,13 @@ FunctionTraits::FunctionTraits(std::string_view words) {
 
 bool FunctionTraits::has_known_extension() const { return is_listed(kKnownExtensions, extension); }
 
-FunctionVerdict judge_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
+FunctionEffects classify_function(const FunctionTraits &traits, std::string_view name, std::string_view text) {
     // Ignore support functions of indexes and the planner: they often declare no volatility, and so look volatile.
     if (traits.support && !traits.keeping) {
         return {};
     }
-    FunctionVerdict verdict =
-        traits.compiled || traits.system ? judge_compiled(traits, name) : judge_source(traits, text);
+    FunctionEffects verdict =
+        traits.compiled || traits.system ? classify_compiled(traits, name) : classify_source(traits, text);
     if (traits.keeping) {
         verdict.effects = (verdict.effects & kReadsSequenceState) | kPinSession | kVolatile;
     }

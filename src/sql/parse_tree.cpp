@@ -27,7 +27,7 @@ namespace {
 // The reader that still waits for its tree. It is global because the library's functions have no argument for it.
 const std::function<void(ParsedStatements)> *waiting_reader = nullptr;
 
-void show_to_reader(const PgQuery__ParseResult &tree) noexcept {
+void pass_to_reader(const PgQuery__ParseResult &tree) noexcept {
     if (const auto *reader = std::exchange(waiting_reader, nullptr)) {
         (*reader)({tree.stmts, tree.n_stmts});
     }
@@ -55,7 +55,7 @@ void read_parse_tree(const std::string &sql, const std::function<void(ParsedStat
     if (waiting_reader != nullptr && result.error == nullptr) {
         const auto *bytes = reinterpret_cast<const uint8_t *>(result.parse_tree.data);
         if (PgQuery__ParseResult *tree = pg_query__parse_result__unpack(nullptr, result.parse_tree.len, bytes)) {
-            show_to_reader(*tree);
+            pass_to_reader(*tree);
             pg_query__parse_result__free_unpacked(tree, nullptr);
         }
     }
@@ -70,7 +70,7 @@ extern "C" {
 [[gnu::weak, gnu::used, gnu::visibility("default")]] size_t
 pg_query__parse_result__get_packed_size(const PgQuery__ParseResult *message) {
     if (message->n_stmts > 0) { // the library also serializes an empty tree after a syntax error
-        pgbalancer::show_to_reader(*message);
+        pgbalancer::pass_to_reader(*message);
     }
     return 0;
 }
@@ -150,7 +150,7 @@ class Collector {
             on_type(as<PgQuery__TypeName>(message));
             descend(message);
         } else {
-            on_rarer(message);
+            on_other_message(message);
             descend(message);
         }
     }
@@ -193,7 +193,7 @@ class Collector {
         }
     }
 
-    void on_rarer(const ProtobufCMessage &message) {
+    void on_other_message(const ProtobufCMessage &message) {
         const ProtobufCMessageDescriptor *type = message.descriptor;
         if (type == &pg_query__insert_stmt__descriptor) {
             on_written(as<PgQuery__InsertStmt>(message).relation);

@@ -84,13 +84,13 @@ std::vector<Call> calls_in(std::string_view sql, LexRules rules) {
 }
 
 // A subquery for the sequences that the open transaction has used, recognized by the locks that it holds on them.
-constexpr std::string_view kDrawnSince =
+constexpr std::string_view kSequencesUsedInTransaction =
     "(SELECT l.relation FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) "
     "l.relation WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) "
     "'RowExclusiveLock' AND c.relkind OPERATOR(pg_catalog.=) 'S')";
 
 // Returns the SQL that replaces the call, or "" to keep the call. The server supplies any value that is not known.
-std::string answer(const Call &call, const SequenceNumbers &numbers, AskedWhen when) {
+std::string replacement_for(const Call &call, const SequenceNumbers &numbers, AskedWhen when) {
     const bool later = when == AskedWhen::later;
     if (call.name == "lastval") {
         if (!numbers.last) {
@@ -98,7 +98,7 @@ std::string answer(const Call &call, const SequenceNumbers &numbers, AskedWhen w
         }
         const std::string value = std::to_string(*numbers.last) + "::pg_catalog.int8";
         return later ? std::string("(SELECT CASE WHEN EXISTS ")
-                           .append(kDrawnSince)
+                           .append(kSequencesUsedInTransaction)
                            .append(" THEN pg_catalog.lastval() ELSE " + value + " END AS lastval)")
                      : "(SELECT " + value + " AS lastval)";
     }
@@ -115,7 +115,7 @@ std::string answer(const Call &call, const SequenceNumbers &numbers, AskedWhen w
     out.append(") k (s, v) WHERE k.s OPERATOR(pg_catalog.=) (").append(argument);
     out.append(")::pg_catalog.regclass::pg_catalog.oid");
     if (later) {
-        out.append(" AND k.s OPERATOR(pg_catalog.<>) ALL ").append(kDrawnSince);
+        out.append(" AND k.s OPERATOR(pg_catalog.<>) ALL ").append(kSequencesUsedInTransaction);
     }
     out.append("), pg_catalog.currval(").append(argument);
     return out.append(")) AS currval)");
@@ -159,7 +159,7 @@ std::string with_answers(std::string_view sql, LexRules rules, const SequenceNum
     std::string out;
     const char *rest = sql.data();
     for (const Call &call : calls_in(sql, rules)) {
-        const std::string known = answer(call, numbers, when);
+        const std::string known = replacement_for(call, numbers, when);
         if (!known.empty()) {
             out.append(rest, call.begin).append(known);
             rest = call.end + 1;

@@ -18,7 +18,7 @@ namespace {
 constexpr size_t kLongestKept = 256 * 1024;
 constexpr size_t kLargestKept = 8 * 1024;
 
-size_t footprint(const Classification &what) {
+size_t size_in_bytes(const Classification &what) {
     size_t bytes = what.name.size() + what.attributes.size() * sizeof(uint32_t);
     for (const auto *names :
          {&what.functions, &what.relations, &what.filled, &what.operators, &what.types, &what.builtins, &what.queries,
@@ -110,7 +110,7 @@ StatementRef StatementCache::classify(std::string_view sql, LexRules rules) {
         return entry.statement;
     }
     StatementRef statement(new CachedStatement(classify_text(sql, rules)));
-    if (footprint(statement->what()) > kLargestKept) {
+    if (size_in_bytes(statement->what()) > kLargestKept) {
         ++counters_.uncached;
         return statement;
     }
@@ -136,17 +136,17 @@ constexpr ptrdiff_t kSafeDigits = 9; // nine digits always fit 32 bits, so the l
 } // namespace
 
 // A sink for scan_tokens() that records the positions of a text's integers.
-class KnownTexts::IntegersOf : public IgnoreTokens {
+class KnownTexts::IntegerRecorder : public IgnoreTokens {
   public:
-    explicit IntegersOf(Text &text) : text_(text) {}
+    explicit IntegerRecorder(Text &text) : text_(text) {}
     void integer(const char *from, const char *to) {
-        if (text_.count < kMostIntegers) {
+        if (text_.count < kMaxIntegers) {
             const char *const begin = text_.sql.data();
             text_.integers[text_.count] = {static_cast<uint16_t>(from - begin), static_cast<uint16_t>(to - begin)};
         }
-        text_.count = static_cast<uint8_t>(std::min<size_t>(text_.count + 1, kMostIntegers + 1));
+        text_.count = static_cast<uint8_t>(std::min<size_t>(text_.count + 1, kMaxIntegers + 1));
     }
-    bool fit() const { return text_.count <= kMostIntegers; }
+    bool fit() const { return text_.count <= kMaxIntegers; }
 
   private:
     Text &text_;
@@ -216,31 +216,30 @@ bool KnownTexts::Text::is(std::string_view other) const {
 
 const StatementRef *KnownTexts::find(std::string_view sql, LexRules rules, uint32_t &digest) const {
     digest = sql.size() < kShortest || sql.size() > kLongest ? 0 : digest_of(sql);
-    const Place &place = places_[digest >> 24];
-    return digest != 0 && place.kept == digest && place.text->rules == rules && place.text->is(sql)
-               ? &place.text->statement
-               : nullptr;
+    const Slot &slot = slots_[digest >> 24];
+    return digest != 0 && slot.kept == digest && slot.text->rules == rules && slot.text->is(sql) ? &slot.text->statement
+                                                                                                 : nullptr;
 }
 
 void KnownTexts::keep(std::string_view sql, LexRules rules, uint32_t digest, const StatementRef &statement) {
-    Place &place = places_[digest >> 24];
-    if (digest == 0 || std::exchange(place.seen, digest) != digest) {
+    Slot &slot = slots_[digest >> 24];
+    if (digest == 0 || std::exchange(slot.seen, digest) != digest) {
         return;
     }
-    if (place.pause > 0) {
-        place.pause--;
+    if (slot.pause > 0) {
+        slot.pause--;
         return;
     }
     auto text = std::make_unique<Text>();
     text->statement = statement;
     text->rules = rules;
     text->sql = sql;
-    IntegersOf integers(*text);
+    IntegerRecorder integers(*text);
     const bool fits = scan_tokens(text->sql, rules, integers) && integers.fit();
-    place.pause = !fits || place.kept == digest ? kPause : 0;
+    slot.pause = !fits || slot.kept == digest ? kPause : 0;
     if (fits) {
-        place.text = std::move(text);
-        place.kept = digest;
+        slot.text = std::move(text);
+        slot.kept = digest;
     }
 }
 

@@ -2,9 +2,9 @@
 //
 // A Config is a value: src/config builds it from the text of pgbalancer.conf or pgbalancer.yaml, and it is then only
 // read. A reload builds a new Config, and each process replaces its old Config whole at a moment of its own choice (a
-// worker between two turns of its loop). Durations are std::chrono, sizes are bytes. Names, units, defaults and ranges
-// are declared once, in the parameter table of src/config; the sample file and doc/CONFIGURATION.md are generated from
-// it.
+// worker between two turns of its loop). Durations are std::chrono, sizes are bytes. A member's initializer is the
+// parameter's default. Names, units and ranges are in src/config/parameter_table.cpp; the sample file and
+// doc/CONFIGURATION.md are generated from both.
 #pragma once
 
 #include "common/log.h"
@@ -128,9 +128,9 @@ struct BackendConfig {
 // This value of backend_ssl_ca_cert selects the certificate authorities that the operating system trusts.
 inline constexpr const char *kSystemAuthorities = "system";
 
-inline constexpr int kMostNodes = 128; // node numbers start at 0
+inline constexpr int kMaxNodes = 128; // node numbers start at 0
 
-// A node reported by backend_discovery; see members.h.
+// A node reported by backend_discovery; see discovery.h.
 struct DiscoveredNode {
     int number = -1; // the id of its BackendConfig; -1 = none yet
     std::string name;
@@ -153,6 +153,7 @@ struct PeerConfig {
 
 inline constexpr int kMostPeers = 16; // peer numbers start at 0
 
+// Members without an initializer are empty by default, except where the table gives a default (with_default()).
 struct Config {
     std::string source_path; // absolute path of the file this was read from
 
@@ -177,11 +178,11 @@ struct Config {
     std::vector<std::pair<std::string, PoolMode>> database_pool_mode; // first match wins, exact names
     std::vector<std::pair<std::string, PoolMode>> user_pool_mode;     // overrides database_pool_mode
 
-    // Backends, loaded in ascending id. A reload keeps each node at its index (its "place"), so an index means the same
+    // Backends, loaded in ascending id. A reload keeps each node at its index (its slot), so an index means the same
     // node for as long as that node exists. A node with a changed address counts as a new node.
     std::vector<BackendConfig> backends;
     size_t backend_places = 0; // the most entries possible without a restart, including removed nodes
-    std::vector<int> places;   // at load time: the supervisor's node number for each index; see config_text.h
+    std::vector<int> places;   // at load time: the supervisor's node number for each index; see ConfigText
 
     // Time-outs; 0 = never
     std::chrono::milliseconds connect_timeout{10000};        // to a server, login included
@@ -298,7 +299,7 @@ struct Config {
     std::string replication_user; // for a server that has no replication login of its own
     std::string replication_password;
     std::string restart_command;
-    std::string backend_discovery; // see discovery_source.h; empty = none
+    std::string backend_discovery; // see discovery.h; empty = none
     std::string backend_discovery_user;
     std::string backend_discovery_password;
     std::string backend_discovery_ca_file; // absolute; empty = the system's

@@ -46,13 +46,13 @@ struct ConfigLoad {
     std::map<std::string, std::string, std::less<>> sources;
 };
 
-// Reads and validates the file and the run-time changes (overrides.h), and checks that the files they name
-// (pool_passwd, pool_hba_file) are readable. If not null, `overrides` and `members` (members.h) are used instead of
+// Reads and validates the file and the run-time changes (overrides), and checks that the files they name
+// (pool_passwd, pool_hba_file) are readable. If not null, `overrides` and `members` (discovery.h) are used instead of
 // their files.
 ConfigLoad load_config_file(const std::string &path, const std::string *overrides = nullptr,
                             const std::string *members = nullptr);
 
-// Like load_config_file(), for texts that were already read and joined (config_text.h). `path` is used for messages, to
+// Like load_config_file(), for texts that were already read and joined (ConfigText). `path` is used for messages, to
 // choose the syntax, and as the base of relative paths. No file is opened, so a child can load what the supervisor
 // validated even if the child may not read those files.
 ConfigLoad load_config_text(std::string_view text, const std::string &path);
@@ -118,12 +118,12 @@ std::string man_page_text(std::string_view markdown);
 
 struct ConfigText {
     std::string file;      // the main configuration file
-    std::string overrides; // see overrides.h
-    std::string members;   // see members.h
+    std::string overrides; // the file at overrides_path()
+    std::string members;   // see discovery.h
     // The node number at each index, -1 = none; if empty, the loading process assigns the indexes.
     std::vector<int> places;
     int own_number = -1;        // pgbalancer_node_id, if it does not come from the main file
-    std::string variables = {}; // see config_variables.h
+    std::string variables = {}; // see config_variables_text()
     std::string keys = {};      // see private_keys.h
 
     // joined() makes one text with zero bytes between the parts; split() reverses that.

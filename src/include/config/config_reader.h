@@ -17,8 +17,8 @@
 
 namespace pgbalancer {
 
-// How the value was written. YAML sequences and mappings are converted to the syntax of list_text.h. `unreadable` means
-// that the reader has reported an error, and only the name is known.
+// How the value was written. YAML sequences and mappings are converted to the syntax of parse_list(). `unreadable`
+// means that the reader has reported an error, and only the name is known.
 enum class ValueShape : uint8_t { single, list, named_words, unreadable };
 
 // One `name = value` as written; neither the name nor the value is validated yet.
@@ -30,8 +30,8 @@ struct Setting {
     // The value with its backslashes not treated as escapes, for regular expressions. Set for quoted values of the
     // `key = value` syntax and for environment variables, but not for YAML.
     std::optional<std::string> verbatim = std::nullopt;
-    bool bare = false;          // without quotes
-    bool meets_comment = false; // unquoted, and directly followed by a #
+    bool bare = false;            // without quotes
+    bool ends_at_comment = false; // unquoted, and directly followed by a #
 };
 
 struct Settings {
@@ -113,6 +113,6 @@ std::string own_number_path(const Config &config);
 // Returns nullopt if the file does not exist.
 Result<std::optional<int>> read_own_number(const std::string &path);
 // Returns the id of the peer whose host name is this machine's address or name; -1 if none or several match.
-int recognise_own_number(const std::vector<PeerConfig> &peers);
+int detect_own_number(const std::vector<PeerConfig> &peers);
 
 } // namespace pgbalancer

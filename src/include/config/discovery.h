@@ -36,8 +36,8 @@ std::vector<DiscoveredNode> parse_members(std::string_view text);
 std::vector<DiscoveredNode> update_members(std::vector<DiscoveredNode> known, std::span<const DiscoveredNode> listed,
                                            bool complete);
 
-// Gives each member a node number. `described` holds the configured nodes: a member with the name or the address of
+// Gives each member a node number. `configured` holds the configured nodes: a member with the name or the address of
 // such a node gets that node's number. Any other member keeps its number, or gets a number that is not configured.
-void number_members(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> described);
+void number_members(std::vector<DiscoveredNode> &members, std::span<const BackendConfig> configured);
 
 } // namespace pgbalancer

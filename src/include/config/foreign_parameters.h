@@ -1,6 +1,7 @@
 // foreign_parameters.h: parameters of pgpool-II, pgbouncer and PostgreSQL that pgbalancer names differently or lacks.
-// Some of these names also exist here, with another meaning. A name that is only in parameter_table.h means the same in
-// those programs. `check` takes its messages from this table, and `pgbalancer import` its conversions. Constant data.
+// Some of these names also exist here, with another meaning. A name that is only in parameter_table.cpp means the same
+// in those programs. `check` takes its messages from this table, and `pgbalancer import` its conversions. Constant
+// data.
 #pragma once
 
 #include <cstdint>

@@ -35,7 +35,7 @@ namespace pgbalancer {
 // whether the set has grown. clear() keeps the memory, so a set that is reused does not allocate.
 class TableSet {
   public:
-    static constexpr size_t kMostTables = 64; // a larger set becomes unknown
+    static constexpr size_t kMaxTables = 64; // a larger set becomes unknown
 
     bool unknown() const { return unknown_; }
     const std::vector<TableKey> &keys() const { return keys_; }
@@ -51,7 +51,7 @@ class TableSet {
         if (unknown_ || std::ranges::find(keys_, key) != keys_.end()) {
             return false;
         }
-        if (keys_.size() == kMostTables) {
+        if (keys_.size() == kMaxTables) {
             return add_unknown();
         }
         keys_.push_back(key);
@@ -145,7 +145,7 @@ class CatalogGraph;
 // Returns the catalog query: some SET LOCAL, then SELECTs whose rows are CatalogRows. Send it as one simple Query
 // outside a transaction. It works for any user and search_path, also on a standby.
 std::string_view catalog_facts_query();
-// One row of the catalog query; see catalog_facts_query.cpp. Columns that a row lacks are empty.
+// One row of the catalog query; see catalog_queries.cpp. Columns that a row lacks are empty.
 struct CatalogRow {
     std::string_view kind = {}, object = {}, detail = {}, schema = {}, name = {}, text = {};
 };

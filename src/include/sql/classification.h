@@ -141,7 +141,7 @@ struct Classification {
     uint16_t hint_node = 0;   // the node's number, if `hint` is RoutingHint::node
     bool hint_ticket = false; // the hint contains a ticket; hinted_ticket() returns it
     std::string name;
-    // Some statement of the text sets, resets or shows one of pgbalancer's own settings (setting_command.h), or may do
+    // Some statement of the text sets, resets or shows one of pgbalancer's own settings (parsed_commands.h), or may do
     // so through set_config().
     bool pooler_setting = false;
     // Names that only the catalog can judge; sorted and unique. They are lower-cased unless quoted, and have a schema
@@ -172,7 +172,7 @@ struct Classification {
     // and statements not allowed in one (VACUUM, CREATE INDEX CONCURRENTLY). In a batch it commits before Sync.
     bool commits_inside = false;
     // The statement runs a query whose text is not stored (as a view's is). So known sequence values may replace its
-    // calls of currval() and lastval() (sequence_questions.h).
+    // calls of currval() and lastval() (sequence_calls.h).
     bool runs_query = false;
     // The statement is kOpaque only because the relation that it creates has no schema and so may be temporary.
     bool only_place_hidden = false;
@@ -193,7 +193,7 @@ struct Classification {
     bool temporary_code = false; // creates a temporary view, or a temporary table that calls a user's function
     // The text may read or change tables that its names do not lead to: EXECUTE, TRUNCATE … CASCADE, query_to_xml().
     bool uses_unnamed_tables = false;
-    bool by_words = false; // classified without the grammar (word_classifier.h), so most names are not objects
+    bool by_words = false; // classified without the grammar (classify_words()), so most names are not objects
 
     bool has_relation_ddl() const { return !temporary.empty() || !altered.empty() || !dropped.empty(); }
 };

@@ -5,7 +5,7 @@
 // are shortened (token_folder.h). Unquoted identifiers are case-folded. Comments are ignored, except for a routing hint
 // before the first token. Two texts with the same fingerprint have the same Classification.
 //
-// Clients choose the texts, so they must not be able to make two texts collide; token_hash.h explains why they cannot.
+// Clients choose the texts, so they must not be able to make two texts collide; TokenHash explains why they cannot.
 // Pure; usable in any process.
 #pragma once
 
@@ -59,7 +59,7 @@ class FingerprintKey {
 // tree, and with it the Classification, depends only on the fingerprint's tokens. The resulting text is also short and
 // free of backslash escapes, and its nesting is measured before any code recurses over it.
 struct CanonicalText {
-    // Empty if `too_long` is set, which means that more than kMostTokens tokens remain after folding.
+    // Empty if `too_long` is set, which means that more than kMaxTokens tokens remain after folding.
     std::string text;
     bool too_long = false;
     // An upper bound for the stack that the parse tree's depth needs, in units of about two kilobytes. An operator
@@ -68,7 +68,7 @@ struct CanonicalText {
 };
 
 // Bounds the time for parsing one text, during which the process does nothing else.
-constexpr size_t kMostTokens = 8000;
+constexpr size_t kMaxTokens = 8000;
 
 // Returns nullopt if the text is lexically doubtful, exactly when fingerprint() does.
 [[nodiscard]] std::optional<CanonicalText> canonical_text(std::string_view sql, LexRules rules);

@@ -145,10 +145,10 @@ class KnownTexts {
     void keep(std::string_view sql, LexRules rules, uint32_t digest, const StatementRef &statement);
 
   private:
-    static constexpr size_t kPlaces = 256;
+    static constexpr size_t kSlots = 256;
     static constexpr size_t kShortest = 16; // for a shorter text, the fingerprint is just as fast
     static constexpr size_t kLongest = 4096;
-    static constexpr size_t kMostIntegers = 16;
+    static constexpr size_t kMaxIntegers = 16;
     // How many keep() calls a slot ignores after a scan that gained nothing. Otherwise texts that share a digest, or
     // have too many integers, would be scanned every time.
     static constexpr uint8_t kPause = 63;
@@ -161,21 +161,21 @@ class KnownTexts {
         StatementRef statement;
         LexRules rules;
         uint8_t count = 0;
-        std::array<Range, kMostIntegers> integers; // positions in `sql`, in order; the first `count` are valid
+        std::array<Range, kMaxIntegers> integers; // positions in `sql`, in order; the first `count` are valid
         std::string sql;
 
         bool is(std::string_view other) const;
     };
-    struct Place {
+    struct Slot {
         uint32_t kept = 0; // the digest of `text`
         uint32_t seen = 0; // the digest of the last text that keep() was offered
         uint8_t pause = 0; // how many more calls of keep() this slot ignores
         std::unique_ptr<Text> text;
     };
-    class IntegersOf;
+    class IntegerRecorder;
     static uint32_t digest_of(std::string_view sql);
 
-    std::array<Place, kPlaces> places_; // indexed by the highest byte of the digest
+    std::array<Slot, kSlots> slots_; // indexed by the highest byte of the digest
 };
 
 } // namespace pgbalancer

@@ -37,7 +37,7 @@ std::string places(const Config &config) {
     return joined(texts);
 }
 
-TEST(nothing_differs_from_itself) {
+TEST(a_config_equals_itself) {
     const Config config = config_of("backend_hostname5 = x\nhealth_check_password = y\n");
     assert_string_equal(changes(config, config).c_str(), "");
     assert_true(changes_needing_restart(config, config).empty());
@@ -65,7 +65,7 @@ TEST(changes_are_named) {
     assert_string_equal(joined(changes_needing_restart(running, next)).c_str(), "listen_addresses port");
 }
 
-TEST(a_reload_takes_what_it_can) {
+TEST(a_reload_applies_only_reloadable_parameters) {
     const Config running = config_of("port = 1000\nbackend_hostname1 = b\nbackend_weight1 = 2\nbackend_hostname2 = c\n"
                                      "backend_weight2 = 7\n");
     const Config next = config_of("port = 1001\nbackend_hostname1 = B\nbackend_weight1 = 3\nbackend_hostname3 = d\n"
@@ -79,7 +79,7 @@ TEST(a_reload_takes_what_it_can) {
                         joined(changes_needing_restart(running, next)).c_str());
 }
 
-TEST(a_node_keeps_its_place) {
+TEST(a_node_keeps_its_slot) {
     const Config first = config_of("backend_hostname1 = b\nbackend_weight1 = 2\nbackend_hostname2 = c\n");
     const Config without = config_of("backend_hostname2 = c\n");
     const Config again = config_of("backend_hostname1 = b\nbackend_weight1 = 5\nbackend_hostname2 = c\n");
@@ -91,7 +91,7 @@ TEST(a_node_keeps_its_place) {
     assert_true(parameter_value(gone, "backend_weight1") == std::nullopt);
 }
 
-TEST(a_vacant_place_is_given_to_another) {
+TEST(a_vacant_slot_is_reused) {
     const Config first = config_of("backend_hostname1 = b\nbackend_hostname2 = c\n");
     Config gone = reloadable_part(first, config_of("backend_hostname2 = c\n"));
     gone.backends[1].vacant = true;
@@ -103,8 +103,8 @@ TEST(a_vacant_place_is_given_to_another) {
     assert_false(taken.backends[1].vacant || back.backends[1].vacant);
 }
 
-// A process that was told of none of the changes in between, too.
-TEST(places_are_as_the_supervisor_says) {
+// This also holds for a process that has missed the reloads in between.
+TEST(a_child_uses_the_supervisors_slots) {
     const char *const path = "/etc/test.conf";
     const Config first = config_of("backend_hostname1 = b\nbackend_hostname2 = c\n");
     const ConfigText text{.file = "backend_hostname0 = db\nbackend_hostname2 = c\nbackend_hostname5 = e\n",
@@ -115,13 +115,13 @@ TEST(places_are_as_the_supervisor_says) {
     assert_true(load.config.has_value());
     Config running = first;
     running.backends[1].removed = true;
-    const Config told = reloadable_part(running, *load.config);
-    assert_string_equal(places(told).c_str(), "0:db 5:e 2:c 0:- 0:-");
-    assert_true(told.backends[1].weight == 7);
-    assert_true(places_of(told) == (std::vector<int>{0, 5, 2, -1, -1}));
+    const Config found = reloadable_part(running, *load.config);
+    assert_string_equal(places(found).c_str(), "0:db 5:e 2:c 0:- 0:-");
+    assert_true(found.backends[1].weight == 7);
+    assert_true(places_of(found) == (std::vector<int>{0, 5, 2, -1, -1}));
 }
 
-TEST(there_are_only_so_many_places) {
+TEST(the_number_of_slots_is_limited) {
     Config running = config_of("backend_hostname1 = b\n");
     for (int i = 0; i < 16; i++) {
         running = reloadable_part(running, config_of("backend_hostname1 = b" + std::to_string(i) + "\n"));
@@ -239,7 +239,7 @@ TEST(all_values_are_described) {
     assert_false(statuses[0].reloadable);
 }
 
-// What is shown can be written into a file again and means the same.
+// A shown value can be written into a file and then means the same.
 TEST(shown_values_read_back) {
     const Config config = config_of("listen_addresses = '*, ::1'\nuser_pool_mode = '\"a,b\":session, c:transaction'\n"
                                     "backend_weight0 = 0.1\nbackend_flag0 = 'ALWAYS_PRIMARY|DISALLOW_TO_FAILOVER'\n"

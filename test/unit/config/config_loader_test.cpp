@@ -82,24 +82,24 @@ TEST(the_form_of_a_message) {
     assert_string_equal(whole_file.c_str(), "f.conf: warning: text");
 }
 
-TEST(values_arrive) {
-    const ConfigLoad load = load_after_least("listen_addresses = '*, ::1'\n"
-                                             "PORT 6432\n"
-                                             "backend_hostname3 = '/var/run/postgresql'\n"
-                                             "backend_port3 = 5433\n"
-                                             "backend_weight3 = 0.25\n"
-                                             "backend_flag3 = 'DISALLOW_TO_FAILOVER|ALWAYS_PRIMARY'\n"
-                                             "backend_application_name3 = 'third'\n"
-                                             "backend_data_directory3 = '/data'\n"
-                                             "backend_hostname1 = 'b'\n"
-                                             "cluster_admin_user = 'postgres'\n"
-                                             "health_check_period = 250ms\n"
-                                             "connect_timeout = 300\n"
-                                             "client_idle_limit = 300\n"
-                                             "database_pool_mode = 'a:session'\n"
-                                             "user_pool_mode = 'batch:session, web:transaction'\n"
-                                             "health_check_password = 'it''s # secret'\n"
-                                             "log_destination = syslog\n");
+TEST(values_are_stored_in_the_config) {
+    const ConfigLoad load = load_after_minimal("listen_addresses = '*, ::1'\n"
+                                               "PORT 6432\n"
+                                               "backend_hostname3 = '/var/run/postgresql'\n"
+                                               "backend_port3 = 5433\n"
+                                               "backend_weight3 = 0.25\n"
+                                               "backend_flag3 = 'DISALLOW_TO_FAILOVER|ALWAYS_PRIMARY'\n"
+                                               "backend_application_name3 = 'third'\n"
+                                               "backend_data_directory3 = '/data'\n"
+                                               "backend_hostname1 = 'b'\n"
+                                               "cluster_admin_user = 'postgres'\n"
+                                               "health_check_period = 250ms\n"
+                                               "connect_timeout = 300\n"
+                                               "client_idle_limit = 300\n"
+                                               "database_pool_mode = 'a:session'\n"
+                                               "user_pool_mode = 'batch:session, web:transaction'\n"
+                                               "health_check_password = 'it''s # secret'\n"
+                                               "log_destination = syslog\n");
     const std::string problems = problems_of(load);
     assert_string_equal(problems.c_str(), "");
     const Config config = load.config.value_or(Config{});
@@ -131,9 +131,10 @@ TEST(values_arrive) {
 }
 
 TEST(patterns_keep_their_backslashes) {
-    const ConfigLoad load = load_after_least("primary_routing_query_pattern_list = 'SELECT \\'a\\'\\;;a\\.b\\\\;c''d'\n"
-                                             "read_only_function_list = 's\\.f'\n"
-                                             "user_redirect_preference_list = 'a\\.b:standby(0.5)'\n");
+    const ConfigLoad load =
+        load_after_minimal("primary_routing_query_pattern_list = 'SELECT \\'a\\'\\;;a\\.b\\\\;c''d'\n"
+                           "read_only_function_list = 's\\.f'\n"
+                           "user_redirect_preference_list = 'a\\.b:standby(0.5)'\n");
     assert_string_equal(problems_of(load).c_str(), "");
     const Config &config = load.config.value();
     const bool queries =
@@ -155,8 +156,8 @@ TEST(patterns_keep_their_backslashes) {
     assert_int_equal(mapping, 2);
 }
 
-TEST(the_last_of_several_wins) {
-    const ConfigLoad load = load_after_least("port = 1000\nPort = 2000\nport = 3000\n");
+TEST(the_last_setting_wins) {
+    const ConfigLoad load = load_after_minimal("port = 1000\nPort = 2000\nport = 3000\n");
     assert_string_equal(problems_of(load).c_str(), "5: warning: port is set again; line 4 has no effect\n"
                                                    "6: warning: port is set again; line 5 has no effect\n");
     assert_true(load.config.has_value());
@@ -164,10 +165,10 @@ TEST(the_last_of_several_wins) {
 }
 
 TEST(relative_paths_start_from_the_file) {
-    const ConfigLoad load = load_after_least("pid_file_name = 'run/x.pid'\n"
-                                             "work_dir = '../lib/'\n"
-                                             "log_file = '/var/log/x'\n"
-                                             "unix_socket_directories = 'sockets, /tmp'\n");
+    const ConfigLoad load = load_after_minimal("pid_file_name = 'run/x.pid'\n"
+                                               "work_dir = '../lib/'\n"
+                                               "log_file = '/var/log/x'\n"
+                                               "unix_socket_directories = 'sockets, /tmp'\n");
     assert_true(load.config.has_value());
     const Config &config = *load.config;
     assert_string_equal(config.pool_passwd.c_str(), "/etc/pgbalancer/p");
@@ -180,7 +181,7 @@ TEST(relative_paths_start_from_the_file) {
 }
 
 TEST(a_relative_file_is_made_absolute) {
-    const ConfigLoad load = load_config_text(kLeast, "conf/../x.conf");
+    const ConfigLoad load = load_config_text(kMinimalConf, "conf/../x.conf");
     const std::string here = std::filesystem::current_path().string();
     assert_true(load.config.has_value());
     assert_string_equal(load.config->source_path.c_str(), (here + "/x.conf").c_str());
@@ -255,7 +256,7 @@ TEST(parameters_that_do_not_fit_together) {
          "the measurement of lag\n"},
     };
     for (const auto &[input, expected] : cases) {
-        const ConfigLoad load = load_after_least(input);
+        const ConfigLoad load = load_after_minimal(input);
         const std::string problems = problems_of(load);
         const bool loaded = load.config.has_value();
         assert_string_equal(problems.c_str(), expected);
@@ -263,7 +264,7 @@ TEST(parameters_that_do_not_fit_together) {
     }
 }
 
-TEST(what_listens_has_a_port_of_its_own) {
+TEST(listeners_need_different_ports) {
     const std::string nodes = "backend_hostname2 = b\ncluster_admin_user = x\n"; // lines 4 and 5
     // text: from line 6 on
     const std::pair<const char *, const char *> cases[] = {
@@ -289,8 +290,7 @@ TEST(what_listens_has_a_port_of_its_own) {
          "6: error: port and rest_api_port are the same port, 8080\n"},
     };
     for (const auto &[input, expected] : cases) {
-        const std::string problems = problems_of(load_after_least(nodes + input));
-        assert_string_equal(problems.c_str(), expected);
+        assert_string_equal(problems_of(load_after_minimal(nodes + input)).c_str(), expected);
     }
 }
 
@@ -305,7 +305,7 @@ TEST(an_empty_file_lacks_a_backend) {
 }
 
 TEST(backends_may_be_many_and_in_any_order) {
-    std::string text{kLeast};
+    std::string text{kMinimalConf};
     for (int id = 127; id > 0; id -= 2) {
         text += "backend_hostname" + std::to_string(id) + " = 'db" + std::to_string(id) + "'\n";
     }
@@ -321,7 +321,7 @@ TEST(backends_may_be_many_and_in_any_order) {
 TEST(a_text_too_large_is_refused) {
     const std::string large(256 * 1024 + 1, '\n');
     const ConfigLoad load = load_conf(large),
-                     largest = load_conf(std::string(kLeast) + large.substr(kLeast.size() + 1));
+                     largest = load_conf(std::string(kMinimalConf) + large.substr(kMinimalConf.size() + 1));
     assert_string_equal(problems_of(load).c_str(), "0: error: the file is larger than 262144 bytes\n");
     assert_true(largest.config.has_value());
 }
@@ -329,12 +329,12 @@ TEST(a_text_too_large_is_refused) {
 TEST(files_are_read) {
     const TempDirectory directory;
     directory.write("p", "user:md5\n");
-    const std::string conf = directory.write("a.conf", kLeast);
+    const std::string conf = directory.write("a.conf", kMinimalConf);
     const std::string yaml = directory.write("a.YML", "backend_hostname0: db\nhealth_check_user: h\npool_passwd: p\n");
     const ConfigLoad from_conf = load_config_file(conf), from_yaml = load_config_file(yaml);
     assert_string_equal(problems_of(from_conf).c_str(), "");
     assert_string_equal(problems_of(from_yaml).c_str(), "");
-    assert_true(from_conf.text == kLeast);
+    assert_true(from_conf.text == kMinimalConf);
     assert_true(from_conf.config.has_value());
     assert_string_equal(from_conf.config->source_path.c_str(), conf.c_str());
     assert_string_equal(from_conf.config->pool_passwd.c_str(), (directory.path() + "/p").c_str());
@@ -346,7 +346,7 @@ TEST(a_byte_order_mark_is_no_part_of_a_file) {
     const TempDirectory directory;
     directory.write("p", "");
     const std::string mark = "\xef\xbb\xbf";
-    const std::string conf = directory.write("a.conf", mark + std::string(kLeast));
+    const std::string conf = directory.write("a.conf", mark + std::string(kMinimalConf));
     const std::string yaml =
         directory.write("a.yaml", mark + "backend_hostname0: db\nhealth_check_user: h\npool_passwd: p\n");
     for (const std::string &path : {conf, yaml}) {
@@ -383,10 +383,10 @@ TEST(files_that_cannot_be_read) {
 TEST(a_password_everyone_can_read_is_mentioned) {
     const TempDirectory directory;
     directory.write("p", "");
-    const std::string text = std::string(kLeast) + "health_check_password = x\n";
+    const std::string text = std::string(kMinimalConf) + "health_check_password = x\n";
     const std::string open = problems_of(load_config_file(directory.write("open.conf", text, 0644)));
     const std::string closed = problems_of(load_config_file(directory.write("closed.conf", text, 0640)));
-    const std::string no_secret = problems_of(load_config_file(directory.write("none.conf", kLeast, 0644)));
+    const std::string no_secret = problems_of(load_config_file(directory.write("none.conf", kMinimalConf, 0644)));
     assert_string_equal(
         open.c_str(),
         "0: warning: this file contains a password and is readable by all users: restrict its permissions\n");
@@ -403,7 +403,7 @@ TEST(tags_are_written_as_any_list_or_mapping) {
         const std::string tags = load.config ? load.config->backends[0].tags.text() : problems_of(load);
         assert_string_equal(tags.c_str(), "nofailover, region=eu");
     }
-    const ConfigLoad wrong = load_after_least("backend_tags0 = 'nofailover=perhaps'\n");
+    const ConfigLoad wrong = load_after_minimal("backend_tags0 = 'nofailover=perhaps'\n");
     assert_string_equal(
         problems_of(wrong).c_str(),
         "4: error: backend_tags0: \"nofailover=perhaps\" has a value for nofailover that is neither true "
@@ -414,7 +414,7 @@ ConfigLoad load_with(std::vector<const char *> environment, std::string_view ove
     std::vector<ConfigProblem> problems;
     environment.push_back(nullptr);
     const auto variables = find_config_variables(environment.data(), problems);
-    const ConfigText text{.file = std::string(kLeast) + "port = 1111\n",
+    const ConfigText text{.file = std::string(kMinimalConf) + "port = 1111\n",
                           .overrides = std::string(overrides),
                           .members = {},
                           .places = {},
@@ -429,7 +429,7 @@ std::string first_problem(const ConfigLoad &load) {
 }
 
 TEST(a_variable_wins_over_the_file_and_a_request_over_both) {
-    // What Kubernetes sets for a service called pgbalancer is none of ours.
+    // Kubernetes sets PGBALANCER_PORT for a service called pgbalancer; that variable is ignored.
     const ConfigLoad load =
         load_with({"PGBALANCER_PORT=tcp://10.0.0.1:9999", "PGBALANCER_CONF_PORT=2222",
                    "PGBALANCER_CONF_BACKEND_HOSTNAME3=db3", "PGBALANCER_CONF_HEALTH_CHECK_PASSWORD=it's = a\\b #"});
@@ -443,19 +443,20 @@ TEST(a_variable_wins_over_the_file_and_a_request_over_both) {
     assert_string_equal(changed.sources.find("port")->second.c_str(), "API");
 }
 
-TEST(what_is_wrong_is_said_of_the_variable) {
-    const auto said = [](const char *variable) {
+TEST(an_error_names_the_variable) {
+    const auto configured = [](const char *variable) {
         const ConfigLoad load = load_with({variable});
         return first_problem(load);
     };
-    assert_string_equal(said("PGBALANCER_CONF_PORT=tcp://10.0.0.1:9999").c_str(),
+    assert_string_equal(configured("PGBALANCER_CONF_PORT=tcp://10.0.0.1:9999").c_str(),
                         "PGBALANCER_CONF_PORT: error: port: \"tcp://10.0.0.1:9999\" is not an integer");
-    assert_non_null(strstr(said("PGBALANCER_CONF_PROT=1").c_str(), "PGBALANCER_CONF_PROT: error: unknown parameter"));
+    assert_non_null(
+        strstr(configured("PGBALANCER_CONF_PROT=1").c_str(), "PGBALANCER_CONF_PROT: error: unknown parameter"));
     assert_string_equal(
-        said("PGBALANCER_CONF_AUTH_PASSWORD=a\nb").c_str(),
+        configured("PGBALANCER_CONF_AUTH_PASSWORD=a\nb").c_str(),
         "PGBALANCER_CONF_AUTH_PASSWORD: error: the value contains a control character or more than one line");
     assert_string_equal(
-        said("PGBALANCER_CONF_AUTH_PASSWORD_FILE=/nowhere").c_str(),
+        configured("PGBALANCER_CONF_AUTH_PASSWORD_FILE=/nowhere").c_str(),
         "PGBALANCER_CONF_AUTH_PASSWORD_FILE: error: cannot read \"/nowhere\": No such file or directory");
 }
 
@@ -483,7 +484,7 @@ struct Case {
 
 void check_all(std::span<const Case> cases) {
     for (const Case &c : cases) {
-        const std::string problems = problems_of(load_after_least(c.text));
+        const std::string problems = problems_of(load_after_minimal(c.text));
         const bool as_expected = c.problem.empty() ? problems.empty() : problems.starts_with(c.problem);
         if (!as_expected) {
             print_error("%s gives\n%s", c.text.c_str(), problems.c_str());
@@ -492,7 +493,7 @@ void check_all(std::span<const Case> cases) {
     }
 }
 
-TEST(forms_that_mean_something_else) {
+TEST(likely_typing_mistakes_are_reported) {
     const Case cases[] = {
         {"health_check_password = \xe2\x80\x98secret\xe2\x80\x99",
          "4: error: the value of \"health_check_password\" is in typographic quotes"},
@@ -529,21 +530,21 @@ TEST(forms_that_mean_something_else) {
     check_all(cases);
 }
 
-TEST(unseen_spaces_are_spaces) {
-    const ConfigLoad load = load_after_least("port\xc2\xa0=\xe2\x80\xaf"
-                                             "5433\xc2\xa0\ncluster_admin_user = 'a\xc2\xa0"
-                                             "b'");
+TEST(unicode_spaces_count_as_spaces) {
+    const ConfigLoad load = load_after_minimal("port\xc2\xa0=\xe2\x80\xaf"
+                                               "5433\xc2\xa0\ncluster_admin_user = 'a\xc2\xa0"
+                                               "b'");
     assert_true(load.config.has_value());
     assert_int_equal(load.config->port, 5433);
     assert_string_equal(load.config->cluster_admin_user.c_str(), "a\xc2\xa0"
                                                                  "b");
-    const ConfigLoad in_list = load_after_least("listen_addresses = 'a,\xc2\xa0"
-                                                "b'");
+    const ConfigLoad in_list = load_after_minimal("listen_addresses = 'a,\xc2\xa0"
+                                                  "b'");
     assert_true(in_list.config.has_value());
     assert_string_equal(in_list.config->listen_addresses[1].c_str(), "b");
 }
 
-TEST(habits_from_pgpool) {
+TEST(values_that_differ_from_pgpool_get_warnings) {
     const std::string second = "backend_hostname1 = b\ncluster_admin_user = x\n";
     const Case cases[] = {
         {"health_check_database = ''", "4: warning: health_check_database is empty"},
@@ -560,7 +561,7 @@ TEST(habits_from_pgpool) {
     check_all(cases);
 }
 
-TEST(yaml_says_what_nobody_sees) {
+TEST(yaml_errors_name_invisible_causes) {
     const std::pair<std::string, std::string> cases[] = {
         {"port: 1\nhealth_check_user: w\xe4"
          "chter\n",
@@ -578,7 +579,7 @@ TEST(yaml_says_what_nobody_sees) {
 
 TEST(files_of_other_programs_are_recognised) {
     const std::string pgbouncer = problems_of(load_conf("; ours\n[databases]\n* = host=a\n"));
-    const std::string pgpool = problems_of(load_after_least("child_life_time = 300"));
+    const std::string pgpool = problems_of(load_after_minimal("child_life_time = 300"));
     assert_string_equal(
         pgbouncer.c_str(),
         "0: error: this looks like a configuration file of pgbouncer: convert it with \"pgbalancer import FILE\"\n");

@@ -22,12 +22,12 @@ std::string printed(void (*print)(std::FILE *)) {
     return text;
 }
 
-TEST(the_sample_starts_as_it_is) {
+TEST(the_sample_loads_unchanged) {
     const ConfigLoad load = load_conf(printed(print_sample));
-    const ConfigLoad least = load_conf("backend_hostname0 = localhost\n");
+    const ConfigLoad minimal = load_conf("backend_hostname0 = localhost\n");
     assert_true(load.config.has_value());
-    assert_string_equal(problems_of(load).c_str(), problems_of(least).c_str());
-    assert_true(changed_parameters(*load.config, *least.config).empty());
+    assert_string_equal(problems_of(load).c_str(), problems_of(minimal).c_str());
+    assert_true(changed_parameters(*load.config, *minimal.config).empty());
 }
 
 TEST(the_sample_shows_the_defaults_of_all_parameters) {
@@ -43,10 +43,10 @@ TEST(the_sample_shows_the_defaults_of_all_parameters) {
         }
     }
     const ConfigLoad load = load_conf(text);
-    const ConfigLoad least = load_conf("backend_hostname0 = localhost\n");
+    const ConfigLoad minimal = load_conf("backend_hostname0 = localhost\n");
     assert_int_equal(settings, parameter_table().size());
     assert_true(load.config.has_value());
-    assert_true(changed_parameters(*load.config, *least.config).empty());
+    assert_true(changed_parameters(*load.config, *minimal.config).empty());
 }
 
 TEST(lines_are_not_too_long_and_have_no_space_at_the_end) {
@@ -66,10 +66,8 @@ TEST(the_manual_has_every_parameter_and_section) {
         const std::string number = parameter.numbered() != Numbered::no ? "N" : "";
         const std::string heading = "\n### `" + std::string(parameter.name) + number + "`\n";
         const std::string section = "\n## " + std::string(section_title(parameter.section)) + "\n";
-        const bool has_heading = manual.find(heading) != std::string::npos;
-        const bool has_section = manual.find(section) < manual.find(heading);
-        assert_true(has_heading);
-        assert_true(has_section);
+        assert_true(manual.find(heading) != std::string::npos);
+        assert_true(manual.find(section) < manual.find(heading));
     }
 }
 

@@ -76,8 +76,8 @@ TEST(yaml_settings_are_read) {
     }
 }
 
-// What can be read is read, on both sides of the error.
-TEST(misfits_are_reported_and_the_rest_is_read) {
+// Valid settings before and after the error are still read.
+TEST(bad_yaml_values_are_reported_and_the_rest_is_read) {
     struct Case {
         const char *text;
         const char *problems;
@@ -237,7 +237,7 @@ lazy_begin: false
 log_min_messages: debug
 )";
 
-TEST(all_ways_to_write_it_are_equal) {
+TEST(conf_and_yaml_give_the_same_config) {
     const ConfigLoad conf = load_conf(kConf), flat = load_yaml(kFlatYaml), nested = load_yaml(kNestedYaml);
     assert_string_equal(problems_of(conf).c_str(), "");
     assert_string_equal(problems_of(flat).c_str(), "");
@@ -337,7 +337,7 @@ TEST(bad_lines_are_reported_and_the_rest_is_read) {
                                                   "12 max_pool=<3>\n");
 }
 
-TEST(terminals_are_not_written_to_by_a_file) {
+TEST(messages_hide_control_characters) {
     const Reading reading = read_with(read_conf, "\x1b[2J\x07");
     assert_string_equal(reading.problems.c_str(), "1 \"?[2J?\" is not a parameter name\n");
 }
@@ -363,7 +363,7 @@ TEST(quoted_values_come_back) {
     }
 }
 
-// What a parameter that keeps its backslashes takes, or "-".
+// The expected text is Setting::verbatim, or "-" if that is not set.
 TEST(quoted_values_are_also_kept_verbatim) {
     const std::pair<const char *, const char *> cases[] = {
         {"a = plain", "-"},
@@ -374,13 +374,11 @@ TEST(quoted_values_are_also_kept_verbatim) {
     for (const auto &[input, expected] : cases) {
         ProblemList problems("f");
         const Settings settings = read_conf(input, problems);
-        const std::string found = settings.list.at(0).verbatim.value_or("-");
-        assert_string_equal(found.c_str(), expected);
+        assert_string_equal(settings.list.at(0).verbatim.value_or("-").c_str(), expected);
     }
     for (const std::string_view value : {"", "a\\.b", "it's", "\\\\"}) {
         ProblemList problems("f");
         const Settings settings = read_conf("a = " + conf_quoted(value, Backslashes::keep), problems);
-        const std::string found = settings.list.at(0).verbatim.value_or("-");
-        assert_string_equal(found.c_str(), std::string(value).c_str());
+        assert_string_equal(settings.list.at(0).verbatim.value_or("-").c_str(), std::string(value).c_str());
     }
 }

@@ -37,7 +37,7 @@ DiscoveredNode member(const char *name, const char *host, int number = -1) {
     return {.number = number, .name = name, .host = host, .port = 5432, .tags = {}};
 }
 
-TEST(members_meet_the_configuration) {
+TEST(members_are_matched_with_configured_nodes) {
     const struct {
         const char *what;
         const char *file;
@@ -83,16 +83,16 @@ TEST(members_meet_the_configuration) {
     }
 }
 
-TEST(numbers_of_those_who_are_gone_are_the_last_to_be_given_away) {
+TEST(numbers_of_departed_members_are_reused_last) {
     std::vector<DiscoveredNode> members;
-    for (int i = 0; i < kMostNodes; i++) {
+    for (int i = 0; i < kMaxNodes; i++) {
         members.push_back(member(("m" + std::to_string(i)).c_str(), i == 5 ? "" : "h", i));
     }
     members.push_back(member("new", "h"));
     members.push_back(member("one too many", "h"));
     number_members(members, {});
     const auto taken = std::ranges::find(members, "new", &DiscoveredNode::name);
-    assert_int_equal(members.size(), kMostNodes);
+    assert_int_equal(members.size(), kMaxNodes);
     assert_true(taken != members.end() && taken->number == 5);
 }
 
@@ -105,7 +105,7 @@ TEST(tags) {
     assert_string_equal(loaded.config->backends[1].tags.text().c_str(), "noloadbalance");
 }
 
-TEST(who_is_gone) {
+TEST(only_a_complete_answer_removes_members) {
     const std::vector<DiscoveredNode> known{member("a", "h1", 0), member("b", "h2", 1)};
     const std::vector<DiscoveredNode> one{member("a", "h9"), member("c", "h3"), member("d", "")};
     const auto partial = update_members(known, one, false);
@@ -119,7 +119,7 @@ TEST(who_is_gone) {
     assert_true(back[1] == member("b", "h7", 1));
 }
 
-TEST(what_is_kept_is_read_again) {
+TEST(stored_members_are_read_back) {
     const std::vector<DiscoveredNode> members{member("a b", "h1", 0), member("b", "", 1), member("c", "h", -1)};
     const auto read = parse_members(members_text(members));
     const auto flawed =
@@ -128,7 +128,7 @@ TEST(what_is_kept_is_read_again) {
     assert_true(flawed == std::vector{member("a", "h", 1)});
 }
 
-TEST(where_to_ask) {
+TEST(discovery_urls_are_parsed) {
     // urls: or the complaint
     const std::pair<const char *, const char *> cases[] = {
         {"patroni:http://db1:8008", "http://db1:8008 "},

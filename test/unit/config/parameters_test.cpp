@@ -16,7 +16,7 @@ using namespace pgbalancer::test;
 constexpr const char *kBase = "/base";
 
 // One parameter of a configuration of its own.
-struct Bench {
+struct OneParameter {
     const Parameter &parameter;
     Config config = {};
     BackendConfig backend = {};
@@ -39,15 +39,15 @@ const Parameter &row(std::string_view name) {
     return *found;
 }
 
-// "" if accepted, else the complaint.
-std::string complaint(std::string_view name, std::string_view text) {
-    return Bench{row(name)}.assign(text).value_or("");
+// Returns "" if the text is accepted, else the error.
+std::string error_of(std::string_view name, std::string_view text) {
+    return OneParameter{row(name)}.assign(text).value_or("");
 }
 
 // What is shown after assigning the text, or "refused".
 std::string becomes(std::string_view name, std::string_view text) {
-    Bench bench{row(name)};
-    return bench.assign(text) ? "refused" : bench.shown();
+    OneParameter tested{row(name)};
+    return tested.assign(text) ? "refused" : tested.shown();
 }
 
 TEST(rows_are_well_formed) {
@@ -78,18 +78,18 @@ TEST(defaults_are_those_of_the_struct) {
     const std::set<std::string_view> only_in_table = {"listen_addresses", "unix_socket_directories",
                                                       "num_init_children", "pid_file_name", "work_dir"};
     for (const Parameter &parameter : parameter_table()) {
-        Bench bench{parameter};
-        const std::string initial = bench.shown();
-        const auto refusal = bench.assign(default_text(parameter));
-        const std::string assigned = bench.shown();
-        const Parameter *common = common_parameter(parameter);
-        assert_true(common == nullptr || default_text(*common) == default_text(parameter));
+        OneParameter tested{parameter};
+        const std::string initial = tested.shown();
+        const auto refusal = tested.assign(default_text(parameter));
+        const std::string assigned = tested.shown();
+        const Parameter *global = global_parameter(parameter);
+        assert_true(global == nullptr || default_text(*global) == default_text(parameter));
         assert_false(refusal.has_value());
         if (!only_in_table.contains(parameter.name)) {
             assert_string_equal(assigned.c_str(), initial.c_str());
         }
     }
-    const ConfigLoad load = load_conf(kLeast);
+    const ConfigLoad load = load_conf(kMinimalConf);
     assert_true(load.config.has_value());
     const Config &config = *load.config;
     const bool lists = config.listen_addresses == std::vector<std::string>{"localhost"} &&
@@ -103,7 +103,7 @@ TEST(defaults_are_those_of_the_struct) {
 }
 
 TEST(documented_defaults) {
-    const Config config = load_conf(kLeast).config.value();
+    const Config config = load_conf(kMinimalConf).config.value();
     assert_int_equal(config.port, 9999);
     assert_int_equal(config.unix_socket_permissions, 0777);
     assert_int_equal(config.max_pool, 32);
@@ -123,7 +123,7 @@ TEST(documented_defaults) {
     assert_true(config.read_your_writes == ReadYourWrites::table);
 }
 
-TEST(restart_is_needed_for_what_is_fixed_at_start) {
+TEST(only_these_parameters_need_a_restart) {
     std::set<std::string_view> names;
     for (const Parameter &parameter : parameter_table()) {
         if (!parameter.change.reloadable) {
@@ -158,9 +158,8 @@ TEST(restart_is_needed_for_what_is_fixed_at_start) {
     assert_true(names == expected);
 }
 
-// What a stranger may change over HTTP must not give him more than the API does. Most of what would can be told by its
-// type or name.
-TEST(power_is_guarded) {
+// An unauthenticated caller must not gain control through a parameter. The type or name reveals most such parameters.
+TEST(dangerous_parameters_are_guarded) {
     for (const Parameter &parameter : parameter_table()) {
         const std::string_view name = parameter.name;
         const auto *text = std::get_if<TextType>(&parameter.type);
@@ -182,14 +181,14 @@ TEST(power_is_guarded) {
 // Low and high are accepted and come back; what lies next to them outside is refused and changes nothing.
 void expect_range(const Parameter &parameter, std::string_view below, std::string_view low, std::string_view high,
                   std::string_view above) {
-    Bench bench{parameter};
-    const bool low_refused = bench.assign(low).has_value();
-    const std::string low_shown = bench.shown();
-    const bool high_refused = bench.assign(high).has_value();
-    const std::string high_shown = bench.shown();
-    const std::string below_complaint = bench.assign(below).value_or("accepted");
-    const std::string above_complaint = bench.assign(above).value_or("accepted");
-    const std::string at_the_end = bench.shown();
+    OneParameter tested{parameter};
+    const bool low_refused = tested.assign(low).has_value();
+    const std::string low_shown = tested.shown();
+    const bool high_refused = tested.assign(high).has_value();
+    const std::string high_shown = tested.shown();
+    const std::string below_complaint = tested.assign(below).value_or("accepted");
+    const std::string above_complaint = tested.assign(above).value_or("accepted");
+    const std::string at_the_end = tested.shown();
     const std::string expected = "is outside the range " + parameter.info().range;
     assert_false(low_refused);
     assert_false(high_refused);
@@ -202,14 +201,27 @@ void expect_range(const Parameter &parameter, std::string_view below, std::strin
 
 void expect_refused(const Parameter &parameter, std::initializer_list<std::string_view> texts) {
     for (const std::string_view text : texts) {
-        Bench bench{parameter};
-        const std::string before = bench.shown();
-        const bool refused = bench.assign(text).has_value();
-        const std::string after = bench.shown();
+        OneParameter tested{parameter};
+        const std::string before = tested.shown();
+        const bool refused = tested.assign(text).has_value();
+        const std::string after = tested.shown();
         if (!refused) {
             fail_msg("%s accepts \"%s\"", std::string(parameter.name).c_str(), std::string(text).c_str());
         }
         assert_string_equal(after.c_str(), before.c_str());
+    }
+}
+
+// Each pair is a text, and the value that is shown after assigning it.
+void expect_shown(const Parameter &parameter, std::initializer_list<std::pair<std::string_view, std::string>> cases) {
+    for (const auto &[text, expected] : cases) {
+        assert_string_equal(becomes(parameter.name, text).c_str(), expected.c_str());
+    }
+}
+
+void expect_unchanged(const Parameter &parameter, std::initializer_list<const char *> texts) {
+    for (const char *text : texts) {
+        expect_shown(parameter, {{text, text}});
     }
 }
 
@@ -242,26 +254,22 @@ struct CheckRow {
     }
     void operator()(const PermissionsType &) const {
         expect_range(parameter, "-1", "00", "0777", "01000");
-        assert_string_equal(becomes(parameter.name, "640").c_str(), "0640");
+        expect_shown(parameter, {{"640", "0640"}});
         expect_refused(parameter, {"", "0778", "rw-r--r--", "0x1ff"});
     }
     void operator()(const RealType &type) const {
         const std::string highest = std::to_string(static_cast<long>(type.max));
         expect_range(parameter, "-0.001", "0", highest, "1e300");
         expect_range(parameter, "-1e999", "0.5", "1.25", "inf");
-        assert_string_equal(becomes(parameter.name, "1e-3").c_str(), "0.001");
-        assert_string_equal(becomes(parameter.name, "-0").c_str(), "0");
+        expect_shown(parameter, {{"1e-3", "0.001"}, {"-0", "0"}});
         expect_refused(parameter, {"", "nan", "half", "1,5", "1s"});
     }
     void operator()(const BytesType &) const {
         const std::string most = std::to_string(BytesType::kMax);
         expect_range(parameter, std::to_string(BytesType::kMax + 1), "0", most, "99999999999999999999");
         expect_range(parameter, "2097152TB", "1", most, "1048577TB");
-        assert_string_equal(becomes(parameter.name, "10kB").c_str(), "10240");
-        assert_string_equal(becomes(parameter.name, "3 mb").c_str(), "3145728");
-        assert_string_equal(becomes(parameter.name, "7B").c_str(), "7");
-        assert_string_equal(becomes(parameter.name, "1.5MB").c_str(), "1572864");
-        assert_string_equal(becomes(parameter.name, "0.1 kB").c_str(), "102");
+        expect_shown(parameter,
+                     {{"10kB", "10240"}, {"3 mb", "3145728"}, {"7B", "7"}, {"1.5MB", "1572864"}, {"0.1 kB", "102"}});
         expect_refused(parameter, {"", "kB", "-1", "1.MB", "1.5.5MB", "1e3", "1 2", "1s", "1kBB", "ten"});
     }
     void operator()(const DurationType &type) const {
@@ -270,7 +278,7 @@ struct CheckRow {
                      duration_text(type.max), std::to_string(type.max.count() + 1) + "ms");
         const std::string number = type.min > 10ms ? "500" : "10";
         if (type.unit == DurationUnit::seconds) {
-            assert_string_equal(becomes(parameter.name, "10").c_str(), "10s");
+            expect_shown(parameter, {{"10", "10s"}});
         } else {
             assert_string_equal(becomes(parameter.name, number).c_str(), (number + "ms").c_str());
         }
@@ -282,32 +290,20 @@ struct CheckRow {
         switch (type.kind) {
         case TextKind::plain:
         case TextKind::command:
-        case TextKind::secret: assert_string_equal(becomes(parameter.name, "it's 1, x").c_str(), "it's 1, x"); break;
-        case TextKind::authorities:
-            assert_string_equal(becomes(parameter.name, "system").c_str(), "system");
-            [[fallthrough]];
-        case TextKind::path:
-            assert_string_equal(becomes(parameter.name, "a/../b").c_str(), "/base/b");
-            assert_string_equal(becomes(parameter.name, "/abs/x").c_str(), "/abs/x");
-            assert_string_equal(becomes(parameter.name, "").c_str(), "");
-            break;
+        case TextKind::secret: expect_shown(parameter, {{"it's 1, x", "it's 1, x"}}); break;
+        case TextKind::authorities: expect_shown(parameter, {{"system", "system"}}); [[fallthrough]];
+        case TextKind::path: expect_shown(parameter, {{"a/../b", "/base/b"}, {"/abs/x", "/abs/x"}, {"", ""}}); break;
         case TextKind::host:
-            for (const char *host : {"db1.example.com", "192.0.2.1", "fe80::1%eth0", "/var/run/postgresql"}) {
-                assert_string_equal(becomes(parameter.name, host).c_str(), host);
-            }
+            expect_unchanged(parameter, {"db1.example.com", "192.0.2.1", "fe80::1%eth0", "/var/run/postgresql"});
             expect_refused(parameter, {"db1,db2", "a b", "run/postgresql", "host=x", std::string(300, 'x'),
                                        "/" + std::string(100, 'x')});
             break;
         case TextKind::machine:
-            for (const char *host : {"pg1.example.com", "192.0.2.1", "fe80::1%eth0"}) {
-                assert_string_equal(becomes(parameter.name, host).c_str(), host);
-            }
+            expect_unchanged(parameter, {"pg1.example.com", "192.0.2.1", "fe80::1%eth0"});
             expect_refused(parameter, {"a,b", "a b", "/tmp", "host=x", std::string(300, 'x')});
             break;
         case TextKind::address:
-            for (const char *address : {"192.0.2.1", "2001:db8::1", ""}) {
-                assert_string_equal(becomes(parameter.name, address).c_str(), address);
-            }
+            expect_unchanged(parameter, {"192.0.2.1", "2001:db8::1", ""});
             expect_refused(parameter, {"localhost", "192.0.2", "192.0.2.1/24", "192.0.2.256", "*", " 192.0.2.1"});
             break;
         }
@@ -319,28 +315,27 @@ struct CheckRow {
     }
     void operator()(const ListType &type) const {
         if (type.kind == ListKind::addresses) {
-            assert_string_equal(becomes(parameter.name, "a,::1 , *").c_str(), "a, ::1, *");
+            expect_shown(parameter, {{"a,::1 , *", "a, ::1, *"}});
             expect_refused(parameter, {"/tmp", "a b", "a,/x"});
         } else if (type.kind == ListKind::networks) {
-            assert_string_equal(becomes(parameter.name, "10.0.0.0/8, ::1,fe80::/64").c_str(),
-                                "10.0.0.0/8, ::1, fe80::/64");
+            expect_shown(parameter, {{"10.0.0.0/8, ::1,fe80::/64", "10.0.0.0/8, ::1, fe80::/64"}});
             expect_refused(parameter, {"localhost", "10.0.0.0/33", "10.0.0.0/", "::1/129", "10.0.0.0/8/8", "a"});
         } else if (type.kind == ListKind::names) {
-            assert_string_equal(becomes(parameter.name, "a,b c , \"d,e\"").c_str(), "a, b c, \"d,e\"");
+            expect_shown(parameter, {{"a,b c , \"d,e\"", "a, b c, \"d,e\""}});
         } else {
-            assert_string_equal(becomes(parameter.name, "/tmp, run").c_str(), "/tmp, /base/run");
+            expect_shown(parameter, {{"/tmp, run", "/tmp, /base/run"}});
             expect_refused(parameter, {"/" + std::string(100, 'x')});
         }
-        assert_string_equal(becomes(parameter.name, "").c_str(), "");
+        expect_shown(parameter, {{"", ""}});
         expect_refused(parameter, {"a,,b", ",", "\"", "\"\"", "a\nb"});
     }
     void operator()(const ChoiceType &type) const {
         for (const EnumWord &word : type.words) {
-            Bench bench{parameter};
-            const bool refused = bench.assign(word.text).has_value();
-            const ConstConfigPart part{bench.config, &bench.backend, &bench.peer};
+            OneParameter tested{parameter};
+            const bool refused = tested.assign(word.text).has_value();
+            const ConstConfigPart part{tested.config, &tested.backend, &tested.peer};
             const int value = type.field.get(part);
-            const bool comes_back = !bench.assign(bench.shown()) && type.field.get(part) == value;
+            const bool comes_back = !tested.assign(tested.shown()) && type.field.get(part) == value;
             assert_false(refused);
             assert_int_equal(value, word.value);
             assert_true(comes_back);
@@ -348,33 +343,27 @@ struct CheckRow {
         expect_refused(parameter, {"", "x", "77"});
     }
     void operator()(const PoolModesType &) const {
-        assert_string_equal(becomes(parameter.name, "a:session, \"b,c\":Transaction").c_str(),
-                            "a:session, \"b,c\":transaction");
-        assert_string_equal(becomes(parameter.name, "").c_str(), "");
+        expect_shown(parameter, {{"a:session, \"b,c\":Transaction", "a:session, \"b,c\":transaction"}, {"", ""}});
         expect_refused(parameter, {"a", "a:", ":session", "a:statement", "a:session,a:session", "a:session,"});
     }
     void operator()(const PatternsType &type) const {
         if (type.kind == PatternKind::names) {
-            assert_string_equal(becomes(parameter.name, "get_.*,\"f{1,2}\", s\\.f").c_str(),
-                                "get_.*, \"f{1,2}\", s\\.f");
+            expect_shown(parameter, {{"get_.*,\"f{1,2}\", s\\.f", "get_.*, \"f{1,2}\", s\\.f"}});
             expect_refused(parameter, {"a,,b", "\"a", "a,(b", "a)b(", "[a", "a\nb"});
         } else {
-            assert_string_equal(becomes(parameter.name, "SELECT \\* FROM a\\; ;; .*b, c.*").c_str(),
-                                "SELECT \\* FROM a\\;;.*b, c.*");
-            assert_string_equal(becomes(parameter.name, "SELECT \\'a\\'").c_str(), "SELECT 'a'");
-            assert_string_equal(becomes(parameter.name, "\\\\;b").c_str(), "\\\\;b");
+            expect_shown(parameter, {{"SELECT \\* FROM a\\; ;; .*b, c.*", "SELECT \\* FROM a\\;;.*b, c.*"},
+                                     {"SELECT \\'a\\'", "SELECT 'a'"},
+                                     {"\\\\;b", "\\\\;b"}});
             expect_refused(parameter, {"a;(b", "a;b)c(", "[", "a\nb"});
         }
-        assert_string_equal(becomes(parameter.name, "").c_str(), "");
+        expect_shown(parameter, {{"", ""}});
     }
     void operator()(const RedirectsType &) const {
-        assert_string_equal(
-            becomes(parameter.name, "a:primary,b[0-4]:1 , \"c,d\":Standby(0.5), e:2( 0.25 ), :3").c_str(), "refused");
-        assert_string_equal(becomes(parameter.name, "a:primary,b[0-4]:1 , \"c,d\":Standby(0.5), e:2( 0.25 )").c_str(),
-                            "a:primary, b[0-4]:1, \"c,d\":standby(0.5), e:2(0.25)");
-        assert_string_equal(becomes(parameter.name, "[[:alpha:]]+:0(1.0), b:127(0)").c_str(),
-                            "[[:alpha:]]+:0, b:127(0)");
-        assert_string_equal(becomes(parameter.name, "").c_str(), "");
+        expect_shown(parameter, {{"a:primary,b[0-4]:1 , \"c,d\":Standby(0.5), e:2( 0.25 ), :3", "refused"},
+                                 {"a:primary,b[0-4]:1 , \"c,d\":Standby(0.5), e:2( 0.25 )",
+                                  "a:primary, b[0-4]:1, \"c,d\":standby(0.5), e:2(0.25)"},
+                                 {"[[:alpha:]]+:0(1.0), b:127(0)", "[[:alpha:]]+:0, b:127(0)"},
+                                 {"", ""}});
         expect_refused(parameter, {"a", "a:", "a:128", "a:-1", "a:1(2)", "a:1(-0.1)", "a:1(x)", "a:1(0.5", "a:1()",
                                    "a:secondary", "(a:1", "a:1,", "a:primary standby", "a:1(0.5)x"});
     }
@@ -393,30 +382,22 @@ struct CheckRow {
         expect_refused(parameter, {"a", "a:", ":a", "a:b:c:d", "a:b,", "a::b", "a:all", "\"a:b", "a:\"\"", "a:b\"c\""});
     }
     void operator()(const TagsType &) const {
-        const std::pair<const char *, const char *> cases[] = {
-            {"", ""},
-            {"nofailover", "nofailover"},
-            {"NoFailover=TRUE , nosync = false", "nofailover, nosync=false"},
-            {"region=eu,rack=7", "region=eu, rack=7"},
-            {"region:eu, url=http://a:1/?b=c", "region=eu, url=http://a:1/?b=c"},
-            {"\"note=a, b\", empty=", "\"note=a, b\", empty="}};
-        for (const auto &[input, expected] : cases) {
-            assert_string_equal(becomes(parameter.name, input).c_str(), expected);
-        }
+        expect_shown(parameter, {{"", ""},
+                                 {"nofailover", "nofailover"},
+                                 {"NoFailover=TRUE , nosync = false", "nofailover, nosync=false"},
+                                 {"region=eu,rack=7", "region=eu, rack=7"},
+                                 {"region:eu, url=http://a:1/?b=c", "region=eu, url=http://a:1/?b=c"},
+                                 {"\"note=a, b\", empty=", "\"note=a, b\", empty="}});
         expect_refused(parameter, {",", "a,", "=b", "a b", "a, a", "nosync, NOSYNC=false", "nofailover=maybe",
                                    "clonefrom=1", "\"a"});
     }
     void operator()(const BackendFlagsType &) const {
-        const std::pair<const char *, const char *> cases[] = {
-            {"", "ALLOW_TO_FAILOVER"},
-            {"allow_to_failover", "ALLOW_TO_FAILOVER"},
-            {"DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER"},
-            {"ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
-            {"ALWAYS_PRIMARY | DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
-            {"ALWAYS_PRIMARY|ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"}};
-        for (const auto &[input, expected] : cases) {
-            assert_string_equal(becomes(parameter.name, input).c_str(), expected);
-        }
+        expect_shown(parameter, {{"", "ALLOW_TO_FAILOVER"},
+                                 {"allow_to_failover", "ALLOW_TO_FAILOVER"},
+                                 {"DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER"},
+                                 {"ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
+                                 {"ALWAYS_PRIMARY | DISALLOW_TO_FAILOVER", "DISALLOW_TO_FAILOVER|ALWAYS_PRIMARY"},
+                                 {"ALWAYS_PRIMARY|ALWAYS_PRIMARY", "ALLOW_TO_FAILOVER|ALWAYS_PRIMARY"}});
         expect_refused(parameter, {"|", "ALWAYS_PRIMARY|", "PRIMARY", "ALLOW_TO_FAILOVER,ALWAYS_PRIMARY",
                                    "ALLOW_TO_FAILOVER|DISALLOW_TO_FAILOVER"});
     }
@@ -431,7 +412,7 @@ TEST(every_row_keeps_to_its_type_and_range) {
 TEST(workers_may_be_automatic) {
     const std::string shown = becomes("num_init_children", "Auto");
     const int workers = std::atoi(shown.c_str());
-    const std::string wrong = complaint("num_init_children", "many");
+    const std::string wrong = error_of("num_init_children", "many");
     assert_in_range(workers, 1, 1024);
     assert_string_equal(wrong.c_str(), "is neither an integer nor auto");
 }
@@ -440,15 +421,15 @@ TEST(log_levels_of_pgpool_are_understood) {
     assert_string_equal(becomes("log_min_messages", "debug3").c_str(), "debug");
     assert_string_equal(becomes("log_min_messages", "LOG").c_str(), "log");
     assert_string_equal(becomes("log_min_messages", "panic").c_str(), "fatal");
-    assert_string_equal(complaint("log_min_messages", "debug6").c_str(),
+    assert_string_equal(error_of("log_min_messages", "debug6").c_str(),
                         "is not one of debug, info, notice, warning, error, log, fatal");
 }
 
 TEST(secrets_are_masked_when_shown) {
-    Bench bench{row("health_check_password")};
-    const std::string unset = bench.shown(Secrets::masked);
-    (void)bench.assign("s3cret");
-    const std::string masked = bench.shown(Secrets::masked), plain = bench.shown();
+    OneParameter tested{row("health_check_password")};
+    const std::string unset = tested.shown(Secrets::masked);
+    (void)tested.assign("s3cret");
+    const std::string masked = tested.shown(Secrets::masked), plain = tested.shown();
     assert_string_equal(unset.c_str(), "");
     assert_string_equal(masked.c_str(), "********");
     assert_string_equal(plain.c_str(), "s3cret");
@@ -470,11 +451,7 @@ TEST(names_are_found) {
 }
 
 TEST(unknown_names_get_a_suggestion) {
-    struct Case {
-        std::string name;
-        const char *rest;
-    };
-    const Case cases[] = {
+    const std::pair<std::string, const char *> cases[] = {
         {"prot", ", did you mean \"port\"?"},
         {"max_pools", ", did you mean \"max_pool\"?"},
         {"default_pool_size", ", did you mean \"max_pool\"?"},
@@ -503,16 +480,16 @@ TEST(unknown_names_get_a_suggestion) {
         {"white_function_list", ", did you mean \"read_only_function_list\"?"},
         {"x", ""},
     };
-    for (const Case &c : cases) {
-        const std::string message = unknown_parameter_message(c.name);
-        const std::string expected = "unknown parameter \"" + c.name + "\"" + c.rest;
+    for (const auto &[name, rest] : cases) {
+        const std::string message = unknown_parameter_message(name);
+        const std::string expected = "unknown parameter \"" + name + "\"" + rest;
         assert_string_equal(message.c_str(), expected.c_str());
     }
     const std::string long_name = unknown_parameter_message(std::string(100000, 'x'));
     assert_in_range(long_name.size(), 80, 200);
 }
 
-TEST(names_elsewhere_lead_somewhere) {
+TEST(a_foreign_parameter_has_a_translation_or_a_reason) {
     for (const ForeignParameter &row : foreign_parameters()) {
         const std::string here(row.here);
         const bool leads = here.empty() ? !row.reason.empty() : find_parameter(here) || find_parameter(here + "0");

@@ -18,7 +18,7 @@ inline constexpr const char *kConfPath = "/etc/pgbalancer/test.conf";
 inline constexpr const char *kYamlPath = "/etc/pgbalancer/test.yaml";
 
 // What makes a text complete and free of warnings.
-inline constexpr std::string_view kLeast = "backend_hostname0 = 'db'\nhealth_check_user = h\npool_passwd = p\n";
+inline constexpr std::string_view kMinimalConf = "backend_hostname0 = 'db'\nhealth_check_user = h\npool_passwd = p\n";
 
 // Every problem, a line each: "3: error: ..." or, about the whole file, "0: error: ...".
 inline std::string problems_of(const ConfigLoad &load) {
@@ -33,11 +33,13 @@ inline std::string problems_of(const ConfigLoad &load) {
 inline ConfigLoad load_conf(std::string_view text) { return load_config_text(text, kConfPath); }
 inline ConfigLoad load_yaml(std::string_view text) { return load_config_text(text, kYamlPath); }
 
-// The text follows kLeast, so the text's first line is line 4.
-inline ConfigLoad load_after_least(std::string_view text) { return load_conf(std::string(kLeast) + std::string(text)); }
+// The text follows kMinimalConf, so the text's first line is line 4.
+inline ConfigLoad load_after_minimal(std::string_view text) {
+    return load_conf(std::string(kMinimalConf) + std::string(text));
+}
 
 inline Config config_of(std::string_view text) {
-    const ConfigLoad load = load_after_least(text);
+    const ConfigLoad load = load_after_minimal(text);
     if (!load.config) {
         fail_msg("%s", problems_of(load).c_str());
     }

@@ -48,8 +48,7 @@ TEST(durations_are_read) {
         {"99999999999999999999999999", kRefused},
     };
     for (const auto &[input, expected] : cases) {
-        const int64_t value = parsed(input);
-        assert_int_equal(value, expected);
+        assert_int_equal(parsed(input), expected);
     }
     const int64_t bare = parsed("10", DurationUnit::milliseconds),
                   with_unit = parsed("10s", DurationUnit::milliseconds);
@@ -119,8 +118,7 @@ TEST(lists_are_read) {
         {"a\"b\"", "refused"},
     };
     for (const auto &[input, expected] : cases) {
-        const std::string joined = items(input);
-        assert_string_equal(joined.c_str(), expected);
+        assert_string_equal(items(input).c_str(), expected);
     }
 }
 
@@ -145,7 +143,7 @@ TEST(named_words_are_read_and_come_back) {
     }
 }
 
-TEST(distances) {
+TEST(edit_distances_count_typing_errors) {
     struct Case {
         const char *a;
         const char *b;

@@ -21,10 +21,10 @@ const std::string kThree = "use_watchdog = on\n"
                            "pgbalancer_node_id = 1\n"
                            "wd_authkey = '0123456789abcdef0123456789abcdef'\n";
 
-TEST(three_are_understood) {
-    const ConfigLoad load = load_after_least(kThree + "port = 7000\nwd_priority = 5\nwd_priority2 = 7\n"
-                                                      "wd_port0 = 9001\npgbalancer_port2 = 7002\n"
-                                                      "wd_witness0 = yes\n");
+TEST(three_peers_are_loaded) {
+    const ConfigLoad load = load_after_minimal(kThree + "port = 7000\nwd_priority = 5\nwd_priority2 = 7\n"
+                                                        "wd_port0 = 9001\npgbalancer_port2 = 7002\n"
+                                                        "wd_witness0 = yes\n");
     assert_string_equal(problems_of(load).c_str(), "");
     const std::vector<PeerConfig> expected = {
         {.id = 0, .hostname = "a", .wd_port = 9001, .pgbalancer_port = 7000, .priority = 5, .witness = true},
@@ -34,8 +34,8 @@ TEST(three_are_understood) {
     assert_int_equal(load.config->pgbalancer_node_id, 1);
 }
 
-// Who wants reads to show all that was written gets none that may not, unless he says so.
-TEST(reads_without_a_majority) {
+// Reads without a quorum can be stale, so with read_your_writes = global they must be enabled explicitly.
+TEST(global_read_your_writes_turns_no_quorum_reads_off) {
     const std::string global = "read_your_writes = global\n";
     const bool by_default = config_of(kThree).no_quorum_reads;
     const bool with_global = config_of(kThree + global).no_quorum_reads;
@@ -66,7 +66,7 @@ TEST(yaml_has_a_sequence_of_peers) {
     assert_true(good.config->peers == expected);
 }
 
-TEST(what_does_not_fit_is_told) {
+TEST(inconsistent_watchdog_parameters_are_reported) {
     const std::string path = "/etc/pgbalancer/pgbalancer_node_id";
     const std::string three(kThree), key(kKey);
     const std::pair<std::string, std::string> cases[] = {
@@ -116,18 +116,17 @@ TEST(what_does_not_fit_is_told) {
         {three + "wd_port1 = 9999\n", "10: error: port and wd_port1 are the same port, 9999\n"},
     };
     for (const auto &[input, expected] : cases) {
-        const std::string problems = problems_of(load_after_least(input));
-        assert_string_equal(problems.c_str(), expected.c_str());
+        assert_string_equal(problems_of(load_after_minimal(input)).c_str(), expected.c_str());
     }
 }
 
 TEST(a_key_that_cannot_be_read_is_not_also_missing) {
     const ConfigLoad load =
-        load_after_least("use_watchdog = on\nhostname0 = a\npgbalancer_node_id = 0\nwd_authkey = 'a\tb'\n");
+        load_after_minimal("use_watchdog = on\nhostname0 = a\npgbalancer_node_id = 0\nwd_authkey = 'a\tb'\n");
     assert_string_equal(problems_of(load).c_str(), "7: error: wd_authkey: the value contains a control character\n");
 }
 
-TEST(others_come_and_go_with_a_reload) {
+TEST(a_reload_adds_and_removes_other_peers) {
     const Config running = config_of(kThree);
     const Config next = config_of("use_watchdog = on\n"
                                   "hostname0 = 'moved'\n"
@@ -171,7 +170,7 @@ void skip_without_engine() {
 }
 
 // configure --without-watchdog
-TEST(where_it_is_not_built_in_that_is_said) {
+TEST(a_build_without_watchdog_refuses_use_watchdog) {
     if (PGBALANCER_HAS_WATCHDOG != 0) {
         skip();
     }
@@ -182,7 +181,7 @@ TEST(where_it_is_not_built_in_that_is_said) {
     assert_false(load.config.has_value());
 }
 
-TEST(a_file_says_which_one_this_is) {
+TEST(a_file_gives_the_own_number) {
     skip_without_engine();
     // number: -1 = refused
     const std::pair<std::string_view, int> cases[] = {{"2", 2},
@@ -204,10 +203,10 @@ TEST(a_file_says_which_one_this_is) {
         const ConfigLoad load = load_config_file(directory.write("pgbalancer.conf", shared_text("")));
         const int found = load.config ? load.config->pgbalancer_node_id : -1;
         assert_int_equal(found, expected);
-        // Who is handed the text knows it, too, without reading that file.
+        // A process that receives the text knows the number without reading that file.
         const ConfigLoad handed = load_config_text(load.text, "/nowhere/pgbalancer.conf");
-        const int told = handed.config ? handed.config->pgbalancer_node_id : -1;
-        assert_int_equal(told, expected);
+        const int found = handed.config ? handed.config->pgbalancer_node_id : -1;
+        assert_int_equal(found, expected);
     }
 }
 
@@ -226,15 +225,15 @@ TEST(two_numbers_are_an_error) {
     assert_string_equal(problems_of(same).c_str(), readable.c_str());
 }
 
-TEST(what_is_changed_by_request_says_nothing_of_it) {
+TEST(overrides_cannot_set_the_own_number) {
     const TempDirectory directory;
     directory.write("pgbalancer.auto.conf", "pgbalancer_node_id = 1\n");
     directory.write("pgbalancer_node_id", "2\n");
     const ConfigLoad load = load_config_file(directory.write("pgbalancer.conf", shared_text("")));
     const std::string problems = problems_of(load);
-    const bool told =
+    const bool found =
         problems.find("pgbalancer_node_id can only be changed in the configuration file") != std::string::npos;
-    assert_true(told);
+    assert_true(found);
     assert_false(load.config.has_value());
 }
 
@@ -248,11 +247,11 @@ TEST(the_only_address_of_this_machine_is_recognised) {
         }
         return all;
     };
-    assert_int_equal(recognise_own_number(peers({"203.0.113.1", "127.0.0.1", "203.0.113.3"})), 1);
-    assert_int_equal(recognise_own_number(peers({"203.0.113.1", "elsewhere.example", std::string(name)})), 2);
-    assert_int_equal(recognise_own_number(peers({"127.0.0.1", "127.0.0.2", "203.0.113.3"})), -1);
-    assert_int_equal(recognise_own_number(peers({"203.0.113.1", "203.0.113.2"})), -1);
-    assert_int_equal(recognise_own_number({}), -1);
+    assert_int_equal(detect_own_number(peers({"203.0.113.1", "127.0.0.1", "203.0.113.3"})), 1);
+    assert_int_equal(detect_own_number(peers({"203.0.113.1", "elsewhere.example", std::string(name)})), 2);
+    assert_int_equal(detect_own_number(peers({"127.0.0.1", "127.0.0.2", "203.0.113.3"})), -1);
+    assert_int_equal(detect_own_number(peers({"203.0.113.1", "203.0.113.2"})), -1);
+    assert_int_equal(detect_own_number({}), -1);
     assert_false(is_own_name(""));
     assert_false(is_own_name(std::string(name) + "x"));
 }

@@ -173,7 +173,7 @@ TEST(loaded_facts_judge_by_name) {
         {"SELECT * FROM seqstat", "NodeBound Volatile SerialInsert"},
         {"CREATE TABLE s.t (a int)", ""},
         {"INSERT INTO nothing VALUES (1)", ""},
-        // The same names in another encoding, or other names: nobody can tell.
+        // The same names in another encoding, and other non-ASCII names, cannot be distinguished.
         {"INSERT INTO caf\xe9 VALUES (1)", "Opaque Volatile"},
         {"INSERT INTO \xc3\xa9 VALUES (1)", "Opaque Volatile"},
         {"SELECT t.\xe9t\xe9 FROM t", "Opaque Volatile"},
@@ -185,16 +185,16 @@ TEST(loaded_facts_judge_by_name) {
 
 TEST(volatile_functions_are_judged_by_their_text) {
     constexpr const char *kHarmless = "RunsCode Volatile";
-    constexpr const char *kDraws = "RunsCode Volatile SerialInsert";
+    constexpr const char *kAdvancesSequence = "RunsCode Volatile SerialInsert";
     constexpr const char *kLeaves = "Opaque Volatile";
     static const Row kBodies[] = {
         {"BEGIN NEW.at = now(); RETURN NEW; END", kHarmless},
         {"BEGIN UPDATE t SET a = 1; load := 1; NEW.reset := 2; END", kHarmless},
         {"BEGIN SELECT a INTO b FROM t; SET LOCAL a.b = 1; SET CONSTRAINTS ALL DEFERRED; END", kHarmless},
         {"SELECT set_config('a.b', f(1, false), true), pg_advisory_xact_lock(1)", kHarmless},
-        {"INSERT INTO t VALUES (1)", kDraws},
-        {"UPDATE t SET a = DEFAULT", kDraws},
-        {"SELECT nextval('s')", kDraws},
+        {"INSERT INTO t VALUES (1)", kAdvancesSequence},
+        {"UPDATE t SET a = DEFAULT", kAdvancesSequence},
+        {"SELECT nextval('s')", kAdvancesSequence},
         {"SELECT a INTO b FROM t", kLeaves},
         {"BEGIN SET local.name = 1; END", kLeaves},
         {"BEGIN LOOP SET ROLE a; END LOOP; END", kLeaves},
@@ -219,7 +219,7 @@ TEST(volatile_functions_are_judged_by_their_text) {
     assert_int_equal(wrong, 0);
 }
 
-TEST(flags_reach_further) {
+TEST(event_triggers_and_casts_affect_other_statements) {
     static const Row kTriggers[] = {
         {"CREATE TABLE s.t (a int)", "Opaque Volatile"},
         {"GRANT SELECT ON t TO u", "Opaque Volatile"},
@@ -239,7 +239,7 @@ TEST(flags_reach_further) {
     assert_int_equal(wrong, 0);
 }
 
-// What resets settings is known on after DDL: a session must be prepared for it.
+// After DDL the facts still list the functions that reset settings, because no probe detects a reset.
 TEST(resets_are_remembered) {
     CatalogFacts facts(1);
     test::load_rows(facts, R"(

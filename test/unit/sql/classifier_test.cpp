@@ -416,7 +416,7 @@ const Row kRows[] = {
     {"SELECT /*NO LOAD BALANCE*/ 1", "read"},
 };
 
-TEST(every_statement_is_what_it_is) {
+TEST(every_kind_of_statement_is_classified) {
     int wrong = 0;
     for (const Row &row : kRows) {
         const std::string found = describe(classify_text(row.sql, {}));
@@ -620,7 +620,7 @@ TEST(long_lists_of_values_are_parsed_whole) {
     assert_string_equal(found.c_str(), "write Now writes F:f R:t");
 }
 
-TEST(what_is_too_long_is_unknown) {
+TEST(a_text_that_is_too_long_is_unknown) {
     std::string sql = "SELECT 1";
     for (int i = 0; i < 20000; ++i) {
         sql += ", a" + std::to_string(i);
@@ -641,7 +641,7 @@ TEST(too_many_names_count_as_opaque) {
     assert_int_equal(what.kind, StatementKind::write);
 }
 
-TEST(queries_that_run_are_told_from_those_that_are_kept) {
+TEST(executed_queries_differ_from_stored_ones) {
     const std::tuple<const char *, bool, bool> cases[] = {
         {"SELECT lastval()", true, false},
         {"INSERT INTO t VALUES (lastval())", true, false},
@@ -665,9 +665,9 @@ TEST(queries_that_run_are_told_from_those_that_are_kept) {
         {"EXPLAIN SELECT lastval()", false, false},
         {"CREATE TABLE u AS SELECT 1; CALL p()", false, false},
     };
-    for (const auto &[sql, runs, place] : cases) {
+    for (const auto &[sql, runs, slot] : cases) {
         const Classification what = classify_text(sql, {});
-        if (what.runs_query != runs || what.only_place_hidden != place) {
+        if (what.runs_query != runs || what.only_place_hidden != slot) {
             fail_msg("%s: %d, %d", sql, what.runs_query, what.only_place_hidden);
         }
     }

@@ -237,7 +237,7 @@ TEST(lists_of_constants_count_as_one) {
     assert_true(good);
 }
 
-TEST(everything_else_counts) {
+TEST(other_differences_change_the_fingerprint) {
     bool good = true;
     const std::pair<const char *, const char *> pairs[] = {
         {"select 1", "select 1;"},

@@ -19,7 +19,7 @@ std::string read(std::string_view sql) {
            " " + command->name + "=" + command->value;
 }
 
-TEST(every_spelling) {
+TEST(every_spelling_of_set_is_parsed) {
     const std::pair<const char *, const char *> cases[] = {
         {"SET pgbalancer.ticket = 'a-1-B'", "SET set pgbalancer.ticket=a-1-B"},
         {"set session PgBalancer.Ticket to 'a'", "SET set pgbalancer.ticket=a"},
@@ -48,7 +48,7 @@ TEST(every_spelling) {
     }
 }
 
-TEST(what_concerns_pgbalancer) {
+TEST(pgbalancer_settings_are_marked) {
     const std::pair<const char *, bool> cases[] = {
         {"SET pgbalancer.ticket = 'x'", true},
         {"RESET PGBALANCER.ticket", true},

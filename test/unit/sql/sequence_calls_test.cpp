@@ -16,7 +16,7 @@ std::string current(const std::string &argument) {
            argument + ")::pg_catalog.regclass::pg_catalog.oid), pg_catalog.currval(" + argument + ")) AS currval)";
 }
 
-TEST(questions_are_replaced) {
+TEST(calls_are_replaced) {
     const std::pair<std::string, std::string> cases[] = {
         {"SELECT lastval()", "SELECT " + kLast},
         {"select LASTVAL ( ) -- lastval()", "select " + kLast + " -- lastval()"},
@@ -38,14 +38,14 @@ TEST(questions_are_replaced) {
     assert_string_equal(with_answers("SELECT lastval()", {}, {}).c_str(), "");
 }
 
-TEST(names_say_what_may_be_asked) {
+TEST(function_names_show_which_values_may_be_read) {
     assert_int_equal(asked_in("DO $$ BEGIN PERFORM LastVal(); END $$"), Asked::last);
     assert_int_equal(asked_in("DO $$ BEGIN PERFORM lastval(), CURRVAL('s'); END $$"), Asked::any);
     assert_int_equal(asked_in("DO $$ BEGIN PERFORM nextval('s'); END $$"), Asked::nothing);
     assert_int_equal(asked_in(""), Asked::nothing);
 }
 
-TEST(what_is_drawn_later_counts) {
+TEST(newer_values_replace_older_ones) {
     SequenceNumbers numbers = kKnown;
     numbers.add({.last = {}, .current = {{16400, 7}}});
     assert_true(numbers.last == 5 && numbers.current.size() == 2);

@@ -27,7 +27,7 @@ TEST(one_statement_is_parsed_once) {
     assert_int_equal(counters.uncached, 0);
 }
 
-TEST(what_the_lexer_doubts_is_not_kept) {
+TEST(a_doubtful_text_is_not_cached) {
     StatementCache cache(64);
     const StatementRef first = cache.classify("SELECT 'a", {});
     const StatementRef second = cache.classify("SELECT 'a", {});
@@ -40,7 +40,7 @@ TEST(what_the_lexer_doubts_is_not_kept) {
     assert_int_equal(counters.misses, 1);
 }
 
-TEST(what_the_parser_refuses_is_kept) {
+TEST(a_syntax_error_is_cached) {
     StatementCache cache(64);
     const StatementRef first = cache.classify("SELEC 1", {});
     const StatementRef second = cache.classify("SELEC 2", {});
@@ -48,7 +48,7 @@ TEST(what_the_parser_refuses_is_kept) {
     assert_int_equal(first->what().kind, StatementKind::unknown);
 }
 
-TEST(the_settings_of_a_text_are_part_of_it) {
+TEST(lex_rules_are_part_of_the_key) {
     StatementCache cache(64);
     const char *const sql = "SELECT 'a\\', nextval('s')";
     const StatementRef plain = cache.classify(sql, {});
@@ -95,7 +95,7 @@ TEST(as_many_statements_as_its_size_are_all_kept) {
     assert_int_equal(cache.counters().hits, 1000);
 }
 
-TEST(what_is_used_outlives_what_is_not) {
+TEST(a_used_entry_is_not_evicted) {
     StatementCache cache(64);
     (void)cache.classify("SELECT favourite FROM t", {});
     for (int i = 0; i < 2000; ++i) {
@@ -167,7 +167,7 @@ bool finds(const KnownTexts &known, std::string_view sql, LexRules rules = {}) {
     return known.find(sql, rules, digest) != nullptr;
 }
 
-TEST(another_key_is_the_same_text) {
+TEST(a_text_with_other_integers_is_known) {
     StatementCache cache(64);
     KnownTexts known;
     const std::string sql = "SELECT a FROM t WHERE id = 12 AND b > 3;";
@@ -182,7 +182,7 @@ TEST(another_key_is_the_same_text) {
     assert_false(finds(known, sql, {.standard_conforming_strings = false}));
 }
 
-TEST(what_comes_once_displaces_nothing) {
+TEST(a_text_seen_once_evicts_nothing) {
     StatementCache cache(64);
     KnownTexts known;
     const std::string sql = "SELECT a FROM favourite WHERE id = 1";

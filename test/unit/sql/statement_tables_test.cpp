@@ -202,7 +202,7 @@ TEST(functions_with_ddl_for_others_have_the_catalog_read_again) {
 
 TEST(too_many_tables_count_as_all) {
     std::string rows = "relation|r0|vp|public|wide\n";
-    for (size_t i = 1; i <= TableSet::kMostTables + 1; i++) {
+    for (size_t i = 1; i <= TableSet::kMaxTables + 1; i++) {
         const std::string number = std::to_string(i);
         rows.append("relation|r").append(number).append("|rp|public|t").append(number);
         rows.append("\nuses|r0|r").append(number).append("\n");

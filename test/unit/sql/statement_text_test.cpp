@@ -14,7 +14,7 @@ struct Case {
     LexRules rules = {};
 };
 
-TEST(what_has_been_answered_is_blanked) {
+TEST(answered_statements_are_blanked) {
     const Case cases[] = {
         {"SELECT 1; SELECT 2", 1, "          SELECT 2"},
         {"SELECT 1; SELECT 2; SELECT 3;", 2, "                    SELECT 3;"},
