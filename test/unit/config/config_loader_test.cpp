@@ -444,19 +444,16 @@ TEST(a_variable_wins_over_the_file_and_a_request_over_both) {
 }
 
 TEST(an_error_names_the_variable) {
-    const auto configured = [](const char *variable) {
-        const ConfigLoad load = load_with({variable});
-        return first_problem(load);
-    };
-    assert_string_equal(configured("PGBALANCER_CONF_PORT=tcp://10.0.0.1:9999").c_str(),
+    const auto problem_with = [](const char *variable) { return first_problem(load_with({variable})); };
+    assert_string_equal(problem_with("PGBALANCER_CONF_PORT=tcp://10.0.0.1:9999").c_str(),
                         "PGBALANCER_CONF_PORT: error: port: \"tcp://10.0.0.1:9999\" is not an integer");
     assert_non_null(
-        strstr(configured("PGBALANCER_CONF_PROT=1").c_str(), "PGBALANCER_CONF_PROT: error: unknown parameter"));
+        strstr(problem_with("PGBALANCER_CONF_PROT=1").c_str(), "PGBALANCER_CONF_PROT: error: unknown parameter"));
     assert_string_equal(
-        configured("PGBALANCER_CONF_AUTH_PASSWORD=a\nb").c_str(),
+        problem_with("PGBALANCER_CONF_AUTH_PASSWORD=a\nb").c_str(),
         "PGBALANCER_CONF_AUTH_PASSWORD: error: the value contains a control character or more than one line");
     assert_string_equal(
-        configured("PGBALANCER_CONF_AUTH_PASSWORD_FILE=/nowhere").c_str(),
+        problem_with("PGBALANCER_CONF_AUTH_PASSWORD_FILE=/nowhere").c_str(),
         "PGBALANCER_CONF_AUTH_PASSWORD_FILE: error: cannot read \"/nowhere\": No such file or directory");
 }
 
@@ -485,11 +482,9 @@ struct Case {
 void check_all(std::span<const Case> cases) {
     for (const Case &c : cases) {
         const std::string problems = problems_of(load_after_minimal(c.text));
-        const bool as_expected = c.problem.empty() ? problems.empty() : problems.starts_with(c.problem);
-        if (!as_expected) {
-            print_error("%s gives\n%s", c.text.c_str(), problems.c_str());
+        if (!(c.problem.empty() ? problems.empty() : problems.starts_with(c.problem))) {
+            fail_msg("%s gives\n%s", c.text.c_str(), problems.c_str());
         }
-        assert_true(as_expected);
     }
 }
 

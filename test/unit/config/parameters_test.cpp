@@ -182,21 +182,15 @@ TEST(dangerous_parameters_are_guarded) {
 void expect_range(const Parameter &parameter, std::string_view below, std::string_view low, std::string_view high,
                   std::string_view above) {
     OneParameter tested{parameter};
-    const bool low_refused = tested.assign(low).has_value();
-    const std::string low_shown = tested.shown();
-    const bool high_refused = tested.assign(high).has_value();
-    const std::string high_shown = tested.shown();
-    const std::string below_complaint = tested.assign(below).value_or("accepted");
-    const std::string above_complaint = tested.assign(above).value_or("accepted");
-    const std::string at_the_end = tested.shown();
+    for (const std::string_view text : {low, high}) {
+        assert_false(tested.assign(text).has_value());
+        assert_true(tested.shown() == text);
+    }
     const std::string expected = "is outside the range " + parameter.info().range;
-    assert_false(low_refused);
-    assert_false(high_refused);
-    assert_string_equal(low_shown.c_str(), std::string(low).c_str());
-    assert_string_equal(high_shown.c_str(), std::string(high).c_str());
-    assert_string_equal(below_complaint.c_str(), expected.c_str());
-    assert_string_equal(above_complaint.c_str(), expected.c_str());
-    assert_string_equal(at_the_end.c_str(), high_shown.c_str());
+    for (const std::string_view text : {below, above}) {
+        assert_string_equal(tested.assign(text).value_or("accepted").c_str(), expected.c_str());
+        assert_true(tested.shown() == high);
+    }
 }
 
 void expect_refused(const Parameter &parameter, std::initializer_list<std::string_view> texts) {

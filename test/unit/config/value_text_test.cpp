@@ -16,39 +16,20 @@ int64_t parsed(std::string_view text, DurationUnit unit = DurationUnit::seconds)
 
 TEST(durations_are_read) {
     const std::pair<const char *, int64_t> cases[] = {
-        {"0", 0},
-        {"10", 10'000},
-        {"10s", 10'000},
-        {"10 s", 10'000},
-        {"250ms", 250},
-        {"3min", 180'000},
-        {"2h", 7'200'000},
-        {"1d", 86'400'000},
-        {"1.5s", 1500},
-        {"0.5", 500},
-        {"-1", -1000},
-        {"0.2ms", 0},
-        {"0.0006s", 1},
-        {"36500d", 3'153'600'000'000},
-        {"", kRefused},
-        {"s", kRefused},
-        {"abc", kRefused},
-        {"10 sec", kRefused},
-        {"10S", kRefused},
-        {"10m", kRefused},
-        {"10us", kRefused},
-        {"1e3", kRefused},
-        {"0x10", kRefused},
-        {"10 s s", kRefused},
-        {"nan", kRefused},
-        {"inf", kRefused},
-        {"40000d", kRefused},
-        {"+1", kRefused},
-        {"1,5s", kRefused},
-        {"99999999999999999999999999", kRefused},
+        {"0", 0},          {"10", 10'000},
+        {"10s", 10'000},   {"10 s", 10'000},
+        {"250ms", 250},    {"3min", 180'000},
+        {"2h", 7'200'000}, {"1d", 86'400'000},
+        {"1.5s", 1500},    {"0.5", 500},
+        {"-1", -1000},     {"0.2ms", 0},
+        {"0.0006s", 1},    {"36500d", 3'153'600'000'000},
     };
     for (const auto &[input, expected] : cases) {
         assert_int_equal(parsed(input), expected);
+    }
+    for (const char *text : {"", "s", "abc", "10 sec", "10S", "10m", "10us", "1e3", "0x10", "10 s s", "nan", "inf",
+                             "40000d", "+1", "1,5s", "99999999999999999999999999"}) {
+        assert_int_equal(parsed(text), kRefused);
     }
     const int64_t bare = parsed("10", DurationUnit::milliseconds),
                   with_unit = parsed("10s", DurationUnit::milliseconds);
@@ -106,19 +87,12 @@ TEST(lists_are_read) {
         {"\" a \"", " a "},
         {"\"\"", ""},
         {"::1, *", "::1|*"},
-        {"a,", "refused"},
-        {",a", "refused"},
-        {"a,,b", "refused"},
-        {"\"a", "refused"},
-        {"a\"", "refused"},
-        {"\"", "refused"},
-        {"\"\"\"", "refused"},
-        {"\"a\"b", "refused"},
-        {"\"a\"b\"", "refused"},
-        {"a\"b\"", "refused"},
     };
     for (const auto &[input, expected] : cases) {
         assert_string_equal(items(input).c_str(), expected);
+    }
+    for (const char *text : {"a,", ",a", "a,,b", "\"a", "a\"", "\"", "\"\"\"", "\"a\"b", "\"a\"b\"", "a\"b\""}) {
+        assert_string_equal(items(text).c_str(), "refused");
     }
 }
 
