@@ -205,8 +205,8 @@ TEST(a_file_gives_the_own_number) {
         assert_int_equal(found, expected);
         // A process that receives the text knows the number without reading that file.
         const ConfigLoad handed = load_config_text(load.text, "/nowhere/pgbalancer.conf");
-        const int found = handed.config ? handed.config->pgbalancer_node_id : -1;
-        assert_int_equal(found, expected);
+        const int received = handed.config ? handed.config->pgbalancer_node_id : -1;
+        assert_int_equal(received, expected);
     }
 }
 
