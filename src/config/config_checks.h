@@ -5,6 +5,7 @@
 #include "config/config_loader.h"
 #include "config/config_reader.h"
 #include "config/parameter_types.h"
+#include "config/parameters.h"
 
 #include <functional>
 #include <map>
