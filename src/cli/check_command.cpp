@@ -1,12 +1,21 @@
 #include "cli/check_command.h"
 
 #include "cli/setup/admission.h"
+#include "cli/setup/server_portrait.h"
 #include "common/certificate_dates.h"
 #include "common/edited_file.h"
 #include "common/host_port.h"
+#include "common/number_text.h"
 #include "common/pgpass.h"
+#include "common/rights.h"
+#include "common/unique_fd.h"
 #include "common/words.h"
 #include "common/writable_directory.h"
+#include "failover/command_environment.h"
+#include "failover/command_text.h"
+#include "failover/conditions.h"
+#include "failover/server_commands.h"
+#include "main/process/command_process.h"
 #include "main/process/listeners.h"
 #include "main/process/service_start.h"
 #include "pgclient/environment.h"
@@ -14,10 +23,16 @@
 #include "shm/names.h"
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <cstdio>
+#include <fcntl.h>
 #include <filesystem>
+#include <map>
+#include <pwd.h>
 #include <set>
+#include <sys/stat.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -160,6 +175,291 @@ bool try_logins(const Config &config) {
         }
     }
     return good;
+}
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kSurveyLoginTime = 5s;
+constexpr auto kServerCheckTime = 60s;
+
+constexpr unsigned kOfFailover =
+    kHindersFailoverTo | kHindersWritesAfterFailover | kHindersFollowing | kHindersEveryFailover;
+constexpr unsigned kOfSwitchover = kHindersSwitchoverTo | kHindersSwitchoverFrom;
+
+unsigned configured_operations(const Config &config) {
+    return kOfFailover | kHindersCommits |
+           (!config.demote_command.empty() || config.switchover_via_sql ? kOfSwitchover : 0U) |
+           (config.recovery_command.empty() ? 0U : kHindersRecovery) |
+           (config.restart_command.empty() ? 0U : kHindersRestart);
+}
+
+std::string operations_in_words(unsigned hinders) {
+    constexpr std::pair<unsigned, const char *> kNames[] = {{kHindersCommits, "commits"},
+                                                            {kOfFailover, "failover"},
+                                                            {kOfSwitchover, "switchover"},
+                                                            {kHindersRecovery, "recovery"},
+                                                            {kHindersRestart, "restart"}};
+    std::string text;
+    for (const auto &[bits, name] : kNames) {
+        text += (hinders & bits) == 0 ? "" : (text.empty() ? "" : ", ") + std::string(name);
+    }
+    return text;
+}
+
+// Returns false if the service is known to run as another account than this process.
+bool is_service_account(const Config &config) {
+    if (!config.pgbalancer_user.empty()) {
+        const passwd *account = getpwnam(config.pgbalancer_user.c_str());
+        return account != nullptr && account->pw_uid == getuid();
+    }
+    struct stat status {};
+    return stat(config.work_dir.c_str(), &status) != 0 || status.st_uid == 0 || status.st_uid == getuid();
+}
+
+class ClusterCheck {
+  public:
+    explicit ClusterCheck(const Config &config)
+        : config_(config), cluster_{.config = config}, environment_(forget_libpq_environment()) {
+        // Do not pass libpq's variables to the commands, because the service does not have the user's settings.
+        std::erase_if(environment_, [](const auto &variable) {
+            return !variable.first.starts_with("PGBALANCER_") && !variable.first.starts_with("PG_");
+        });
+    }
+
+    std::vector<ClusterFinding> run() {
+        for (const BackendConfig &backend : config_.backends) {
+            ask_server(backend);
+        }
+        find_primary();
+        try_commands();
+        report(find_problems(cluster_));
+        return std::move(findings_);
+    }
+
+  private:
+    struct Server {
+        uint64_t system_identifier = 0; // 0 = not known
+        uint32_t timeline = 0;
+        std::string conninfo; // the server's primary_conninfo
+    };
+
+    int size() const { return static_cast<int>(servers_.size()); }
+    const BackendConfig &backend(int node) const { return config_.backends[static_cast<size_t>(node)]; }
+    const Server &server(int node) const { return servers_[static_cast<size_t>(node)]; }
+    AskedNode &asked(int node) { return cluster_.nodes[static_cast<size_t>(node)]; }
+    bool is_standby(int node) { return asked(node).present && asked(node).role == NodeRole::standby; }
+    static std::string label_of(const BackendConfig &node) {
+        return "node " + std::to_string(node.id) + " (" + host_and_port(node.hostname, node.port) + ")";
+    }
+
+    void ask_server(const BackendConfig &node) {
+        AskedNode &answered = cluster_.nodes.emplace_back();
+        Server &facts = servers_.emplace_back();
+        LoginAttempt attempt = log_in(node, admin_login(config_), kSurveyLoginTime);
+        if (!attempt.problem.empty()) {
+            return;
+        }
+        const ServerLink link(std::move(attempt.connection), {.host = node.hostname, .port = node.port});
+        (void)link.run("SET search_path = pg_catalog, pg_temp; SET statement_timeout = '30s'");
+        auto rows = link.ask(conditions_question(node, {}));
+        if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
+            rows = link.ask(conditions_question(node, {.superuser = false}));
+        }
+        if (!rows) {
+            findings_.push_back({.text = "warning: " + label_of(node) + " was not checked: " + rows.error().message});
+            return;
+        }
+        answered.answers = read_answers(*rows);
+        answered.role = role_in(answered.answers);
+        answered.present = true;
+        if (const auto portrait = portray(link)) {
+            facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(portrait->cluster));
+            facts.timeline = portrait->timeline;
+        }
+        if (const auto conninfo = link.ask("SHOW primary_conninfo")) {
+            facts.conninfo = conninfo->front().front();
+        }
+    }
+
+    // Chooses the primary. Among several, prefers the one whose cluster has the most nodes, then the newest timeline.
+    void find_primary() {
+        const auto rank = [&](int node) {
+            return std::pair(std::ranges::count(servers_, server(node).system_identifier, &Server::system_identifier),
+                             server(node).timeline);
+        };
+        int &primary = cluster_.primary;
+        for (int node = 0; node < size(); node++) {
+            if (asked(node).role == NodeRole::primary && (primary < 0 || rank(node) > rank(primary))) {
+                primary = node;
+            }
+        }
+        for (int node = 0; node < size() && primary >= 0; node++) {
+            if (asked(node).present && server(node).system_identifier != server(primary).system_identifier) {
+                asked(node).present = false;
+                findings_.push_back({.text = "warning: " + label_of(backend(node)) +
+                                             " belongs to a different cluster than " + label_of(backend(primary))});
+            }
+        }
+    }
+
+    void try_commands() {
+        std::map<std::string, unsigned> commands; // each check command, and the operations that it tests
+        commands[checking_command(config_.restart_command)] |= kHindersRestart;
+        if (config_.backend_discovery.empty()) {
+            commands[checking_command(config_.recovery_command)] |= kHindersRecovery;
+            commands[checking_command(config_.demote_command)] |= kHindersSwitchoverFrom;
+        }
+        commands.erase("");
+        if (!commands.empty() && !is_service_account(config_)) {
+            findings_.push_back({.text = "warning: pgbalancer-server was not tested, because the service runs as "
+                                         "another account\n    run this command as root"});
+            return;
+        }
+        for (const auto &[command, operations] : commands) {
+            for (int node = 0; node < size(); node++) {
+                if (asked(node).present) {
+                    try_command(command, operations, node);
+                }
+            }
+        }
+    }
+
+    // Runs a check command for a node, once per possible source of a recovery: for a standby that is the primary, and
+    // for the primary it is each standby that could replace it.
+    void try_command(const std::string &command, unsigned operations, int node) {
+        std::vector<int> sources;
+        for (int other = 0; other < size() && operations != kHindersRestart; other++) {
+            if (node == cluster_.primary ? is_standby(other) : other == cluster_.primary) {
+                sources.push_back(other);
+            }
+        }
+        if (sources.empty()) {
+            sources.push_back(-1);
+        }
+        for (const int source : sources) {
+            const Answers answers = run_check(command, node, source);
+            for (const auto &[name, answer] : answers) {
+                asked(node).answers.emplace(name, answer);
+                tried_for_[{node, name}] |= operations;
+            }
+            if (answers.contains("access")) {
+                return;
+            }
+        }
+    }
+
+    Answers run_check(const std::string &command, int node, int source) {
+        CommandSubject subject{.node = &backend(node),
+                               .primary = source < 0 ? nullptr : &backend(source),
+                               .system_identifier = server(node).system_identifier,
+                               .listen_port = number_or_zero<int>(asked(node).answers["port"])};
+        for (int other = 0; other < size() && subject.standby_conninfo.empty(); other++) {
+            if (other != node && asked(other).present && may_lend_login(config_, server(other).conninfo)) {
+                subject.standby_conninfo = server(other).conninfo;
+            }
+        }
+        ShellCommand filled = fill_in(command, {.node = subject.node, .new_primary = subject.primary}, "check");
+        for (const Environment &more : {environment_, command_environment(config_, subject)}) {
+            filled.environment.insert(filled.environment.end(), more.begin(), more.end());
+        }
+        Answers answers;
+        std::string last_line;
+        // Each line of `pgbalancer-server check` is a condition's name, a tab and the answer.
+        const auto on_line = [&](std::string_view line) {
+            last_line = line;
+            const std::string name(take_until(line, '\t'));
+            if (!line.empty()) {
+                answers.emplace(name, line);
+            }
+        };
+        const Status ended = run_shell_command({.text = filled.text,
+                                                .environment = std::move(filled.environment),
+                                                .timeout = kServerCheckTime,
+                                                .on_line = on_line});
+        if (!ended) {
+            answers.emplace("access", "pgbalancer-server check " + ended.error().message + ": " + last_line +
+                                          "\tmake sure that " + login_name({}) + " can run the configured command");
+        }
+        return answers;
+    }
+
+    // Turns problems into findings. A problem that several nodes share is reported once.
+    void report(std::vector<Problem> problems) {
+        for (Problem &problem : problems) {
+            const auto tried = tried_for_.find({problem.node, std::string(problem.condition)});
+            if (tried != tried_for_.end()) { // the primary may also need a recovery later
+                problem.hinders = tried->second & (problem.hinders | kHindersRecovery);
+            }
+        }
+        std::erase_if(problems, [](const Problem &problem) { return problem.hinders == 0; });
+        while (!problems.empty()) {
+            Problem first = problems.front();
+            std::string nodes;
+            std::erase_if(problems, [&](const Problem &problem) {
+                const bool same = problem.text() == first.text() && problem.condition == first.condition;
+                nodes += same ? (nodes.empty() ? "" : ", ") + label_of(backend(problem.node)) : "";
+                first.hinders |= same ? problem.hinders : 0;
+                return same;
+            });
+            const unsigned prevented = first.warning ? 0 : first.hinders & configured_operations(config_);
+            const std::string kind = prevented != 0 ? "prevents " + operations_in_words(prevented) : "warning";
+            findings_.push_back({.text = kind + ": " + nodes + ": " + visible(first.message) +
+                                         (first.hint.empty() ? "" : "\n    " + visible(first.hint)),
+                                 .prevents = prevented != 0});
+        }
+    }
+
+    const Config &config_;
+    AskedCluster cluster_;
+    Environment environment_;
+    std::vector<Server> servers_; // in the same order as cluster_.nodes
+    // For each node and condition, the operations whose check command reported it.
+    std::map<std::pair<int, std::string>, unsigned> tried_for_;
+    std::vector<ClusterFinding> findings_;
+};
+
+// Runs the check in the child. Writes each finding as '!' (if it `prevents`) or ' ', then its text and a zero byte.
+[[noreturn]] void write_findings_as(const ServiceOwner &owner, const Config &config, int output) {
+    if (chdir("/") != 0 || (geteuid() != owner.user && !become_account(owner.user, owner.group, false))) {
+        _exit(1);
+    }
+    give_up_file_rights();
+    for (const ClusterFinding &finding : check_cluster(config)) {
+        dprintf(output, "%c%s%c", finding.prevents ? '!' : ' ', finding.text.c_str(), '\0');
+    }
+    _exit(0);
+}
+
+} // namespace
+
+std::vector<ClusterFinding> check_cluster(const Config &config) { return ClusterCheck(config).run(); }
+
+std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Config &config) {
+    std::array<int, 2> ends{-1, -1};
+    const pid_t child = pipe2(ends.data(), O_CLOEXEC) == 0 ? fork() : -1;
+    const UniqueFd input(ends[0]);
+    UniqueFd output(ends[1]);
+    if (child == 0) {
+        write_findings_as(owner, config, output.get());
+    }
+    output.reset();
+    std::string text;
+    std::array<char, 4096> buffer{};
+    for (ssize_t n = 0; (n = read(input.get(), buffer.data(), buffer.size())) > 0;) {
+        text.append(buffer.data(), static_cast<size_t>(n));
+    }
+    int status = 0;
+    if (child < 0 || waitpid(child, &status, 0) != child || status != 0) {
+        return {{.text = "the servers could not be checked as " + owner.name + ": run pgbalancer check --online"}};
+    }
+    std::vector<ClusterFinding> findings;
+    for (std::string_view rest = text; !rest.empty();) {
+        const std::string_view finding = take_until(rest, '\0');
+        findings.push_back({.text = std::string(finding.substr(1)), .prevents = finding.starts_with('!')});
+    }
+    return findings;
 }
 
 } // namespace pgbalancer

@@ -1,6 +1,6 @@
-#include "cli/import_command.h"
+#include "cli/commands.h"
 
-#include "cli/migration/import.h"
+#include "cli/migration/translation.h"
 #include "cli/setup/installation.h"
 #include "common/edited_file.h"
 #include "common/random.h"

@@ -1,14 +1,8 @@
 // main.cpp: the entry point. Loads the configuration and runs the command given on the command line.
 
 #include "cli/check_command.h"
-#include "cli/cluster_check.h"
 #include "cli/command_line.h"
-#include "cli/ctl_command.h"
-#include "cli/hba_test_command.h"
-#include "cli/import_command.h"
-#include "cli/init_command.h"
-#include "cli/instance_command.h"
-#include "cli/passwd_command.h"
+#include "cli/commands.h"
 #include "common/log.h"
 #include "config.h"
 #include "config/config_loader.h"

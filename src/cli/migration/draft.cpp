@@ -1,6 +1,8 @@
-#include "cli/migration/draft.h"
-
+#include "cli/migration/translation.h"
+#include "common/masking.h"
 #include "common/words.h"
+#include "config/config_loader.h"
+#include "config/config_text.h"
 
 #include <algorithm>
 #include <utility>
@@ -47,6 +49,112 @@ bool Draft::refuse(std::string_view name, std::string subject, std::string text)
 
 bool Draft::is_refused() const {
     return std::ranges::any_of(remarks_, [](const ImportRemark &one) { return one.kind == RemarkKind::refused; });
+}
+
+namespace {
+
+constexpr size_t kWidth = 100;
+constexpr std::string_view kBehind = "    # ";
+
+// Formats a setting as a line with a newline. Numbers, on and off get no quotes, as people would write them.
+std::string line_of(const std::string &name, const std::string &value) {
+    const auto line = configuration_line(name, value);
+    if (!line) {
+        return {};
+    }
+    const bool starts_with_digit = !value.empty() && value[0] >= '0' && value[0] <= '9';
+    const bool is_word = value == "on" || value == "off" ||
+                         (starts_with_digit &&
+                          value.find_first_not_of("0123456789abcdefghijklmnopqrstuvwxyzBMGTk") == std::string::npos);
+    return is_word ? name + " = " + value + "\n" : *line;
+}
+
+// Wraps text into "# ..." comment lines of about kWidth characters.
+std::string comment(std::string_view text) {
+    std::string lines;
+    while (!text.empty()) {
+        const size_t space = text.size() <= kWidth ? text.size() : text.rfind(' ', kWidth);
+        const size_t length = std::min(space, text.size());
+        lines += "# " + std::string(text.substr(0, length)) + "\n";
+        text.remove_prefix(std::min(length + 1, text.size()));
+    }
+    return lines;
+}
+
+// Returns the draft with one setting per line, so a problem's line number identifies its setting. Refuses and removes
+// settings that cannot be written to a file at all.
+std::string plain_text(Draft &draft) {
+    std::string text;
+    std::erase_if(draft.lines(), [&](const DraftLine &line) {
+        const auto written = configuration_line(line.name, line.value);
+        if (!written) {
+            draft.refuse(line.origin, line.subject, written.error().message);
+            return true;
+        }
+        text += *written;
+        return false;
+    });
+    return text;
+}
+
+// Refuses the lines that have errors. Returns true if it removed lines, so that the caller should load the rest again.
+bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
+    bool taken = false;
+    std::vector<DraftLine> &lines = draft.lines();
+    for (auto problem = problems.rbegin(); problem != problems.rend(); ++problem) {
+        if (problem->severity != ConfigSeverity::error) {
+            continue;
+        }
+        const auto at = static_cast<size_t>(problem->line);
+        if (at == 0 || at > lines.size()) {
+            draft.remark(RemarkKind::refused, "the configuration as a whole", problem->message);
+            continue;
+        }
+        const DraftLine line = lines[at - 1];
+        if (draft.refuse(line.origin, line.subject, problem->message)) {
+            std::erase_if(lines, [&line](const DraftLine &one) { return one.origin == line.origin; });
+            return true;
+        }
+        taken = false;
+    }
+    return taken;
+}
+
+std::string arranged(const std::vector<DraftLine> &lines, const Config &config) {
+    std::string text;
+    for (const ParameterStatus &parameter : describe_parameters(config, Viewer::administrator)) {
+        const auto line =
+            std::ranges::find_if(lines, [&](const DraftLine &one) { return same_word(one.name, parameter.name); });
+        if (line == lines.end() ||
+            ((line->why.empty() || line->is_renamed) && parameter.value == parameter.default_value)) {
+            continue;
+        }
+        std::string written = line_of(parameter.name, parameter.value == kMask ? line->value : parameter.value);
+        const bool fits_behind = written.size() + line->why.size() < kWidth - kBehind.size();
+        if (fits_behind && !line->why.empty()) {
+            written.insert(written.size() - 1, std::string(kBehind) + line->why);
+        } else {
+            text += comment(line->why);
+        }
+        text += written;
+    }
+    return text;
+}
+
+} // namespace
+
+std::string write_configuration(Draft &draft, const std::string &path, const std::string &source, int own_number) {
+    for (;;) {
+        const ConfigText text{
+            .file = plain_text(draft), .overrides = {}, .members = {}, .places = {}, .own_number = own_number};
+        const ConfigLoad load = load_config_text(text.joined(), path);
+        if (load.config) {
+            return "# Made from " + source + " by \"pgbalancer import\".\n\n" + arranged(draft.lines(), *load.config);
+        }
+        if (!refuse_lines(draft, load.problems)) {
+            return {};
+        }
+    }
 }
 
 } // namespace pgbalancer

@@ -1,13 +1,172 @@
 #include "cli/migration/translation.h"
 
+#include "common/auth_secret.h"
 #include "common/edited_file.h"
+#include "common/number_text.h"
+#include "common/userlist.h"
 #include "common/words.h"
 #include "config/config_loader.h"
+#include "config/setting.h"
 
 #include <algorithm>
 #include <filesystem>
 
 namespace pgbalancer {
+
+namespace {
+
+std::string_view plain_value(std::string_view value) {
+    constexpr std::string_view kOn[] = {"on", "true", "yes", "1", "t", "y"};
+    constexpr std::string_view kOff[] = {"off", "false", "no", "0", "f", "n"};
+    const auto is = [value](std::string_view word) { return same_word(word, value); };
+    return std::ranges::any_of(kOn, is) ? "on" : std::ranges::any_of(kOff, is) ? "off" : value;
+}
+
+} // namespace
+
+bool same_value(std::string_view a, std::string_view b) { return same_word(plain_value(a), plain_value(b)); }
+
+bool ForeignSetting::is_on() const { return same_value(value, "on"); }
+
+std::string ForeignSetting::shown() const {
+    const std::string lower = lower_case(name);
+    const bool is_secret = lower.find("password") != std::string::npos || lower.ends_with("authkey");
+    const bool is_plain = !value.empty() && value.find_first_of(" ,'#") == std::string::npos;
+    const std::string text = is_secret && !value.empty() ? "..."
+                             : is_plain                  ? printable(value)
+                                                         : "'" + printable(value) + "'";
+    return place + ": " + name + " = " + text;
+}
+
+void ForeignSettings::add(ForeignSetting setting) {
+    std::erase_if(list_, [&](const ForeignSetting &known) { return same_word(known.name, setting.name); });
+    list_.push_back(std::move(setting));
+}
+
+const ForeignSetting *ForeignSettings::find(std::string_view name) const {
+    const auto found =
+        std::ranges::find_if(list_, [name](const ForeignSetting &setting) { return same_word(setting.name, name); });
+    return found == list_.end() ? nullptr : &*found;
+}
+
+std::string ForeignSettings::value(std::string_view name, std::string_view fallback) const {
+    const ForeignSetting *setting = find(name);
+    return setting == nullptr ? std::string(fallback) : setting->value;
+}
+
+bool ForeignSettings::is_on(std::string_view name, bool fallback) const {
+    const ForeignSetting *setting = find(name);
+    return setting == nullptr ? fallback : setting->is_on();
+}
+
+std::vector<int> ForeignSettings::numbers(std::string_view name) const {
+    std::vector<int> numbers;
+    for (const ForeignSetting &setting : list_) {
+        const bool fits = setting.name.size() > name.size() &&
+                          same_word(std::string_view(setting.name).substr(0, name.size()), name) &&
+                          !setting.value.empty();
+        const auto number = fits ? parse_number<int>(std::string_view(setting.name).substr(name.size())) : std::nullopt;
+        if (number) {
+            numbers.push_back(*number);
+        }
+    }
+    std::ranges::sort(numbers);
+    return numbers;
+}
+
+namespace {
+
+bool is_aes(std::string_view secret) { return secret.starts_with("AES"); }
+
+} // namespace
+
+PasswordList PasswordList::parse(std::string_view text) {
+    PasswordList list;
+    const bool of_pgbouncer = is_userlist(text);
+    while (!text.empty()) {
+        const std::string_view line = trimmed(take_until(text, '\n'));
+        if (of_pgbouncer) {
+            if (auto entry = parse_userlist_line(line)) {
+                list.add(std::move(entry->user), std::move(entry->secret));
+            }
+            continue;
+        }
+        const size_t colon = line.find(':');
+        if (!line.starts_with('#') && colon != std::string_view::npos && colon > 0) {
+            list.add(std::string(line.substr(0, colon)), SecretText(line.substr(colon + 1)));
+        }
+    }
+    return list;
+}
+
+void PasswordList::add(std::string user, SecretText secret) {
+    const auto known = std::ranges::find(users_, user, &User::name);
+    if (known == users_.end()) {
+        users_.push_back({.name = std::move(user), .secret = std::move(secret)});
+    } else {
+        known->secret = std::move(secret);
+    }
+}
+
+const SecretText *PasswordList::find(std::string_view user) const {
+    const auto found = std::ranges::find(users_, user, &User::name);
+    return found == users_.end() ? nullptr : &found->secret;
+}
+
+std::optional<SecretText> PasswordList::password_of(std::string_view user) const {
+    const SecretText *text = find(user);
+    const auto secret = text == nullptr ? std::nullopt : std::optional(parse_secret(text->view()));
+    if (!secret || !*secret || !std::holds_alternative<PlainSecret>(**secret)) {
+        return std::nullopt;
+    }
+    return std::get<PlainSecret>(**secret).password;
+}
+
+std::string PasswordList::first_with_password() const {
+    const auto found =
+        std::ranges::find_if(users_, [this](const User &user) { return password_of(user.name).has_value(); });
+    return found == users_.end() ? "" : found->name;
+}
+
+bool PasswordList::has_md5() const {
+    return std::ranges::any_of(users_, [](const User &user) {
+        const auto secret = parse_secret(user.secret.view());
+        return secret && std::holds_alternative<Md5Secret>(*secret);
+    });
+}
+
+std::vector<std::string> PasswordList::users_without_secret() const {
+    std::vector<std::string> names;
+    for (const User &user : users_) {
+        if (user.secret.empty()) {
+            names.push_back(user.name);
+        }
+    }
+    return names;
+}
+
+std::vector<std::string> PasswordList::users_with_aes() const {
+    std::vector<std::string> names;
+    for (const User &user : users_) {
+        if (is_aes(user.secret.view())) {
+            names.push_back(user.name);
+        }
+    }
+    return names;
+}
+
+SecretText PasswordList::text() const {
+    SecretText text;
+    for (const User &user : users_) {
+        if (!user.secret.empty() && !is_aes(user.secret.view())) {
+            text.append(user.name);
+            text.append(":");
+            text.append(user.secret.view());
+            text.append("\n");
+        }
+    }
+    return text;
+}
 
 namespace {
 
@@ -156,6 +315,66 @@ std::optional<SecretText> read_beside(const std::string &path) {
     constexpr size_t kMostBytes = 64 * 1024 * 1024;
     auto file = read_edited_file(path, kMostBytes);
     return file ? std::optional(std::move(file->text)) : std::nullopt;
+}
+
+namespace {
+
+int workers_here() {
+    const ConfigLoad plain = load_config_text("backend_hostname0 = localhost\n", "/pgbalancer.conf");
+    return plain.config ? plain.config->num_init_children : 1;
+}
+
+std::string absolute(const std::string &path) {
+    std::error_code error;
+    const auto whole = std::filesystem::absolute(path, error);
+    return error ? path : whole.lexically_normal().string();
+}
+
+ImportedConfiguration finish(Translation &translation, const std::string &source) {
+    const std::string &directory = translation.request.directory;
+    const std::string path =
+        directory.empty() ? translation.absolute("pgbalancer.conf") : directory + "/pgbalancer.conf";
+    ImportedConfiguration result;
+    result.text = write_configuration(translation.out, path, source, translation.own_number);
+    result.pool_passwd = std::move(translation.pool_passwd);
+    result.pool_hba = std::move(translation.pool_hba);
+    result.remarks = translation.out.remarks();
+    result.has_secrets = std::ranges::any_of(translation.out.lines(), [](const DraftLine &line) {
+        return !line.value.empty() && (line.name.find("password") != std::string::npos || line.name == "wd_authkey");
+    });
+    result.refused = translation.out.is_refused();
+    return result;
+}
+
+} // namespace
+
+Result<ImportedConfiguration> import_configuration(const ImportRequest &request) {
+    const auto file = read_edited_file(request.path, kMaxConfigBytes);
+    if (!file) {
+        return Error{request.path + ": " + file.error().message};
+    }
+    const std::string_view text = file->text.view();
+    if (is_userlist(text)) {
+        return Error{request.path + ": this is a password file: import the pgbouncer.ini that refers to it"};
+    }
+    const bool of_pgbouncer = is_pgbouncer_text(text);
+    const std::string source = absolute(request.path);
+    Translation translation{.request = request,
+                            .program = of_pgbouncer ? ForeignProgram::pgbouncer : ForeignProgram::pgpool,
+                            .directory = std::filesystem::path(source).parent_path().string(),
+                            .workers = workers_here(),
+                            .in = {},
+                            .out = Draft(request.accepted)};
+    if (of_pgbouncer) {
+        translate_pgbouncer(translation, text);
+    } else {
+        read_pgpool(translation, text);
+        if (translation.in.list().empty() && !translation.out.is_refused()) {
+            return Error{request.path + ": the file contains no settings"};
+        }
+        translate_pgpool(translation);
+    }
+    return finish(translation, source);
 }
 
 } // namespace pgbalancer

@@ -1,17 +1,171 @@
-// translation.h: the shared state and helpers of the functions that convert parameters, and the default conversion of
-// all other parameters. Pure, except for reading the files that the source configuration names.
+// translation.h: converts a pgpool.conf or a pgbouncer.ini to a pgbalancer configuration.
+//
+// Reads the file, its includes and the password files that it names; writes nothing. config/foreign_parameters.h lists
+// how each parameter is converted. Parameters that need more than renaming are handled in pgpool_*.cpp and
+// pgbouncer_*.cpp of src/cli/migration.
 #pragma once
 
-#include "cli/migration/draft.h"
-#include "cli/migration/foreign_settings.h"
-#include "cli/migration/password_list.h"
+#include "common/auth_crypto.h"
+#include "common/result.h"
+#include "config/foreign_parameters.h"
 
+#include <functional>
 #include <optional>
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace pgbalancer {
+
+struct ImportRequest {
+    std::string path;
+    std::vector<std::string> accepted; // parameters whose loss the user accepts (--accept)
+    // The output directory, which also gets its own pool_passwd and pool_hba.conf. If empty, only the configuration is
+    // made, and it refers to the original files.
+    std::string directory;
+    std::string fresh_secret;                                    // used as wd_authkey if the source has no usable key
+    std::string account;                                         // the account that will run pgbalancer
+    std::function<bool(const std::string &directory)> may_write; // whether that account may create files there
+};
+
+enum class RemarkKind : uint8_t { changed, dropped, lost, to_do, refused };
+
+struct ImportRemark {
+    RemarkKind kind;
+    std::string subject; // the setting with its file and line; never contains a secret
+    std::string text;
+};
+
+struct ImportedConfiguration {
+    std::string text; // the text of the new configuration
+    std::optional<SecretText> pool_passwd;
+    std::optional<std::string> pool_hba;
+    std::vector<ImportRemark> remarks;
+    bool has_secrets = false; // `text` contains a password or key
+    bool refused = false;     // a remark has the kind `refused`, so the result must not be used
+};
+
+// Returns an error if the file cannot be read, is a userlist.txt, or is a pgpool.conf without settings. Other mistakes
+// in the file become remarks.
+Result<ImportedConfiguration> import_configuration(const ImportRequest &request);
+
+// PART
+// the settings of a pgpool.conf, or of a section of pgbouncer.ini. If a name is set twice, the last
+// line wins. Pure.
+
+struct ForeignSetting {
+    std::string name;
+    std::string value;
+    std::string place; // "file:line"
+
+    bool is_on() const;
+    // Returns "file:line: name = value" for messages, with a secret value hidden.
+    std::string shown() const;
+};
+
+class ForeignSettings {
+  public:
+    void add(ForeignSetting setting);
+    template <class Condition> void remove_if(Condition condition) { std::erase_if(list_, condition); }
+
+    const std::vector<ForeignSetting> &list() const { return list_; }
+    // Finds a setting by name, ignoring case. Returns null if it is not set.
+    const ForeignSetting *find(std::string_view name) const;
+    std::string value(std::string_view name, std::string_view fallback = {}) const;
+    bool is_on(std::string_view name, bool fallback = false) const;
+    // Returns, in ascending order, the numbers N for which nameN is set and not empty.
+    std::vector<int> numbers(std::string_view name) const;
+
+  private:
+    std::vector<ForeignSetting> list_;
+};
+
+// Whether two values of a parameter mean the same, such as "off" and "0".
+bool same_value(std::string_view a, std::string_view b);
+
+// PART
+// the users of a pool_passwd or a userlist.txt, with their secrets in pool_passwd's notation. Pure.
+
+class PasswordList {
+  public:
+    // Parses the text of either a pool_passwd or a userlist.txt.
+    static PasswordList parse(std::string_view text);
+
+    void add(std::string user, SecretText secret);
+    // Returns the user's secret, which is empty if the user has none. Returns null if there is no such user.
+    const SecretText *find(std::string_view user) const;
+    // Returns the user's plain password, or nullopt if the list does not have it in plain form.
+    std::optional<SecretText> password_of(std::string_view user) const;
+    // Returns the first user whose plain password is known, or an empty string.
+    std::string first_with_password() const;
+    bool has_md5() const;
+    std::vector<std::string> users_without_secret() const;
+    // Returns the users whose secrets pgpool-II has encrypted with its AES key.
+    std::vector<std::string> users_with_aes() const;
+
+    // Returns the text of a pool_passwd. Omits users without a secret and users with an AES-encrypted one.
+    SecretText text() const;
+
+  private:
+    struct User {
+        std::string name;
+        SecretText secret;
+    };
+    std::vector<User> users_;
+};
+
+// PART
+// the configuration while it is being built: its lines in any order, and remarks about them. Pure.
+
+struct DraftLine {
+    std::string name;
+    std::string value;
+    std::string why;    // why the setting differs from the source; empty if it is unchanged
+    std::string origin; // the parameter's name in the source
+    std::string subject;
+    bool is_renamed = false; // only the name has changed
+};
+
+class Draft {
+  public:
+    explicit Draft(std::span<const std::string> accepted) : accepted_(accepted) {}
+
+    // Adds a setting with its original name and value.
+    void copy(const ForeignSetting &setting);
+    // Adds a setting that keeps its meaning under another name.
+    void rename(std::string name, std::string value, const ForeignSetting &setting);
+    // Adds a changed setting. `setting` is its source, or null if that was unset. `why` becomes a comment on the line.
+    void set(std::string name, std::string value, std::string why, const ForeignSetting *setting);
+
+    void remark(RemarkKind kind, std::string subject, std::string text);
+    // Refuses the import, unless the user has accepted the loss of `name`: then only adds a remark and returns true.
+    bool refuse(std::string_view name, std::string subject, std::string text);
+    void refuse(const ForeignSetting &setting, std::string text) {
+        refuse(setting.name, setting.shown(), std::move(text));
+    }
+
+    bool is_refused() const;
+    std::vector<DraftLine> &lines() { return lines_; }
+    const std::vector<ImportRemark> &remarks() const { return remarks_; }
+
+  private:
+    std::span<const std::string> accepted_;
+    std::vector<DraftLine> lines_;
+    std::vector<ImportRemark> remarks_;
+};
+
+// PART
+// turns a draft into the text of a configuration file. Pure.
+
+// Writes the settings in the manual's order, and omits those that merely repeat a default. An invalid line is refused,
+// or left out if the user accepts its loss. `path` is the future location of the file, from which relative paths start.
+// Returns an empty string if the configuration does not load.
+std::string write_configuration(Draft &draft, const std::string &path, const std::string &source, int own_number);
+
+// PART
+// the shared state and helpers of the functions that convert parameters, and the default conversion of
+// all other parameters. Pure, except for reading the files that the source configuration names.
 
 struct Translation {
     const ImportRequest &request;
@@ -57,5 +211,91 @@ void use_socket_directories(Translation &translation, const ForeignSetting &sett
 // Sets pool_hba_file to the rules in `path`. Uses a copy if there is an output directory and the rules refer to no
 // other files. Returns false if the file cannot be read.
 bool use_client_rules(Translation &translation, const std::string &path, const ForeignSetting *setting);
+
+// PART
+// converts the parameters of pgpool-II that need more than renaming. Each function handles a group of related
+// parameters; pgpool.cpp has the table.
+
+// Parses pgpool.conf and its includes. Errors become refusals in the draft.
+void read_pgpool(Translation &translation, std::string_view text);
+void translate_pgpool(Translation &translation);
+
+namespace pgpool_parameters {
+
+// pgpool_servers.cpp
+void servers(Translation &);
+void clients(Translation &);
+void load_balance_mode(Translation &);
+void balance_after_write(Translation &);
+void delay_by_time(Translation &);
+void delay_in_bytes(Translation &);
+void writing_functions(Translation &);
+void connect_timeout(Translation &);
+void idle_limit(Translation &);
+void database_redirects(Translation &);
+void application_redirects(Translation &);
+void user_redirects(Translation &);
+
+// pgpool_failover.cpp
+void health_checks(Translation &);
+void replication_checks(Translation &);
+void failover(Translation &);
+void follow_primary(Translation &);
+void auto_failback(Translation &);
+
+// pgpool_access.cpp
+void passwords(Translation &);
+void client_rules(Translation &);
+void encryption(Translation &);
+void remote_control(Translation &);
+void inet_sockets(Translation &);
+void sockets(Translation &);
+
+// pgpool_watchdog.cpp
+void watchdog(Translation &);
+
+// pgpool_log.cpp
+void log_destination(Translation &);
+void debug_level(Translation &);
+void statements(Translation &);
+void reset_queries(Translation &);
+
+} // namespace pgpool_parameters
+
+// PART
+// the sections of pgbouncer.ini, and the conversion of parameters that need more than renaming.
+
+// A line of [databases] or [users]: a name and its settings.
+struct PgbouncerEntry {
+    std::string name; // "*" stands for all other names
+    std::string place;
+    ForeignSettings settings;
+};
+
+struct PgbouncerFile {
+    std::vector<PgbouncerEntry> databases;
+    std::vector<PgbouncerEntry> users;
+    ForeignSettings general;
+};
+
+// Parses pgbouncer.ini and its includes. Errors become refusals in `out`.
+PgbouncerFile read_pgbouncer(Draft &out, std::string_view text, const std::string &path);
+
+void translate_pgbouncer(Translation &translation, std::string_view text);
+
+// Converts servers and per-database and per-user settings (pgbouncer_databases.cpp). Must run before translate().
+void translate_pgbouncer_entries(Translation &translation, const PgbouncerFile &file);
+
+namespace pgbouncer_parameters { // pgbouncer_access.cpp
+
+void learn_passwords(Translation &);
+void health_checks(Translation &, const PgbouncerFile &file);
+void client_logins(Translation &);
+void asked_passwords(Translation &);
+void password_file(Translation &);
+void client_encryption(Translation &);
+void server_encryption(Translation &);
+
+} // namespace pgbouncer_parameters
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
 // The words behind `pgbalancer ctl`.
-#include "cli/ctl_request.h"
+#include "cli/commands.h"
 
 #include <vector>
 

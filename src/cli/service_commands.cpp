@@ -1,4 +1,4 @@
-#include "cli/instance_command.h"
+#include "cli/commands.h"
 
 #include "common/unique_fd.h"
 #include "main/process/lock_file.h"
