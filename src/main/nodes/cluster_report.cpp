@@ -1,5 +1,6 @@
 #include "main/nodes/cluster_report.h"
 
+#include "common/text_table.h"
 #include "common/timestamp.h"
 #include "common/words.h"
 #include "failover/forecast.h"
@@ -8,8 +9,7 @@
 #include "shm/shared_state.h"
 
 #include <algorithm>
-#include <cstdio>
-#include <ctime>
+#include <fmt/core.h>
 #include <utility>
 #include <vector>
 
@@ -17,38 +17,17 @@ namespace pgbalancer {
 
 namespace {
 
-using Row = std::vector<std::string>;
-
-// Pads each column but the last to its longest cell. Cells pass through visible(): some come from servers or commands.
-std::string table(std::vector<Row> rows) {
-    for (Row &row : rows) {
+// Cells pass through visible(), because some come from servers or commands.
+std::string report_table(std::vector<TableRow> rows) {
+    for (TableRow &row : rows) {
         std::ranges::transform(row, row.begin(), visible);
     }
-    std::vector<size_t> widths(rows.front().size());
-    for (const Row &row : rows) {
-        for (size_t i = 0; i < row.size(); i++) {
-            widths[i] = std::max(widths[i], row[i].size());
-        }
-    }
-    std::string text;
-    for (const Row &row : rows) {
-        std::string line;
-        for (size_t i = 0; i < row.size(); i++) {
-            line += row[i] + std::string(widths[i] - row[i].size() + 2, ' ');
-        }
-        line.erase(line.find_last_not_of(' ') + 1);
-        text += line + "\n";
-    }
-    return text;
+    return text_table(rows);
 }
 
 std::string time_text(int64_t wall_us) { return wall_us == 0 ? "-" : utc_time(wall_us, 3); }
 
-std::string seconds_text(int64_t us) {
-    char text[32];
-    return us == 0 ? "-"
-                   : std::string(text, static_cast<size_t>(snprintf(text, sizeof text, "%.3f", double(us) / 1e6)));
-}
+std::string seconds_text(int64_t us) { return us == 0 ? "-" : fmt::format("{:.3f}", double(us) / 1e6); }
 
 std::string number_of(const SharedState &shared, int index) {
     NodeSnapshot node;
@@ -71,18 +50,15 @@ std::string remark_of(const SharedState &shared, int index, const NodeSnapshot &
 } // namespace
 
 std::string maintenance_text(const SharedState &shared) {
-    return "maintenance: " + (shared.in_maintenance() ? "on since " + utc_time(shared.maintenance_since_us()) + ": " +
-                                                            std::string(kMaintenanceMeaning)
-                                                      : std::string("off"));
+    return shared.in_maintenance() ? fmt::format("maintenance: on since {}: {}",
+                                                 utc_time(shared.maintenance_since_us()), kMaintenanceMeaning)
+                                   : "maintenance: off";
 }
 
-std::string weight_text(double weight) {
-    char text[32];
-    return {text, static_cast<size_t>(snprintf(text, sizeof text, "%g", weight))};
-}
+std::string weight_text(double weight) { return fmt::format("{:g}", weight); }
 
 std::string report_nodes(const SharedState &shared) {
-    std::vector<Row> rows{{"node", "address", "status", "role", "weight", "timeline", "lag", "since", "remark"}};
+    std::vector<TableRow> rows{{"node", "address", "status", "role", "weight", "timeline", "lag", "since", "remark"}};
     for (int i = 0; i < shared.node_count(); i++) {
         NodeSnapshot node;
         NodeObservation seen;
@@ -92,39 +68,39 @@ std::string report_nodes(const SharedState &shared) {
         }
         const bool observed = shared.read_observation(i, seen);
         const bool lag_known = node.role == NodeRole::standby && shared.read_position(i, position) && position.lsn != 0;
-        rows.push_back({std::to_string(node.id), std::string(node.hostname.view()) + ":" + std::to_string(node.port),
+        rows.push_back({std::to_string(node.id), fmt::format("{}:{}", node.hostname.view(), node.port),
                         std::string(name_of(node.status)),
                         std::string(name_of(node.role)) + (i == shared.primary_node() ? " *" : ""),
                         weight_text(node.weight), observed && seen.timeline != 0 ? std::to_string(seen.timeline) : "-",
                         lag_known ? std::to_string(position.lag_bytes) : "-", time_text(node.last_status_change_us),
                         remark_of(shared, i, node)});
     }
-    return table(std::move(rows)) + (shared.in_maintenance() ? maintenance_text(shared) + "\n" : std::string());
+    return report_table(std::move(rows)) + (shared.in_maintenance() ? maintenance_text(shared) + "\n" : std::string());
 }
 
 std::string report_history(const SharedState &shared) {
-    std::vector<Row> rows{{"number", "time", "event", "node", "epoch", "seconds", "text"}};
+    std::vector<TableRow> rows{{"number", "time", "event", "node", "epoch", "seconds", "text"}};
     shared.for_each_event([&](const Event &event) {
         rows.push_back({std::to_string(event.number), time_text(event.time_us), std::string(name_of(event.type)),
                         number_of(shared, event.node), std::to_string(event.epoch), seconds_text(event.duration_us),
                         std::string(event.text.view())});
     });
-    return table(std::move(rows));
+    return report_table(std::move(rows));
 }
 
 std::string report_schedules(const SharedState &shared) {
-    std::vector<Row> rows{{"number", "operation", "node", "time", "successor", "only if"}};
+    std::vector<TableRow> rows{{"number", "operation", "node", "time", "successor", "only if"}};
     for (const Schedule &schedule : shared.schedules()) {
         const bool any = schedule.kind == OperationKind::switchover && schedule.candidate < 0;
         rows.push_back({std::to_string(schedule.id), std::string(name_of(schedule.kind)),
                         number_of(shared, schedule.node), utc_time(schedule.at_us),
                         any ? "any" : number_of(shared, schedule.candidate), conditions_text(schedule.conditions)});
     }
-    return table(std::move(rows));
+    return report_table(std::move(rows));
 }
 
 std::string report_operations(const SharedState &shared) {
-    std::vector<Row> rows{
+    std::vector<TableRow> rows{
         {"number", "operation", "state", "node", "began", "seconds", "held", "percent", "phase", "outcome"}};
     shared.for_each_operation([&](const Operation &operation) {
         const int64_t duration = operation.ended_us == 0 ? 0 : operation.ended_us - operation.started_us;
@@ -134,7 +110,7 @@ std::string report_operations(const SharedState &shared) {
                         std::to_string(operation.percent), std::string(operation.phase.view()),
                         std::string(operation.message.view())});
     });
-    return table(std::move(rows));
+    return report_table(std::move(rows));
 }
 
 std::string report_forecast(const SharedState &shared, const Config &config) {
@@ -144,20 +120,21 @@ std::string report_forecast(const SharedState &shared, const Config &config) {
     std::string text;
     if (forecast.ready()) {
         const Assessment &successor = *forecast.succession.find(forecast.succession.successor);
-        text = lost + "node " + number_of(shared, successor.node) + " would be promoted and would lack " +
-               std::to_string(successor.lost_bytes) + " bytes of WAL; sessions would wait for about " +
-               seconds_text(std::chrono::microseconds(forecast.wait.total()).count()) + " s\n";
+        text = fmt::format(
+            "{}node {} would be promoted and would lack {} bytes of WAL; sessions would wait for about {} s\n", lost,
+            number_of(shared, successor.node), successor.lost_bytes,
+            seconds_text(std::chrono::microseconds(forecast.wait.total()).count()));
     } else {
-        text = lost + (forecast.succession.successor < 0 ? "no standby would be promoted: " : "") +
-               visible(forecast.obstacle) + "\n";
+        text = fmt::format("{}{}{}\n", lost, forecast.succession.successor < 0 ? "no standby would be promoted: " : "",
+                           visible(forecast.obstacle));
     }
-    std::vector<Row> rows{{"node", "lacks", "to replay", "why, or why not"}};
+    std::vector<TableRow> rows{{"node", "lacks", "to replay", "why, or why not"}};
     for (const Assessment &node : forecast.succession.nodes) {
         rows.push_back({number_of(shared, node.node) + (node.node == forecast.succession.successor ? " *" : ""),
                         node.eligible ? std::to_string(node.lost_bytes) : "-",
                         node.eligible ? std::to_string(node.replay_bytes) : "-", node.reason});
     }
-    text += table(std::move(rows));
+    text += report_table(std::move(rows));
     for (const std::string &remark : forecast.remarks) {
         text += visible(remark) + "\n";
     }

@@ -1,0 +1,93 @@
+#include "common/options.h"
+
+#include <algorithm>
+#include <getopt.h>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr int kFirstLongOption = 256; // getopt_long returns a short option's letter, or this plus a long option's index
+
+bool spells_option(const std::string &word, const OptionSpec &spec) {
+    const std::string name = std::string("--") + spec.name;
+    if (word.starts_with(name + "=")) {
+        return spec.value == OptionValue::required || spec.value == OptionValue::after_equals;
+    }
+    return (word == name && spec.value != OptionValue::after_equals) || word == std::string{'-', spec.letter};
+}
+
+} // namespace
+
+Result<ParsedOptions> read_options(std::span<const char *const> arguments, std::span<const OptionSpec> options) {
+    std::string letters = ":";
+    std::vector<option> long_options;
+    for (const OptionSpec &spec : options) {
+        const bool has_value = spec.value != OptionValue::none;
+        const int code = kFirstLongOption + static_cast<int>(long_options.size());
+        long_options.push_back({spec.name, has_value ? required_argument : no_argument, nullptr, code});
+        if (spec.letter != 0) {
+            letters.append(1, spec.letter).append(has_value ? ":" : "");
+        }
+    }
+    long_options.emplace_back();
+    // getopt reorders its array and keeps its position in globals, so give it an array of its own and reset them.
+    std::vector<char *> argv;
+    for (const char *argument : arguments) {
+        argv.push_back(const_cast<char *>(argument));
+    }
+    const int argc = static_cast<int>(argv.size());
+    argv.push_back(nullptr);
+    optind = 0;
+    opterr = 0;
+    ParsedOptions parsed;
+    for (int c = 0; (c = getopt_long(argc, argv.data(), letters.c_str(), long_options.data(), nullptr)) != -1;) {
+        if (c == ':' || c == '?') {
+            const char *word = argv[static_cast<size_t>(optind) - 1];
+            return c == ':' ? make_error("option {} needs a value", word) : make_error("unknown option {}", word);
+        }
+        const OptionSpec &spec = c >= kFirstLongOption ? options[static_cast<size_t>(c - kFirstLongOption)]
+                                                       : *std::ranges::find(options, c, &OptionSpec::letter);
+        if (const Status stored = spec.handler(spec.value == OptionValue::none ? "" : optarg); !stored) {
+            return stored.error();
+        }
+        parsed.given.emplace_back(spec.name);
+        if (spec.is_final) {
+            return parsed;
+        }
+    }
+    parsed.operands.assign(argv.begin() + optind, argv.begin() + argc);
+    return parsed;
+}
+
+Status read_exact_options(std::span<const std::string> words, std::span<const OptionSpec> options,
+                          const OptionHandler &on_other_word) {
+    for (size_t i = 0; i < words.size(); i++) {
+        const std::string &word = words[i];
+        const auto spec = std::ranges::find_if(options, [&](const auto &one) { return spells_option(word, one); });
+        if (spec == options.end()) {
+            if (Status accepted = on_other_word(word); !accepted) {
+                return accepted;
+            }
+            continue;
+        }
+        std::string value;
+        if (const size_t equals = word.find('='); equals != std::string::npos) {
+            value = word.substr(equals + 1);
+        } else if (spec->value != OptionValue::none && i + 1 < words.size()) {
+            value = words[++i];
+        } else if (spec->value == OptionValue::required) {
+            return make_error("option {} needs a value", word);
+        }
+        if (Status stored = spec->handler(value); !stored || spec->is_final) {
+            return stored;
+        }
+    }
+    return Ok{};
+}
+
+bool lists_option(std::string_view names, std::string_view name) {
+    return fmt::format(" {} ", names).find(fmt::format(" {} ", name)) != std::string::npos;
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,95 @@
+#include "common/password_prompt.h"
+
+#include "common/unique_fd.h"
+
+#include <cstdio>
+#include <fcntl.h>
+#include <termios.h>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr size_t kMaxTypedBytes = 4096;
+constexpr char kControlC = 3;
+
+// Reads a line byte by byte, so that later input stays available for the next prompt.
+std::optional<SecretText> read_typed_line() {
+    SecretText line;
+    char c = 0;
+    ssize_t n = 0;
+    while ((n = read(STDIN_FILENO, &c, 1)) == 1 && c != '\n' && c != kControlC && line.view().size() < kMaxTypedBytes) {
+        line.append({&c, 1});
+    }
+    return n < 0 || (n == 0 && line.empty()) || c == kControlC ? std::nullopt : std::optional(std::move(line));
+}
+
+// Turns the terminal's echo off for its lifetime. That precedes the prompt, because the user may type as soon as the
+// prompt appears.
+class HiddenPrompt {
+  public:
+    // `when` is TCSAFLUSH to discard what the user has typed ahead, or TCSANOW to keep it.
+    HiddenPrompt(int output, int when) : output_(output), when_(when) {
+        changed_ = tcgetattr(STDIN_FILENO, &before_) == 0;
+        termios hidden = before_;
+        // Make Control-C end the line. As a signal, it would end the program and leave the echo off.
+        hidden.c_lflag &= ~static_cast<tcflag_t>(ECHO | ISIG);
+        hidden.c_cc[VEOL] = kControlC;
+        changed_ = changed_ && tcsetattr(STDIN_FILENO, when_, &hidden) == 0;
+    }
+    ~HiddenPrompt() {
+        if (changed_) {
+            (void)tcsetattr(STDIN_FILENO, when_, &before_);
+        }
+    }
+    HiddenPrompt(const HiddenPrompt &) = delete;
+    HiddenPrompt &operator=(const HiddenPrompt &) = delete;
+
+    void print(const std::string &text) const { dprintf(output_, "%s", text.c_str()); }
+    std::optional<SecretText> ask(const std::string &prompt) const {
+        print(prompt);
+        auto line = read_typed_line();
+        print(changed_ ? "\n" : ""); // the user's newline was not echoed
+        return line;
+    }
+
+  private:
+    int output_;
+    int when_;
+    termios before_{};
+    bool changed_ = false;
+};
+
+Result<SecretText> prompt_on_terminal(const std::string &user, bool twice) {
+    if (isatty(STDIN_FILENO) == 0) {
+        return make_error(
+            "a password is needed for {}, but there is no terminal for a prompt; set PGPASSWORD or use ~/.pgpass",
+            user);
+    }
+    const UniqueFd terminal(open("/dev/tty", O_WRONLY | O_CLOEXEC));
+    const HiddenPrompt prompt(terminal ? terminal.get() : STDERR_FILENO, TCSANOW);
+    const auto password = prompt.ask(fmt::format("Password for {}: ", user));
+    const auto again = password && twice ? prompt.ask(fmt::format("Verifying - Password for {}: ", user)) : password;
+    if (again && again->view() == password->view()) {
+        return *password;
+    }
+    prompt.print(again ? "Verify failure\n" : "");
+    return Error{"could not read the password; nothing was changed"};
+}
+
+} // namespace
+
+std::optional<SecretText> prompt_line(const std::string &prompt, Echo echo) {
+    const bool is_terminal = isatty(STDIN_FILENO) != 0;
+    if (is_terminal && echo == Echo::off) {
+        return HiddenPrompt(STDERR_FILENO, TCSAFLUSH).ask(prompt);
+    }
+    fputs(is_terminal ? prompt.c_str() : "", stderr);
+    return read_typed_line();
+}
+
+Result<SecretText> prompt_password(const std::string &user) { return prompt_on_terminal(user, false); }
+Result<SecretText> prompt_new_password(const std::string &user) { return prompt_on_terminal(user, true); }
+
+} // namespace pgbalancer

@@ -1,0 +1,24 @@
+// password_prompt.h: reads a password from standard input, without echo on a terminal. Blocks; for commands only.
+#pragma once
+
+#include "common/auth_crypto.h"
+#include "common/result.h"
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+namespace pgbalancer {
+
+enum class Echo : uint8_t { on, off };
+
+// Reads a line of standard input, for bctl. On a terminal, writes the prompt to standard error first. Returns nullopt
+// at the end of the input, or after Control-C.
+std::optional<SecretText> prompt_line(const std::string &prompt, Echo echo);
+
+// These prompt on the terminal itself, because the output of `pgbalancer` may be redirected; prompt_new_password() asks
+// twice. Both fail if there is no terminal, or if the password cannot be read.
+Result<SecretText> prompt_password(const std::string &user);
+Result<SecretText> prompt_new_password(const std::string &user);
+
+} // namespace pgbalancer
