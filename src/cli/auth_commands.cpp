@@ -1,12 +1,17 @@
+// auth_commands.cpp: the commands for the files that authenticate clients. `pgbalancer passwd` writes a user's line in
+// pool_passwd. `pgbalancer hba-test` shows which line of pool_hba_file matches a client. Neither contacts the service.
 #include "child/hba_verdict.h"
 #include "child/password_entry.h"
 #include "cli/commands.h"
-#include "cli/typed_password.h"
 #include "common/edited_file.h"
+#include "common/options.h"
+#include "common/password_prompt.h"
 #include "common/result.h"
 #include "common/unique_fd.h"
+#include "main/process/spawn_policy.h"
 #include "pgclient/environment.h"
 
+#include <algorithm>
 #include <array>
 #include <cerrno>
 #include <climits>
@@ -18,15 +23,12 @@
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include <utility>
 #include <vector>
 
 namespace pgbalancer {
 
 namespace {
 
-constexpr int kPasswdFailed = 1;
-constexpr int kPasswdUsage = 2;
 constexpr size_t kMaxPasswdFileBytes = 64 * 1024 * 1024;
 constexpr size_t kMaxPasswordBytes = 65536;
 
@@ -49,37 +51,38 @@ struct PasswdRequest {
     bool help = false;
 };
 
-Error passwd_error(std::string text) { return {.message = std::move(text)}; }
-
 Result<PasswdRequest> parse_passwd(std::span<const std::string> words) {
     PasswdRequest request;
-    std::vector<std::string> names;
     int notations = 0;
-    bool only_names = false;
-    for (const std::string &word : words) {
-        if (only_names || !word.starts_with('-')) {
-            names.push_back(word);
-        } else if (word == "--") {
-            only_names = true;
-        } else if (word == "-h" || word == "--help") {
-            request.help = true;
-            return request;
-        } else if (word == "--scram-sha-256" || word == "--md5" || word == "--plain") {
+    const auto store_notation = [&](PasswordNotation notation) {
+        return [&, notation](const std::string &) -> Status {
+            request.notation = notation;
             notations++;
-            request.notation = word == "--md5"     ? PasswordNotation::md5
-                               : word == "--plain" ? PasswordNotation::plain
-                                                   : PasswordNotation::scram_sha_256;
-        } else {
-            return passwd_error("unknown option " + word);
-        }
+            return Ok{};
+        };
+    };
+    const OptionSpec options[] = {
+        {"scram-sha-256", 0, OptionValue::none, store_notation(PasswordNotation::scram_sha_256)},
+        {"md5", 0, OptionValue::none, store_notation(PasswordNotation::md5)},
+        {"plain", 0, OptionValue::none, store_notation(PasswordNotation::plain)},
+        {"help", 'h', OptionValue::none, store_constant(request.help, true), true},
+    };
+    const auto dashes = std::ranges::find(words, "--"); // a name after "--" may begin with a dash
+    std::vector<std::string> names(dashes == words.end() ? dashes : dashes + 1, words.end());
+    const Status read = read_exact_options({words.begin(), dashes}, options, [&](const std::string &word) -> Status {
+        names.push_back(word);
+        return word.starts_with('-') ? make_error("unknown option {}", word) : Status(Ok{});
+    });
+    if (!read || request.help) {
+        return read ? Result<PasswdRequest>(request) : read.error();
     }
     if (notations > 1) {
-        return passwd_error("only one of --scram-sha-256, --md5 and --plain is allowed");
+        return Error{"only one of --scram-sha-256, --md5 and --plain is allowed"};
     }
     if (names.size() != 1) {
-        return passwd_error(names.empty()
-                                ? "passwd needs a user name"
-                                : "passwd takes one user name; enter the password at the prompt or on standard input");
+        return Error{names.empty()
+                         ? "passwd needs a user name"
+                         : "passwd takes one user name; enter the password at the prompt or on standard input"};
     }
     request.user = names.front();
     return request;
@@ -94,8 +97,8 @@ Result<SecretText> read_standard_input() {
     }
     wipe(chunk.data(), chunk.size());
     if (n != 0) {
-        return passwd_error(n < 0 ? std::string("could not read standard input: ") + strerror(errno)
-                                  : "the password is too long");
+        return n < 0 ? make_error("could not read standard input: {}", strerror(errno))
+                     : Error{"the password is too long"};
     }
     std::string_view line = text.view();
     for (const char end : {'\n', '\r'}) {
@@ -143,59 +146,8 @@ Status write_entry(const std::string &path, const Config &config, const std::str
     return replaced;
 }
 
-} // namespace
-
-std::optional<int> explain_passwd(std::span<const std::string> words) {
-    const auto request = parse_passwd(words);
-    if (!request) {
-        fprintf(stderr, "pgbalancer: %s\nTry \"pgbalancer passwd --help\".\n", request.error().message.c_str());
-        return kPasswdUsage;
-    }
-    if (!request->help) {
-        return std::nullopt;
-    }
-    fputs(kPasswdHelp, stdout);
-    return 0;
-}
-
-int run_passwd(const Config &config, std::span<const std::string> words) {
-    const auto request = parse_passwd(words);
-    const auto fail = [](const std::string &text) {
-        fprintf(stderr, "pgbalancer: %s\n", text.c_str());
-        return kPasswdFailed;
-    };
-    if (!request) {
-        return kPasswdUsage;
-    }
-    if (config.pool_passwd.empty()) {
-        return fail("pool_passwd is not set in " + config.source_path);
-    }
-    char real[PATH_MAX];
-    const std::string path = realpath(config.pool_passwd.c_str(), real) != nullptr ? real : config.pool_passwd;
-    const auto password = isatty(STDIN_FILENO) != 0 ? type_new_password(request->user) : read_standard_input();
-    if (!password) {
-        return fail(password.error().message);
-    }
-    const auto secret = make_secret(request->notation, request->user, password->view());
-    if (!secret) {
-        return fail(secret.error().message);
-    }
-    if (const Status written = write_entry(path, config, request->user, *secret); !written) {
-        return fail(path + ": " + written.error().message);
-    }
-    printf("%s now has a line for \"%s\". Run \"pgbalancer reload\" to apply it.\n", path.c_str(),
-           request->user.c_str());
-    if (std::holds_alternative<ScramVerifier>(*secret) && !password->view().starts_with("SCRAM-SHA-256$")) {
-        printf("A server that uses scram-sha-256 must have the same verifier. Run ALTER ROLE … PASSWORD '…' with the "
-               "text after the first colon of that line.\n");
-    }
-    return 0;
-}
-
-namespace {
-
-constexpr int kExitRefused = 1;
-constexpr int kExitUnknown = 2;
+constexpr int kExitClientRefused = 1;
+constexpr int kExitNotTested = 2;
 
 constexpr const char *kHbaTestHelp =
     R"(pgbalancer [-f FILE] hba-test USER DATABASE ADDRESS [ssl] [replication]
@@ -211,15 +163,14 @@ Exit code: 0 the client may log in, 1 the client is refused, 2 the test could no
 )";
 
 Result<ImaginedClient> parse_hba_test(std::span<const std::string> words) {
-    const auto failure = [](std::string why) { return Error{std::move(why)}; };
     if (words.size() < 3) {
-        return failure("hba-test needs a user, a database and an address");
+        return Error{"hba-test needs a user, a database and an address"};
     }
     ImaginedClient client{.user = words[0], .database = words[1], .address = {}};
     if (words[2] != "local") {
         const auto address = PeerAddress::from_text(words[2]);
         if (!address) {
-            return failure("\"" + words[2] + "\" is neither a numeric address nor \"local\"");
+            return make_error("\"{}\" is neither a numeric address nor \"local\"", words[2]);
         }
         client.address = *address;
     }
@@ -229,8 +180,8 @@ Result<ImaginedClient> parse_hba_test(std::span<const std::string> words) {
         } else if (word == "replication") {
             client.replication = true;
         } else {
-            return failure(word == "ssl" ? "a Unix-domain socket cannot use TLS"
-                                         : "\"" + word + "\" is neither \"ssl\" nor \"replication\"");
+            return word == "ssl" ? Error{"a Unix-domain socket cannot use TLS"}
+                                 : make_error("\"{}\" is neither \"ssl\" nor \"replication\"", word);
         }
     }
     return client;
@@ -238,38 +189,75 @@ Result<ImaginedClient> parse_hba_test(std::span<const std::string> words) {
 
 } // namespace
 
-std::optional<int> explain_hba_test(std::span<const std::string> words) {
-    if (!words.empty() && (words[0] == "-h" || words[0] == "--help")) {
+int run_passwd(const CommandLine &line) {
+    const auto request = parse_passwd(line.arguments);
+    if (!request) {
+        return report_usage_error(request.error(), "passwd --help");
+    }
+    if (request->help) {
+        fputs(kPasswdHelp, stdout);
+        return 0;
+    }
+    const auto config = load_configuration(line).config;
+    if (!config) {
+        return kExitDoNotRestart;
+    }
+    if (config->pool_passwd.empty()) {
+        return report_error(make_error("pool_passwd is not set in {}", config->source_path));
+    }
+    char real[PATH_MAX];
+    const std::string path = realpath(config->pool_passwd.c_str(), real) != nullptr ? real : config->pool_passwd;
+    const auto password = isatty(STDIN_FILENO) != 0 ? prompt_new_password(request->user) : read_standard_input();
+    const auto secret = password ? make_secret(request->notation, request->user, password->view()) : password.error();
+    if (!secret) {
+        return report_error(secret.error());
+    }
+    if (const Status written = write_entry(path, *config, request->user, *secret); !written) {
+        return report_error(make_error("{}: {}", path, written.error().message));
+    }
+    printf("%s now has a line for \"%s\". Run \"pgbalancer reload\" to apply it.\n", path.c_str(),
+           request->user.c_str());
+    if (std::holds_alternative<ScramVerifier>(*secret) && !password->view().starts_with("SCRAM-SHA-256$")) {
+        printf("A server that uses scram-sha-256 must have the same verifier. Run ALTER ROLE … PASSWORD '…' with the "
+               "text after the first colon of that line.\n");
+    }
+    return 0;
+}
+
+int run_hba_test(const CommandLine &line) {
+    // Only the first word can be an option, because a database may have any name.
+    if (!line.arguments.empty() && (line.arguments[0] == "-h" || line.arguments[0] == "--help")) {
         fputs(kHbaTestHelp, stdout);
         return 0;
     }
-    if (const auto client = parse_hba_test(words); !client) {
+    const auto client = parse_hba_test(line.arguments);
+    if (!client) {
         fprintf(stderr, "pgbalancer: %s\n%s", client.error().message.c_str(), kHbaTestHelp);
-        return kExitUnknown;
+        return kExitNotTested;
     }
-    return std::nullopt;
-}
-
-int run_hba_test(const Config &config, std::span<const std::string> words) {
-    if (config.pool_hba_file.empty()) {
+    const auto config = load_configuration(line).config;
+    if (!config) {
+        return kExitDoNotRestart;
+    }
+    if (config->pool_hba_file.empty()) {
         fprintf(stderr, "pool_hba_file is not set: client_auth_method applies to all clients\n");
-        return kExitUnknown;
+        return kExitNotTested;
     }
     (void)forget_libpq_environment();
-    const auto verdict = judge_by_hba(config, *parse_hba_test(words));
+    const auto verdict = judge_by_hba(*config, *client);
     if (!verdict) {
         fprintf(stderr, "%s\n", verdict.error().message.c_str());
-        return kExitUnknown;
+        return kExitNotTested;
     }
-    if (!config.enable_pool_hba) {
+    if (!config->enable_pool_hba) {
         fprintf(stderr, "enable_pool_hba is off: the result applies only after you turn it on\n");
     }
     if (verdict->place.empty()) {
-        printf("no line of %s matches: the client is refused\n", config.pool_hba_file.c_str());
-        return kExitRefused;
+        printf("no line of %s matches: the client is refused\n", config->pool_hba_file.c_str());
+        return kExitClientRefused;
     }
     printf("%s: %s\nmethod: %s\n", verdict->place.c_str(), verdict->text.c_str(), verdict->method.c_str());
-    return verdict->refused ? kExitRefused : 0;
+    return verdict->refused ? kExitClientRefused : 0;
 }
 
 } // namespace pgbalancer

@@ -1,5 +1,7 @@
+// check_command.cpp: `pgbalancer check`: first the checks of this machine, then those of the servers (--online).
 #include "cli/check_command.h"
 
+#include "cli/commands.h"
 #include "cli/setup/admission.h"
 #include "cli/setup/server_portrait.h"
 #include "common/certificate_dates.h"
@@ -15,9 +17,14 @@
 #include "failover/command_text.h"
 #include "failover/conditions.h"
 #include "failover/server_commands.h"
+#include "main/address/held_address.h"
 #include "main/process/command_process.h"
 #include "main/process/listeners.h"
+#include "main/process/named_files.h"
+#include "main/process/passphrase.h"
+#include "main/process/service_account.h"
 #include "main/process/service_start.h"
+#include "main/process/spawn_policy.h"
 #include "pgclient/environment.h"
 #include "pgclient/login_check.h"
 #include "shm/names.h"
@@ -28,6 +35,7 @@
 #include <cstdio>
 #include <fcntl.h>
 #include <filesystem>
+#include <fmt/core.h>
 #include <map>
 #include <pwd.h>
 #include <set>
@@ -41,11 +49,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kLoginTime = 5s;
-constexpr size_t kMostSecretBytes = 64 * 1024 * 1024;
+constexpr auto kLoginTimeout = 5s;
+constexpr auto kServerCheckTimeout = 60s;
+constexpr size_t kMaxPoolPasswdBytes = 64 * 1024 * 1024;
 
-bool lists_somebody(const std::string &pool_passwd) {
-    const auto file = read_edited_file(pool_passwd, kMostSecretBytes);
+bool lists_any_user(const std::string &pool_passwd) {
+    const auto file = read_edited_file(pool_passwd, kMaxPoolPasswdBytes);
     std::string_view rest = file ? file->text.view() : std::string_view();
     while (!rest.empty()) {
         const std::string_view line = take_until(rest, '\n');
@@ -56,9 +65,9 @@ bool lists_somebody(const std::string &pool_passwd) {
     return false;
 }
 
-bool keeps_everybody_out(const Config &config) {
+bool refuses_all_clients(const Config &config) {
     return !config.enable_pool_hba && config.client_auth_method != ClientAuthMethod::trust &&
-           config.auth_user.empty() && !lists_somebody(config.pool_passwd);
+           config.auth_user.empty() && !lists_any_user(config.pool_passwd);
 }
 
 // Returns the needed directories that are missing or not writable. Omits those that pgbalancer or a service manager
@@ -86,9 +95,10 @@ std::vector<std::string> missing_directories(const Config &config) {
     return needed;
 }
 
-std::string fault_of(const std::string &directory) {
-    const bool exists = access(directory.c_str(), F_OK) == 0;
-    return "the directory \"" + directory + (exists ? "\" is not writable by " + login_name({}) : "\" does not exist");
+std::string directory_problem(const std::string &directory) {
+    return access(directory.c_str(), F_OK) == 0
+               ? fmt::format("the directory \"{}\" is not writable by {}", directory, login_name({}))
+               : fmt::format("the directory \"{}\" does not exist", directory);
 }
 
 // Returns the certificates that pgbalancer presents, except the one for SQL clients, which is checked when loaded.
@@ -107,98 +117,55 @@ std::set<std::string> own_certificates(const Config &config) {
     return paths;
 }
 
-bool has_nobody_to_promote(const Config &config) {
+bool lacks_role_for_promotion(const Config &config) {
     return config.cluster_admin_user.empty() && config.failover_command.empty() && !config.backends.empty() &&
            needs_login(LoginPurpose::operations, config, config.backends.front());
 }
 
-std::string purposes_of(const NeededLogin &needed) {
-    std::string text;
-    for (const LoginPurpose purpose : needed.purposes) {
-        text += (text.empty() ? "" : ", ") + std::string(name_of(purpose));
-    }
-    return text;
-}
-
-} // namespace
-
-std::vector<std::string> find_shortcomings(const Config &config) {
-    std::vector<std::string> found;
-    for (const std::string &directory : missing_directories(config)) {
-        found.push_back("pgbalancer cannot start: " + fault_of(directory));
-    }
-    for (const std::string &directory : config.unix_socket_directories) {
-        if (does_without(config, directory)) {
-            found.push_back("a Unix-domain socket will not be created: " + fault_of(directory));
-        }
-    }
-    for (const std::string &path : own_certificates(config)) {
-        if (std::string problem = certificate_date_problem(path); !problem.empty()) {
-            found.push_back(std::move(problem));
-        }
-    }
-    if (keeps_everybody_out(config)) {
-        found.emplace_back("no client can log in: auth_user is not set, and pool_passwd lists no user; set auth_user, "
-                           "or run \"pgbalancer passwd --plain USER\", then \"pgbalancer reload\"");
-    }
-    if (config.auto_recovery && config.recovery_command.empty()) {
-        found.emplace_back("auto_recovery is on, but recovery_command is not set; run \"pgbalancer init\" to set it");
-    }
-    if (has_nobody_to_promote(config)) {
-        found.emplace_back(
-            config.health_check_user.empty()
-                ? "failover cannot promote a standby: cluster_admin_user is not set"
-                : "cluster_admin_user is not set: failover works only if health_check_user may promote a standby");
-    }
-    return found;
-}
-
+// Tries every login that pgbalancer needs on every server, and prints each result. Returns false if any login fails.
 bool try_logins(const Config &config) {
-    bool good = true;
+    bool all_work = true;
     for (const BackendConfig &backend : config.backends) {
-        const ServerAddress server{.host = backend.hostname, .port = backend.port};
+        const std::string node = configured_node_label(backend);
         for (const NeededLogin &needed : needed_logins(config, backend)) {
-            const LoginOpinion opinion = try_login(config, backend, needed, kLoginTime);
-            const bool works = opinion.verdict == LoginVerdict::accepted;
-            if (opinion.is_silent) {
-                fprintf(stderr, "node %d (%s) cannot be reached: %s\n", backend.id,
-                        host_and_port(server.host, server.port).c_str(), opinion.reason.c_str());
-                good = false;
+            const LoginOpinion result = try_login(config, backend, needed, kLoginTimeout);
+            if (result.is_silent) {
+                fprintf(stderr, "%s cannot be reached: %s\n", node.c_str(), result.reason.c_str());
+                all_work = false;
                 break;
             }
-            const auto admission = works ? std::nullopt : missing_admission(server, opinion.reason);
-            fprintf(works ? stdout : stderr, "node %d (%s): %s (%s): %s%s%s\n", backend.id,
-                    host_and_port(server.host, server.port).c_str(), purposes_of(needed).c_str(),
-                    needed.login.user.c_str(), works ? "works" : opinion.reason.c_str(), admission ? "\n  " : "",
-                    admission ? admission->c_str() : "");
-            good = good && works;
+            std::string purposes;
+            for (const LoginPurpose purpose : needed.purposes) {
+                purposes += (purposes.empty() ? "" : ", ") + std::string(name_of(purpose));
+            }
+            const bool works = result.verdict == LoginVerdict::accepted;
+            const auto hint = works
+                                  ? std::nullopt
+                                  : missing_admission({.host = backend.hostname, .port = backend.port}, result.reason);
+            fprintf(works ? stdout : stderr, "%s: %s (%s): %s%s\n", node.c_str(), purposes.c_str(),
+                    needed.login.user.c_str(), works ? "works" : result.reason.c_str(),
+                    hint ? ("\n  " + *hint).c_str() : "");
+            all_work = all_work && works;
         }
     }
-    return good;
+    return all_work;
 }
 
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr auto kSurveyLoginTime = 5s;
-constexpr auto kServerCheckTime = 60s;
-
-constexpr unsigned kOfFailover =
+constexpr unsigned kHindersAnyFailoverStep =
     kHindersFailoverTo | kHindersWritesAfterFailover | kHindersFollowing | kHindersEveryFailover;
-constexpr unsigned kOfSwitchover = kHindersSwitchoverTo | kHindersSwitchoverFrom;
+constexpr unsigned kHindersAnySwitchover = kHindersSwitchoverTo | kHindersSwitchoverFrom;
 
 unsigned configured_operations(const Config &config) {
-    return kOfFailover | kHindersCommits |
-           (!config.demote_command.empty() || config.switchover_via_sql ? kOfSwitchover : 0U) |
+    return kHindersAnyFailoverStep | kHindersCommits |
+           (!config.demote_command.empty() || config.switchover_via_sql ? kHindersAnySwitchover : 0U) |
            (config.recovery_command.empty() ? 0U : kHindersRecovery) |
            (config.restart_command.empty() ? 0U : kHindersRestart);
 }
 
-std::string operations_in_words(unsigned hinders) {
+std::string operation_names(unsigned hinders) {
     constexpr std::pair<unsigned, const char *> kNames[] = {{kHindersCommits, "commits"},
-                                                            {kOfFailover, "failover"},
-                                                            {kOfSwitchover, "switchover"},
+                                                            {kHindersAnyFailoverStep, "failover"},
+                                                            {kHindersAnySwitchover, "switchover"},
                                                             {kHindersRecovery, "recovery"},
                                                             {kHindersRestart, "restart"}};
     std::string text;
@@ -218,6 +185,8 @@ bool is_service_account(const Config &config) {
     return stat(config.work_dir.c_str(), &status) != 0 || status.st_uid == 0 || status.st_uid == getuid();
 }
 
+// Queries every server for the known conditions, and runs `pgbalancer-server check` for each server, with this
+// process's account. Skips a server that refuses the login, which try_logins() reports.
 class ClusterCheck {
   public:
     explicit ClusterCheck(const Config &config)
@@ -230,7 +199,7 @@ class ClusterCheck {
 
     std::vector<ClusterFinding> run() {
         for (const BackendConfig &backend : config_.backends) {
-            ask_server(backend);
+            query_server(backend);
         }
         find_primary();
         try_commands();
@@ -248,16 +217,13 @@ class ClusterCheck {
     int size() const { return static_cast<int>(servers_.size()); }
     const BackendConfig &backend(int node) const { return config_.backends[static_cast<size_t>(node)]; }
     const Server &server(int node) const { return servers_[static_cast<size_t>(node)]; }
-    AskedNode &asked(int node) { return cluster_.nodes[static_cast<size_t>(node)]; }
-    bool is_standby(int node) { return asked(node).present && asked(node).role == NodeRole::standby; }
-    static std::string label_of(const BackendConfig &node) {
-        return "node " + std::to_string(node.id) + " (" + host_and_port(node.hostname, node.port) + ")";
-    }
+    AskedNode &node_state(int node) { return cluster_.nodes[static_cast<size_t>(node)]; }
+    bool is_standby(int node) { return node_state(node).present && node_state(node).role == NodeRole::standby; }
 
-    void ask_server(const BackendConfig &node) {
-        AskedNode &answered = cluster_.nodes.emplace_back();
+    void query_server(const BackendConfig &node) {
+        AskedNode &state = cluster_.nodes.emplace_back();
         Server &facts = servers_.emplace_back();
-        LoginAttempt attempt = log_in(node, admin_login(config_), kSurveyLoginTime);
+        LoginAttempt attempt = log_in(node, admin_login(config_), kLoginTimeout);
         if (!attempt.problem.empty()) {
             return;
         }
@@ -268,12 +234,13 @@ class ClusterCheck {
             rows = link.ask(conditions_question(node, {.superuser = false}));
         }
         if (!rows) {
-            findings_.push_back({.text = "warning: " + label_of(node) + " was not checked: " + rows.error().message});
+            findings_.push_back({.text = fmt::format("warning: {} was not checked: {}", configured_node_label(node),
+                                                     rows.error().message)});
             return;
         }
-        answered.answers = read_answers(*rows);
-        answered.role = role_in(answered.answers);
-        answered.present = true;
+        state.answers = read_answers(*rows);
+        state.role = role_in(state.answers);
+        state.present = true;
         if (const auto portrait = portray(link)) {
             facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(portrait->cluster));
             facts.timeline = portrait->timeline;
@@ -291,15 +258,16 @@ class ClusterCheck {
         };
         int &primary = cluster_.primary;
         for (int node = 0; node < size(); node++) {
-            if (asked(node).role == NodeRole::primary && (primary < 0 || rank(node) > rank(primary))) {
+            if (node_state(node).role == NodeRole::primary && (primary < 0 || rank(node) > rank(primary))) {
                 primary = node;
             }
         }
         for (int node = 0; node < size() && primary >= 0; node++) {
-            if (asked(node).present && server(node).system_identifier != server(primary).system_identifier) {
-                asked(node).present = false;
-                findings_.push_back({.text = "warning: " + label_of(backend(node)) +
-                                             " belongs to a different cluster than " + label_of(backend(primary))});
+            if (node_state(node).present && server(node).system_identifier != server(primary).system_identifier) {
+                node_state(node).present = false;
+                findings_.push_back({.text = fmt::format("warning: {} belongs to a different cluster than {}",
+                                                         configured_node_label(backend(node)),
+                                                         configured_node_label(backend(primary)))});
             }
         }
     }
@@ -319,7 +287,7 @@ class ClusterCheck {
         }
         for (const auto &[command, operations] : commands) {
             for (int node = 0; node < size(); node++) {
-                if (asked(node).present) {
+                if (node_state(node).present) {
                     try_command(command, operations, node);
                 }
             }
@@ -339,9 +307,9 @@ class ClusterCheck {
             sources.push_back(-1);
         }
         for (const int source : sources) {
-            const Answers answers = run_check(command, node, source);
+            const Answers answers = run_check_command(command, node, source);
             for (const auto &[name, answer] : answers) {
-                asked(node).answers.emplace(name, answer);
+                node_state(node).answers.emplace(name, answer);
                 tried_for_[{node, name}] |= operations;
             }
             if (answers.contains("access")) {
@@ -350,13 +318,13 @@ class ClusterCheck {
         }
     }
 
-    Answers run_check(const std::string &command, int node, int source) {
+    Answers run_check_command(const std::string &command, int node, int source) {
         CommandSubject subject{.node = &backend(node),
                                .primary = source < 0 ? nullptr : &backend(source),
                                .system_identifier = server(node).system_identifier,
-                               .listen_port = number_or_zero<int>(asked(node).answers["port"])};
+                               .listen_port = number_or_zero<int>(node_state(node).answers["port"])};
         for (int other = 0; other < size() && subject.standby_conninfo.empty(); other++) {
-            if (other != node && asked(other).present && may_lend_login(config_, server(other).conninfo)) {
+            if (other != node && node_state(other).present && may_lend_login(config_, server(other).conninfo)) {
                 subject.standby_conninfo = server(other).conninfo;
             }
         }
@@ -376,11 +344,13 @@ class ClusterCheck {
         };
         const Status ended = run_shell_command({.text = filled.text,
                                                 .environment = std::move(filled.environment),
-                                                .timeout = kServerCheckTime,
+                                                .timeout = kServerCheckTimeout,
                                                 .on_line = on_line});
         if (!ended) {
-            answers.emplace("access", "pgbalancer-server check " + ended.error().message + ": " + last_line +
-                                          "\tmake sure that " + login_name({}) + " can run the configured command");
+            answers.emplace(
+                "access",
+                fmt::format("pgbalancer-server check {}: {}\tmake sure that {} can run the configured command",
+                            ended.error().message, last_line, login_name({})));
         }
         return answers;
     }
@@ -399,14 +369,14 @@ class ClusterCheck {
             std::string nodes;
             std::erase_if(problems, [&](const Problem &problem) {
                 const bool same = problem.text() == first.text() && problem.condition == first.condition;
-                nodes += same ? (nodes.empty() ? "" : ", ") + label_of(backend(problem.node)) : "";
+                nodes += same ? (nodes.empty() ? "" : ", ") + configured_node_label(backend(problem.node)) : "";
                 first.hinders |= same ? problem.hinders : 0;
                 return same;
             });
             const unsigned prevented = first.warning ? 0 : first.hinders & configured_operations(config_);
-            const std::string kind = prevented != 0 ? "prevents " + operations_in_words(prevented) : "warning";
-            findings_.push_back({.text = kind + ": " + nodes + ": " + visible(first.message) +
-                                         (first.hint.empty() ? "" : "\n    " + visible(first.hint)),
+            const std::string kind = prevented != 0 ? "prevents " + operation_names(prevented) : "warning";
+            findings_.push_back({.text = fmt::format("{}: {}: {}{}{}", kind, nodes, visible(first.message),
+                                                     first.hint.empty() ? "" : "\n    ", visible(first.hint)),
                                  .prevents = prevented != 0});
         }
     }
@@ -426,7 +396,7 @@ class ClusterCheck {
         _exit(1);
     }
     give_up_file_rights();
-    for (const ClusterFinding &finding : check_cluster(config)) {
+    for (const ClusterFinding &finding : ClusterCheck(config).run()) {
         dprintf(output, "%c%s%c", finding.prevents ? '!' : ' ', finding.text.c_str(), '\0');
     }
     _exit(0);
@@ -434,7 +404,53 @@ class ClusterCheck {
 
 } // namespace
 
-std::vector<ClusterFinding> check_cluster(const Config &config) { return ClusterCheck(config).run(); }
+std::string configured_node_label(const BackendConfig &backend) {
+    return fmt::format("node {} ({})", backend.id, host_and_port(backend.hostname, backend.port));
+}
+
+bool are_named_files_usable(Config config) {
+    if (!succeeded(learn_passphrase(config))) {
+        return false;
+    }
+    const CredentialProblems problems = check_named_files(config);
+    for (const auto *texts : {&problems.warnings, &problems.errors}) {
+        for (const std::string &text : *texts) {
+            fprintf(stderr, "%s\n", text.c_str());
+        }
+    }
+    return problems.errors.empty();
+}
+
+std::vector<std::string> find_setup_problems(const Config &config) {
+    std::vector<std::string> found;
+    for (const std::string &directory : missing_directories(config)) {
+        found.push_back("pgbalancer cannot start: " + directory_problem(directory));
+    }
+    for (const std::string &directory : config.unix_socket_directories) {
+        if (does_without(config, directory)) {
+            found.push_back("a Unix-domain socket will not be created: " + directory_problem(directory));
+        }
+    }
+    for (const std::string &path : own_certificates(config)) {
+        if (std::string problem = certificate_date_problem(path); !problem.empty()) {
+            found.push_back(std::move(problem));
+        }
+    }
+    if (refuses_all_clients(config)) {
+        found.emplace_back("no client can log in: auth_user is not set, and pool_passwd lists no user; set auth_user, "
+                           "or run \"pgbalancer passwd --plain USER\", then \"pgbalancer reload\"");
+    }
+    if (config.auto_recovery && config.recovery_command.empty()) {
+        found.emplace_back("auto_recovery is on, but recovery_command is not set; run \"pgbalancer init\" to set it");
+    }
+    if (lacks_role_for_promotion(config)) {
+        found.emplace_back(
+            config.health_check_user.empty()
+                ? "failover cannot promote a standby: cluster_admin_user is not set"
+                : "cluster_admin_user is not set: failover works only if health_check_user may promote a standby");
+    }
+    return found;
+}
 
 std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Config &config) {
     std::array<int, 2> ends{-1, -1};
@@ -452,7 +468,8 @@ std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Co
     }
     int status = 0;
     if (child < 0 || waitpid(child, &status, 0) != child || status != 0) {
-        return {{.text = "the servers could not be checked as " + owner.name + ": run pgbalancer check --online"}};
+        return {
+            {.text = fmt::format("the servers could not be checked as {}: run pgbalancer check --online", owner.name)}};
     }
     std::vector<ClusterFinding> findings;
     for (std::string_view rest = text; !rest.empty();) {
@@ -460,6 +477,35 @@ std::vector<ClusterFinding> check_cluster_as(const ServiceOwner &owner, const Co
         findings.push_back({.text = std::string(finding.substr(1)), .prevents = finding.starts_with('!')});
     }
     return findings;
+}
+
+int run_check(const CommandLine &line) {
+    const auto config = load_configuration(line).config;
+    if (!config || !succeeded(become_service_account(*config, AccountFor::check)) || !are_named_files_usable(*config) ||
+        !succeeded(check_virtual_address(*config))) {
+        return kExitDoNotRestart;
+    }
+    const std::vector<std::string> problems = find_setup_problems(*config);
+    for (const std::string &text : problems) {
+        fprintf(stderr, "%s: %s\n", config->source_path.c_str(), text.c_str());
+    }
+    if (line.online) {
+        bool works = try_logins(*config);
+        fflush(stdout);
+        for (const ClusterFinding &finding : ClusterCheck(*config).run()) {
+            fprintf(stderr, "%s\n", finding.text.c_str());
+            works = works && !finding.prevents;
+        }
+        if (!works) {
+            return kExitDoNotRestart;
+        }
+    }
+    printf("%s: %s\n", config->source_path.c_str(),
+           problems.empty() ? "no errors" : "the syntax is valid, but there are problems (see above)");
+    if (!line.online) {
+        printf("The servers were not checked. To check them, run: pgbalancer check --online\n");
+    }
+    return 0;
 }
 
 } // namespace pgbalancer

@@ -1,9 +1,12 @@
 #include "cli/command_line.h"
 
 #include "common/number_text.h"
+#include "common/options.h"
 
-#include <getopt.h>
-#include <optional>
+#include <algorithm>
+#include <climits>
+#include <cstdio>
+#include <cstdlib>
 #include <string_view>
 #include <vector>
 
@@ -43,164 +46,156 @@ SIGTERM, SIGINT and SIGQUIT stop pgbalancer in smart, fast and immediate mode.
 
 namespace {
 
-enum LongOnly { kPrintSample = 256, kPrintManual, kPrintManPage, kOnline };
-
-constexpr option kOptions[] = {
-    {"config-file", required_argument, nullptr, 'f'},
-    {"foreground", no_argument, nullptr, 'n'},
-    {"mode", required_argument, nullptr, 'm'},
-    {"timeout", required_argument, nullptr, 't'},
-    {"version", no_argument, nullptr, 'V'},
-    {"help", no_argument, nullptr, 'h'},
-    {"online", no_argument, nullptr, kOnline},
-    {"print-sample-config", no_argument, nullptr, kPrintSample},
-    {"print-config-manual", no_argument, nullptr, kPrintManual},
-    {"print-config-man-page", no_argument, nullptr, kPrintManPage},
-    {nullptr, 0, nullptr, 0},
+struct CommandName {
+    std::string_view name;
+    Command command;
+    bool has_own_arguments; // the command parses the words after its name itself
 };
 
-std::optional<ShutDownMode> stop_mode(std::string_view text) {
-    if (text == "smart" || text == "s") {
-        return ShutDownMode::smart;
-    }
-    if (text == "fast" || text == "f") {
-        return ShutDownMode::fast;
-    }
-    if (text == "immediate" || text == "i") {
-        return ShutDownMode::immediate;
-    }
-    return std::nullopt;
+constexpr CommandName kCommandNames[] = {
+    {"stop", Command::stop, false},    {"reload", Command::reload, false},           {"status", Command::status, false},
+    {"check", Command::check, false},  {"run-command", Command::run_command, false}, {"ctl", Command::ctl, true},
+    {"passwd", Command::passwd, true}, {"hba-test", Command::hba_test, true},        {"import", Command::import, true},
+    {"init", Command::init, true},
+};
+
+const CommandName *find_command(std::string_view word) {
+    const auto *const found = std::ranges::find(kCommandNames, word, &CommandName::name);
+    return found == std::end(kCommandNames) ? nullptr : found;
 }
 
-std::optional<std::chrono::seconds> seconds(std::string_view text) {
-    constexpr int kMax = 1000000;
-    const auto value = parse_number<int>(text);
-    return value && *value >= 0 && *value <= kMax ? std::optional(std::chrono::seconds(*value)) : std::nullopt;
-}
-
-std::optional<Command> command(std::string_view word) {
-    if (word == "stop") {
-        return Command::stop;
-    }
-    if (word == "reload") {
-        return Command::reload;
-    }
-    if (word == "status") {
-        return Command::status;
-    }
-    if (word == "check") {
-        return Command::check;
-    }
-    if (word == "run-command") {
-        return Command::run_command;
-    }
-    return std::nullopt;
-}
-
-std::optional<Command> command_with_words(std::string_view word) {
-    return word == "ctl"        ? std::optional(Command::ctl)
-           : word == "passwd"   ? std::optional(Command::passwd)
-           : word == "hba-test" ? std::optional(Command::hba_test)
-           : word == "import"   ? std::optional(Command::import)
-           : word == "init"     ? std::optional(Command::init)
-                                : std::nullopt;
-}
-
-// Finds a command that takes its own arguments, such as `ctl` or `passwd`. Skips words that are the value of an option.
-std::span<const char *const>::iterator find_command_with_words(std::span<const char *const> arguments) {
-    for (auto it = arguments.begin(); it != arguments.end(); ++it) {
-        const std::string_view word = *it;
-        if (command_with_words(word) && it != arguments.begin()) {
-            return it;
+// Returns the position of the first command that has its own arguments, or else the end. Skips the values of options.
+size_t find_command_with_arguments(std::span<const char *const> arguments) {
+    for (size_t i = 1; i < arguments.size(); i++) {
+        const std::string_view word = arguments[i];
+        if (const CommandName *command = find_command(word); command != nullptr && command->has_own_arguments) {
+            return i;
         }
         const bool takes_next =
             word == "--config-file" || word == "--mode" || word == "--timeout" ||
             (word.size() >= 2 && word[0] == '-' && word[1] != '-' && word.find_first_of("fmt") == word.size() - 1);
-        if (takes_next && it + 1 != arguments.end()) {
-            ++it;
-        }
+        i += takes_next ? 1 : 0;
     }
-    return arguments.end();
+    return arguments.size();
 }
 
-Error usage_error(const std::string &message) { return Error{message}; }
-
-// `words` are the arguments that are not options. `with_words` is a following command that takes its own, or empty.
-Result<Command> read_command(std::span<char *const> words, const std::string &with_words) {
-    if (words.empty()) {
-        return with_words.empty() ? Command::serve : *command_with_words(with_words);
-    }
-    const std::string word = words[0];
-    if (words.size() > 1 || !with_words.empty()) {
-        return usage_error("only one command is allowed: \"" + word + "\" or \"" +
-                           (with_words.empty() ? words[1] : with_words) + "\"");
-    }
-    const auto found = command(word);
-    return found ? Result<Command>(*found) : usage_error("unknown command \"" + word + "\"");
+Result<ParsedOptions> read_program_options(std::span<const char *const> arguments, CommandLine &line) {
+    const auto store_mode = [&](const std::string &value) -> Status {
+        const auto mode = parse_stop_mode(value, true);
+        line.stop_mode = mode ? *mode : line.stop_mode;
+        return mode ? Status(Ok{}) : mode.error();
+    };
+    const auto store_timeout = [&](const std::string &value) -> Status {
+        constexpr int kMaxSeconds = 1000000;
+        const int seconds = parse_number<int>(value).value_or(-1);
+        if (seconds < 0 || seconds > kMaxSeconds) {
+            return make_error("invalid number of seconds: \"{}\"", value);
+        }
+        line.stop_timeout = std::chrono::seconds(seconds);
+        return Ok{};
+    };
+    const OptionSpec options[] = {
+        {"config-file", 'f', OptionValue::required, store_value(line.config_file)},
+        {"foreground", 'n', OptionValue::none, store_constant(line.foreground, true)},
+        {"mode", 'm', OptionValue::required, store_mode},
+        {"timeout", 't', OptionValue::required, store_timeout},
+        {"online", 0, OptionValue::none, store_constant(line.online, true)},
+        {"version", 'V', OptionValue::none, store_constant(line.command, Command::version), true},
+        {"help", 'h', OptionValue::none, store_constant(line.command, Command::help), true},
+        {"print-sample-config", 0, OptionValue::none, store_constant(line.command, Command::print_sample), true},
+        {"print-config-manual", 0, OptionValue::none, store_constant(line.command, Command::print_manual), true},
+        {"print-config-man-page", 0, OptionValue::none, store_constant(line.command, Command::print_man_page), true},
+    };
+    return read_options(arguments, options);
 }
 
 } // namespace
 
 Result<CommandLine> parse_command_line(std::span<const char *const> arguments) {
-    CommandLine result;
-    bool stop_option = false;
-    // Copy the arguments, because getopt reorders its array. getopt also keeps its position in globals, reset below.
-    std::vector<char *> argv;
-    for (const char *argument : arguments) {
-        argv.push_back(const_cast<char *>(argument));
+    CommandLine line;
+    // Hide the words after a command such as `ctl` from read_options(): that command parses them itself.
+    const size_t end = find_command_with_arguments(arguments);
+    auto parsed = read_program_options(arguments.first(end), line);
+    if (!parsed) {
+        return parsed.error();
     }
-    // Hide the words after a command such as `ctl` from getopt: that command parses them itself.
-    const auto end = find_command_with_words(arguments);
-    result.arguments.assign(end == arguments.end() ? end : end + 1, arguments.end());
-    const int argc = static_cast<int>(end - arguments.begin());
-    argv.resize(static_cast<size_t>(argc));
-    argv.push_back(nullptr);
-    optind = 0;
-    opterr = 0;
-    for (int c = 0; (c = getopt_long(argc, argv.data(), ":f:nm:t:Vh", kOptions, nullptr)) != -1;) {
-        switch (c) {
-        case 'f': result.config_file = optarg; break;
-        case 'n': result.foreground = true; break;
-        case 'm':
-            if (const auto mode = stop_mode(optarg)) {
-                result.stop_mode = *mode;
-                stop_option = true;
-                break;
-            }
-            return usage_error("unknown stop mode \"" + std::string(optarg) + "\": use smart, fast or immediate");
-        case 't':
-            if (const auto timeout = seconds(optarg)) {
-                result.stop_timeout = *timeout;
-                stop_option = true;
-                break;
-            }
-            return usage_error("invalid number of seconds: \"" + std::string(optarg) + "\"");
-        case 'V': result.command = Command::version; return result;
-        case 'h': result.command = Command::help; return result;
-        case kPrintSample: result.command = Command::print_sample; return result;
-        case kOnline: result.online = true; break;
-        case kPrintManual: result.command = Command::print_manual; return result;
-        case kPrintManPage: result.command = Command::print_man_page; return result;
-        case ':': return usage_error("option " + std::string(argv[static_cast<size_t>(optind) - 1]) + " needs a value");
-        default: return usage_error("unknown option " + std::string(argv[static_cast<size_t>(optind) - 1]));
+    if (line.command != Command::serve) { // an option such as --help was given
+        return line;
+    }
+    std::vector<std::string> &words = parsed->operands;
+    if (end < arguments.size()) {
+        const auto own_arguments = arguments.subspan(end + 1);
+        words.emplace_back(arguments[end]);
+        line.arguments.assign(own_arguments.begin(), own_arguments.end());
+    }
+    if (words.size() > 1) {
+        return make_error("only one command is allowed: \"{}\" or \"{}\"", words[0],
+                          end < arguments.size() ? words.back() : words[1]);
+    }
+    if (!words.empty()) {
+        const CommandName *command = find_command(words[0]);
+        if (command == nullptr) {
+            return make_error("unknown command \"{}\"", words[0]);
+        }
+        line.command = command->command;
+    }
+    const auto is_stop_option = [](std::string_view name) { return lists_option("mode timeout", name); };
+    if (line.command != Command::stop && std::ranges::any_of(parsed->given, is_stop_option)) {
+        return Error{"-m and -t are valid only with \"stop\""};
+    }
+    if (line.online && line.command != Command::check) {
+        return Error{"--online is valid only with \"check\""};
+    }
+    if (line.foreground && line.command != Command::serve) {
+        return Error{"-n cannot be combined with a command"};
+    }
+    return line;
+}
+
+Result<ShutDownMode> parse_stop_mode(std::string_view text, bool allow_initial) {
+    constexpr std::pair<std::string_view, ShutDownMode> kModes[] = {
+        {"smart", ShutDownMode::smart}, {"fast", ShutDownMode::fast}, {"immediate", ShutDownMode::immediate}};
+    for (const auto &[name, mode] : kModes) {
+        if (text == name || (allow_initial && text == name.substr(0, 1))) {
+            return mode;
         }
     }
-    const std::span words(argv.begin() + optind, argv.begin() + argc);
-    const Result<Command> command = read_command(words, end != arguments.end() ? *end : std::string());
-    if (!command) {
-        return command.error();
+    return make_error("unknown stop mode \"{}\": use smart, fast or immediate", text);
+}
+
+ConfigLoad load_configuration(const CommandLine &line) {
+    char absolute[PATH_MAX]; // a daemon changes its directory, so the path is made absolute first
+    ConfigLoad load =
+        load_config_file(realpath(line.config_file.c_str(), absolute) != nullptr ? absolute : line.config_file);
+    const bool print_warnings = line.command == Command::check || (line.command == Command::serve && !line.foreground);
+    for (const ConfigProblem &problem : load.problems) {
+        if (print_warnings || problem.severity == ConfigSeverity::error) {
+            fprintf(stderr, "%s\n", to_string(problem).c_str());
+        }
     }
-    result.command = *command;
-    if (stop_option && result.command != Command::stop) {
-        return usage_error("-m and -t are valid only with \"stop\"");
+    // These commands work even if the configuration file has errors, so that the running instance stays controllable.
+    const bool tolerates_errors = line.command == Command::stop || line.command == Command::status ||
+                                  line.command == Command::ctl || line.command == Command::passwd;
+    if (!load.config && tolerates_errors) {
+        load.config = std::move(load.flawed);
     }
-    if (result.online && result.command != Command::check) {
-        return usage_error("--online is valid only with \"check\"");
+    return load;
+}
+
+int report_error(const Error &error, int exit_code) {
+    fprintf(stderr, "pgbalancer: %s\n", error.message.c_str());
+    return exit_code;
+}
+
+int report_usage_error(const Error &error, const char *help_arguments) {
+    return report_error(make_error("{}\nTry \"pgbalancer {}\".", error.message, help_arguments), kExitUsage);
+}
+
+bool succeeded(const Status &status) {
+    if (!status) {
+        fprintf(stderr, "%s\n", status.error().message.c_str());
     }
-    if (result.foreground && result.command != Command::serve) {
-        return usage_error("-n cannot be combined with a command");
-    }
-    return result;
+    return static_cast<bool>(status);
 }
 
 } // namespace pgbalancer

@@ -1,13 +1,16 @@
-// command_line.h: parses the command line. Has no side effects and prints nothing.
+// command_line.h: the command line of `pgbalancer`, and what all its commands share: loading the configuration file
+// that -f names, and reporting errors.
 #pragma once
 
 #include "common/result.h"
 #include "config.h"
+#include "config/config_loader.h"
 #include "ipc/control_message.h"
 
 #include <chrono>
 #include <span>
 #include <string>
+#include <string_view>
 #include <vector>
 
 namespace pgbalancer {
@@ -41,9 +44,27 @@ struct CommandLine {
     std::vector<std::string> arguments;           // the words after ctl, passwd, hba-test, import or init
 };
 
-// `arguments` begins with the program's name, as argv does.
+// `arguments` begins with the program's name, as argv does. Has no side effects and prints nothing.
 Result<CommandLine> parse_command_line(std::span<const char *const> arguments);
 
+// Parses "smart", "fast" or "immediate", or with `allow_initial` also the first letter.
+Result<ShutDownMode> parse_stop_mode(std::string_view text, bool allow_initial);
+
 extern const char *const kHelpText;
+
+// Loads the configuration file and prints its errors, and for `check` and a daemon also its warnings. The result has no
+// `config` if the command cannot continue.
+ConfigLoad load_configuration(const CommandLine &line);
+
+constexpr int kExitFailed = 1;
+constexpr int kExitUsage = 2;
+constexpr int kExitNotRunning = 3; // what init scripts expect from "status" (LSB)
+
+// Prints "pgbalancer: MESSAGE" to standard error, and returns `exit_code`.
+int report_error(const Error &error, int exit_code = kExitFailed);
+// Also prints the advice to run `pgbalancer HELP_ARGUMENTS`. Returns kExitUsage.
+int report_usage_error(const Error &error, const char *help_arguments);
+// Returns true on success. Otherwise prints the message to standard error, without a prefix.
+bool succeeded(const Status &status);
 
 } // namespace pgbalancer

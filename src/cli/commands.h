@@ -1,7 +1,8 @@
-// commands.h: `pgbalancer stop`, `reload` and `status`. Each function finds the running service through the pid
-// file's lock, signals it and waits if necessary, prints a message, and returns the exit code.
+// commands.h: the commands of `pgbalancer`. Each run_*() function parses its own arguments, loads the configuration if
+// it needs one, prints its messages and returns the exit code. Only run_serve() runs inside the service.
 #pragma once
 
+#include "cli/command_line.h"
 #include "common/result.h"
 #include "config/config.h"
 #include "ipc/control_message.h"
@@ -13,21 +14,25 @@
 
 namespace pgbalancer {
 
-// The exit code that init scripts expect from "status" if the service is not running (LSB).
-constexpr int kExitNotRunning = 3;
+class ProcessTitle;
 
-// Returns 0 if the service has stopped or was not running, and 1 if it could not be signalled or did not stop in time.
-int stop_instance(const Config &config, ShutDownMode mode, std::chrono::seconds timeout);
+// service_commands.cpp
+int run_serve(const CommandLine &line, ProcessTitle &title);
+int run_stop(const CommandLine &line);   // 0 = stopped or not running; 1 = not signalled, or not stopped in time
+int run_reload(const CommandLine &line); // 0 = reloaded, or SIGHUP was sent
+int run_status(const CommandLine &line); // 0 = running; 3 = not running; 4 = unknown
 
-// Returns 0 if SIGHUP was sent, otherwise 1. The caller has validated the configuration.
-int reload_instance(const Config &config);
+// auth_commands.cpp
+int run_passwd(const CommandLine &line);
+int run_hba_test(const CommandLine &line);
 
-// Returns 0 if the service is running, 3 if it is not, and 4 if that is unknown.
-int show_instance_status(const Config &config);
+// Each of these is in NAME_command.cpp.
+int run_init(const CommandLine &line);
+int run_import(const CommandLine &line);
+int run_check(const CommandLine &line);
+int run_ctl(const CommandLine &line);
 
-// PART
-// parses the arguments of `pgbalancer ctl` into a request. Pure.
-
+// A request of `pgbalancer ctl`, which `pgbalancer reload` also sends.
 struct CtlRequest {
     RequestBody body{};
     std::string text; // the parameter lines of a configure request
@@ -35,50 +40,9 @@ struct CtlRequest {
     std::optional<std::chrono::seconds> wait; // promote, recover, restart: how long to wait for the outcome
 };
 
+// Parses the words after `ctl`. Pure.
 Result<CtlRequest> parse_ctl_request(std::span<const std::string> words);
-
-extern const char *const kCtlHelp;
-
-// PART
-// `pgbalancer ctl`: sends a request to the running service and prints its answer. Runs outside the
-// service.
-
-// `words` is what follows `ctl` on the command line. Exit codes are in kCtlHelp. explain_ctl() prints the help or a
-// usage error and returns the exit code; it returns nullopt for a valid request, which run_ctl() then sends.
-std::optional<int> explain_ctl(std::span<const std::string> words);
-int run_ctl(const Config &config, std::span<const std::string> words);
-
-// PART
-// `pgbalancer passwd`: writes a user's line in pool_passwd. Asks for the password on the terminal, or
-// reads it from standard input. Runs outside the service.
-
-// `words` is what follows `passwd` on the command line. Prints the help or a usage error and returns the exit code.
-// Returns nullopt if the words are valid; the caller then calls run_passwd().
-std::optional<int> explain_passwd(std::span<const std::string> words);
-int run_passwd(const Config &config, std::span<const std::string> words);
-
-// PART
-// `pgbalancer hba-test`: shows which line of pool_hba matches a client, and its method. Does not
-// contact the running service.
-
-// `words` is what follows `hba-test` on the command line. Prints the help or a usage error and returns the exit code.
-// Returns nullopt if the words are valid; the caller then calls run_hba_test().
-std::optional<int> explain_hba_test(std::span<const std::string> words);
-// Returns the exit code: 0 = the client may log in if it authenticates; 1 = it is refused; 2 = the test was impossible.
-int run_hba_test(const Config &config, std::span<const std::string> words);
-
-// PART
-// `pgbalancer import`: converts a pgpool.conf or a pgbouncer.ini to a configuration. Prints the
-// result, or writes files to a directory. Runs outside the service.
-
-// `words` is what follows `import` on the command line. Returns the exit code.
-int run_import(std::span<const std::string> words);
-
-// PART
-// `pgbalancer init`: sets up a pgbalancer for an existing cluster. Makes the changes that
-// doc/QUICK_START.md describes, and reports them. Runs outside the service.
-
-// `words` is what follows `init` on the command line; `config_file` need not exist.
-int run_init(const std::string &config_file, std::span<const std::string> words);
+// Sends the request to the running service, prints the answer, and returns the exit code.
+int send_ctl_request(const Config &config, const CtlRequest &request);
 
 } // namespace pgbalancer

@@ -1,8 +1,12 @@
+// ctl_command.cpp: `pgbalancer ctl`: parses a request, sends it over the control socket of the running service, and
+// prints the answer. The supervisor writes the answers, including the tables (main/nodes/cluster_report.h).
 #include "cli/commands.h"
 #include "common/clock.h"
 #include "common/number_text.h"
+#include "common/options.h"
 #include "common/timestamp.h"
 #include "ipc/control_channel.h"
+#include "main/process/spawn_policy.h"
 #include "main/requests/control_socket.h"
 #include "pgclient/server_version.h"
 
@@ -19,7 +23,11 @@
 
 namespace pgbalancer {
 
-const char *const kCtlHelp = R"(Requests to the running pgbalancer (N is a node number, as in backend_hostnameN):
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr const char *kCtlHelp = R"(Requests to the running pgbalancer (N is a node number, as in backend_hostnameN):
 
   nodes                              show the status of every node
   history                            show recent node events
@@ -59,176 +67,99 @@ With --wait SECS they wait for the outcome, and fail if the operation fails or i
 Exit code: 0 success, 1 refused or failed, 2 invalid request, 3 pgbalancer is not running.
 )";
 
-namespace {
+// What follows a request's name, besides options.
+enum class Operands : uint8_t { none, node, optional_node, node_and_weight, mode, settings, names, on_off, schedule };
 
-Error usage(const std::string &message) { return Error{message}; }
-
-enum Needs : uint8_t { kNothing, kNode, kNodeOrNot, kNodeAndWeight, kMode, kSettings, kNames, kOnOrOff, kSchedule };
-
-struct RequestWord {
-    std::string_view word;
+struct RequestSyntax {
+    std::string_view name;
     RequestKind kind;
-    Needs needs;
-    bool force;               // takes --force
-    std::string_view seconds; // the option that sets RequestBody::seconds; empty = none
+    Operands operands = Operands::none;
+    std::string_view options = {}; // the names of the options that the request accepts
 };
 
-constexpr RequestWord kWords[] = {
-    {"nodes", RequestKind::show_nodes, kNothing, false, {}},
-    {"history", RequestKind::show_history, kNothing, false, {}},
-    {"operations", RequestKind::show_operations, kNothing, false, {}},
-    {"forecast", RequestKind::show_forecast, kNothing, false, {}},
-    {"attach", RequestKind::attach, kNode, true, {}},
-    {"detach", RequestKind::detach, kNode, true, "--drain"},
-    {"weight", RequestKind::set_weight, kNodeAndWeight, false, {}},
-    {"promote", RequestKind::promote, kNodeOrNot, true, {}},
-    {"recover", RequestKind::recover, kNode, true, {}},
-    {"restart", RequestKind::restart, kNode, true, "--timeout"},
-    {"schedules", RequestKind::show_schedules, kNothing, false, {}},
-    {"unschedule", RequestKind::unschedule, kSchedule, false, {}},
-    {"reconnect", RequestKind::reconnect, kNodeOrNot, false, {}},
-    {"pause", RequestKind::pause, kNothing, false, "--wait"},
-    {"resume", RequestKind::resume, kNothing, false, {}},
-    {"maintenance", RequestKind::show_maintenance, kOnOrOff, false, {}},
-    {"set", RequestKind::configure, kSettings, false, {}},
-    {"reset", RequestKind::configure, kNames, false, {}},
-    {"reload", RequestKind::reload, kNothing, false, {}},
-    {"logrotate", RequestKind::reopen_logs, kNothing, false, {}},
-    {"stop", RequestKind::stop, kMode, false, {}},
+constexpr RequestSyntax kRequests[] = {
+    {"nodes", RequestKind::show_nodes},
+    {"history", RequestKind::show_history},
+    {"operations", RequestKind::show_operations},
+    {"forecast", RequestKind::show_forecast},
+    {"attach", RequestKind::attach, Operands::node, "force"},
+    {"detach", RequestKind::detach, Operands::node, "force drain"},
+    {"weight", RequestKind::set_weight, Operands::node_and_weight},
+    {"promote", RequestKind::promote, Operands::optional_node, "force wait at"},
+    {"recover", RequestKind::recover, Operands::node, "force wait"},
+    {"restart", RequestKind::restart, Operands::node, "force wait at timeout if-pending if-role if-older-than"},
+    {"schedules", RequestKind::show_schedules},
+    {"unschedule", RequestKind::unschedule, Operands::schedule},
+    {"reconnect", RequestKind::reconnect, Operands::optional_node},
+    {"pause", RequestKind::pause, Operands::none, "wait"},
+    {"resume", RequestKind::resume},
+    {"maintenance", RequestKind::show_maintenance, Operands::on_off},
+    {"set", RequestKind::configure, Operands::settings},
+    {"reset", RequestKind::configure, Operands::names},
+    {"reload", RequestKind::reload},
+    {"logrotate", RequestKind::reopen_logs},
+    {"stop", RequestKind::stop, Operands::mode},
 };
 
-// Parses --at, --if-role or --if-older-than, and puts any error in `wrong`. Returns false for any other option.
-bool take_term(RequestKind kind, const std::string &word, const std::string &value, RequestBody &body,
-               std::string &wrong) {
-    const bool restart = kind == RequestKind::restart;
-    if (word == "--at" && (restart || kind == RequestKind::promote)) {
+// Returns the handler of --drain, --timeout or --wait. The service observes the limit, except that `ctl` itself waits
+// for the outcome of an operation.
+OptionHandler store_ctl_seconds(std::string_view option, CtlRequest &request) {
+    return [option, &request](const std::string &value) -> Status {
+        const auto seconds = parse_number<uint32_t>(value);
+        if (!seconds) {
+            return make_error("--{} takes a number of seconds", option);
+        }
+        if (option == "wait" && request.body.kind != RequestKind::pause) {
+            request.wait = std::chrono::seconds(*seconds);
+        } else {
+            request.body.seconds = *seconds;
+            request.body.patient = option == "drain";
+        }
+        return Ok{};
+    };
+}
+
+// Returns the options of all requests.
+std::vector<OptionSpec> ctl_options(CtlRequest &request) {
+    RequestBody &body = request.body;
+    const auto store_time = [&body](const std::string &value) -> Status {
         const auto time = parse_timestamp(value);
         body.at_us = time ? *time : 0;
-        wrong = time ? "" : explain(time.error(), value);
-    } else if (word == "--if-role" && restart) {
+        return time ? Status(Ok{}) : Error{explain(time.error(), value)};
+    };
+    const auto store_role = [&body](const std::string &value) -> Status {
         body.conditions.role = value == "primary" ? NodeRole::primary : NodeRole::standby;
-        wrong = value == "primary" || value == "standby" ? "" : "--if-role must be primary or standby";
-    } else if (word == "--if-older-than" && restart) {
+        return value == "primary" || value == "standby" ? Status(Ok{}) : Error{"--if-role must be primary or standby"};
+    };
+    const auto store_version = [&body](const std::string &value) -> Status {
         const auto version = version_number(value);
         body.conditions.older_than = version.value_or(0);
-        wrong = version ? "" : "\"" + value + "\" is not a PostgreSQL version, such as 16.4";
-    } else {
-        return false;
-    }
-    return true;
-}
-
-// Parses the options and removes them from `words`. Returns an error message, or nullopt on success.
-std::optional<std::string> take_options(const RequestWord &request, std::vector<std::string> &words,
-                                        CtlRequest &parsed) {
-    RequestBody &body = parsed.body;
-    const bool begins_operation = request.kind == RequestKind::promote || request.kind == RequestKind::recover ||
-                                  request.kind == RequestKind::restart;
-    std::vector<std::string> rest;
-    std::string wrong;
-    for (size_t i = 0; i < words.size(); i++) {
-        const std::string &word = words[i];
-        if (request.force && word == "--force") {
-            body.force = true;
-        } else if (!request.seconds.empty() && word == request.seconds) {
-            const auto seconds = i + 1 < words.size() ? parse_number<uint32_t>(words[++i]) : std::nullopt;
-            if (!seconds) {
-                return word + " takes a number of seconds";
-            }
-            body.seconds = *seconds;
-            body.patient = request.kind == RequestKind::detach;
-        } else if (begins_operation && word == "--wait") {
-            const auto seconds = i + 1 < words.size() ? parse_number<uint32_t>(words[++i]) : std::nullopt;
-            if (!seconds) {
-                return word + " takes a number of seconds";
-            }
-            parsed.wait = std::chrono::seconds(*seconds);
-        } else if (request.kind == RequestKind::restart && word == "--if-pending") {
-            body.conditions.pending = 1;
-        } else if (take_term(request.kind, word, i + 1 < words.size() ? words[i + 1] : "", body, wrong)) {
-            if (!wrong.empty()) {
-                return wrong;
-            }
-            i++;
-        } else if (word.starts_with("--")) {
-            return std::string(request.word) + " has no option " + word;
-        } else {
-            rest.push_back(word);
-        }
-    }
-    words = std::move(rest);
-    return std::nullopt;
-}
-
-std::optional<std::string> take_node(std::vector<std::string> &words, RequestBody &body) {
-    const auto node = words.empty() ? std::nullopt : parse_number<int32_t>(words.front());
-    if (!node || *node < 0) {
-        return words.empty() ? "the node number is missing" : "\"" + words.front() + "\" is not a node number";
-    }
-    body.node = *node;
-    words.erase(words.begin());
-    return std::nullopt;
-}
-
-std::optional<std::string> take_schedule(std::vector<std::string> &words, RequestBody &body) {
-    const auto id = words.empty() ? std::nullopt : parse_number<uint64_t>(words.front());
-    if (!id) {
-        return "a schedule number is required; \"pgbalancer ctl schedules\" lists them";
-    }
-    body.node = -1;
-    body.schedule = *id;
-    words.erase(words.begin());
-    return std::nullopt;
-}
-
-std::optional<std::string> take_weight(std::vector<std::string> &words, RequestBody &body) {
-    const auto weight = words.empty() ? std::nullopt : parse_number<double>(words.front());
-    if (!weight || !std::isfinite(*weight)) {
-        return "the weight must be a number";
-    }
-    body.weight = *weight;
-    words.erase(words.begin());
-    return std::nullopt;
-}
-
-std::optional<std::string> take_mode(std::vector<std::string> &words, RequestBody &body) {
-    constexpr std::string_view kModes[] = {"smart", "fast", "immediate"};
-    if (words.empty()) {
-        return std::nullopt;
-    }
-    const auto *const mode = std::ranges::find(kModes, words.front());
-    if (mode == std::end(kModes)) {
-        return "unknown stop mode \"" + words.front() + "\": use smart, fast or immediate";
-    }
-    body.mode = static_cast<ShutDownMode>(mode - kModes);
-    words.erase(words.begin());
-    return std::nullopt;
-}
-
-std::optional<std::string> take_maintenance(std::vector<std::string> &words, RequestBody &body) {
-    if (words.empty()) {
-        return std::nullopt;
-    }
-    if (words.front() != "on" && words.front() != "off") {
-        return "maintenance must be on or off, not \"" + words.front() + "\"";
-    }
-    body.kind = words.front() == "on" ? RequestKind::begin_maintenance : RequestKind::end_maintenance;
-    words.erase(words.begin());
-    return std::nullopt;
+        return version ? Status(Ok{}) : make_error("\"{}\" is not a PostgreSQL version, such as 16.4", value);
+    };
+    return {
+        {"force", 0, OptionValue::none, store_constant(body.force, true)},
+        {"drain", 0, OptionValue::next_word, store_ctl_seconds("drain", request)},
+        {"timeout", 0, OptionValue::next_word, store_ctl_seconds("timeout", request)},
+        {"wait", 0, OptionValue::next_word, store_ctl_seconds("wait", request)},
+        {"at", 0, OptionValue::next_word, store_time},
+        {"if-pending", 0, OptionValue::none, store_constant(body.conditions.pending, 1)},
+        {"if-role", 0, OptionValue::next_word, store_role},
+        {"if-older-than", 0, OptionValue::next_word, store_version},
+    };
 }
 
 // Appends one line per parameter to `text`. Values are quoted, so that the configuration parser takes them literally.
-std::optional<std::string> take_settings(std::vector<std::string> &words, bool with_values, std::string &text) {
+Result<size_t> parse_settings(std::span<const std::string> words, bool with_values, std::string &text) {
     if (words.empty()) {
-        return "the parameter name is missing";
+        return Error{"the parameter name is missing"};
     }
     for (const std::string &word : words) {
         const size_t equals = word.find('=');
         if ((equals != std::string::npos) != with_values || equals == 0) {
-            return "\"" + word + "\" is not of the form " + (with_values ? "NAME=VALUE" : "NAME");
+            return make_error("\"{}\" is not of the form {}", word, with_values ? "NAME=VALUE" : "NAME");
         }
         if (word.find_first_of(std::string_view("\n\r\0", 3)) != std::string::npos) {
-            return "a value cannot contain a line break";
+            return Error{"a value cannot contain a line break"};
         }
         text += word.substr(0, equals);
         if (with_values) {
@@ -240,72 +171,62 @@ std::optional<std::string> take_settings(std::vector<std::string> &words, bool w
         }
         text += "\n";
     }
-    words.clear();
-    return std::nullopt;
+    return words.size();
 }
 
-std::optional<std::string> take_arguments(Needs needs, std::vector<std::string> &words, CtlRequest &request) {
-    switch (needs) {
-    case kNothing: return std::nullopt;
-    case kNodeOrNot:
-        if (words.empty()) {
-            request.body.node = -1;
-            return std::nullopt;
+Result<size_t> parse_node(Operands operands, std::span<const std::string> words, RequestBody &body) {
+    if (words.empty()) {
+        body.node = -1;
+        return operands == Operands::optional_node ? Result<size_t>(0) : Error{"the node number is missing"};
+    }
+    body.node = parse_number<int32_t>(words[0]).value_or(-1);
+    if (body.node < 0) {
+        return make_error("\"{}\" is not a node number", words[0]);
+    }
+    if (operands != Operands::node_and_weight) {
+        return 1;
+    }
+    body.weight = words.size() < 2 ? NAN : parse_number<double>(words[1]).value_or(NAN);
+    return std::isfinite(body.weight) ? Result<size_t>(2) : Error{"the weight must be a number"};
+}
+
+// Stores the operands in the request. Returns how many of the words it has used, as the two functions above do.
+Result<size_t> parse_operands(Operands operands, std::span<const std::string> words, CtlRequest &request) {
+    RequestBody &body = request.body;
+    if (operands == Operands::none || (words.empty() && (operands == Operands::mode || operands == Operands::on_off))) {
+        return 0;
+    }
+    switch (operands) {
+    case Operands::settings: return parse_settings(words, true, request.text);
+    case Operands::names: return parse_settings(words, false, request.text);
+    case Operands::mode: {
+        const auto mode = parse_stop_mode(words[0], false);
+        body.mode = mode ? *mode : body.mode;
+        return mode ? Result<size_t>(1) : mode.error();
+    }
+    case Operands::on_off:
+        if (words[0] != "on" && words[0] != "off") {
+            return make_error("maintenance must be on or off, not \"{}\"", words[0]);
         }
-        [[fallthrough]];
-    case kNode: return take_node(words, request.body);
-    case kNodeAndWeight: {
-        auto wrong = take_node(words, request.body);
-        return wrong ? wrong : take_weight(words, request.body);
+        body.kind = words[0] == "on" ? RequestKind::begin_maintenance : RequestKind::end_maintenance;
+        return 1;
+    case Operands::schedule:
+        if (const auto id = words.empty() ? std::nullopt : parse_number<uint64_t>(words[0])) {
+            body.node = -1;
+            body.schedule = *id;
+            return 1;
+        }
+        return Error{"a schedule number is required; \"pgbalancer ctl schedules\" lists them"};
+    default: return parse_node(operands, words, body);
     }
-    case kMode: return take_mode(words, request.body);
-    case kSettings: return take_settings(words, true, request.text);
-    case kNames: return take_settings(words, false, request.text);
-    case kOnOrOff: return take_maintenance(words, request.body);
-    case kSchedule: return take_schedule(words, request.body);
-    }
-    return std::nullopt;
 }
 
-} // namespace
-
-Result<CtlRequest> parse_ctl_request(std::span<const std::string> words) {
-    CtlRequest request;
-    if (words.empty() || words.front() == "help" || words.front() == "--help") {
-        request.help = true;
-        return request;
-    }
-    const auto *const found = std::ranges::find(kWords, words.front(), &RequestWord::word);
-    if (found == std::end(kWords)) {
-        return usage("unknown request \"" + words.front() + "\"");
-    }
-    request.body.kind = found->kind;
-    std::vector<std::string> rest(words.begin() + 1, words.end());
-    auto wrong = take_options(*found, rest, request);
-    if (!wrong) {
-        wrong = take_arguments(found->needs, rest, request);
-    }
-    if (!wrong && !rest.empty()) {
-        wrong = "\"" + rest.front() + "\" is an unexpected argument";
-    }
-    if (wrong) {
-        return usage(*wrong);
-    }
-    return request;
-}
-
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr int kRefused = 1;
-constexpr int kNotUnderstood = 2;
 // How long to watch a new operation without --wait. A missing right or a wrong path makes it fail within this time.
-constexpr std::chrono::seconds kFirstMoments = 2s;
-constexpr auto kOutcomePause = 50ms;
+constexpr std::chrono::seconds kEarlyFailureTime = 2s;
+constexpr auto kOutcomePollInterval = 50ms;
 
 // Sends a request and waits without a time limit, until the service answers or exits.
-Result<ControlMessage> ask(ControlChannel &channel, const CtlRequest &request) {
+Result<ControlMessage> send_and_receive(ControlChannel &channel, const CtlRequest &request) {
     UniqueFd text;
     if (request.body.kind == RequestKind::configure) {
         auto sealed = seal_text(request.text);
@@ -335,13 +256,13 @@ void print_answer(const AnswerBody &answer, FILE *out) {
 }
 
 // Polls for an operation's outcome. Returns nullopt if it still runs after `patience`, or the outcome is unavailable.
-std::optional<AnswerBody> await_outcome(ControlChannel &channel, uint64_t operation, std::chrono::seconds patience) {
-    CtlRequest question;
-    question.body.kind = RequestKind::show_operations;
-    question.body.schedule = operation;
-    for (const auto deadline = monotonic_now() + patience; monotonic_now() < deadline;) {
-        std::this_thread::sleep_for(kOutcomePause);
-        const auto message = ask(channel, question);
+std::optional<AnswerBody> wait_for_outcome(ControlChannel &channel, uint64_t operation, std::chrono::seconds timeout) {
+    CtlRequest request;
+    request.body.kind = RequestKind::show_operations;
+    request.body.schedule = operation;
+    for (const auto deadline = monotonic_now() + timeout; monotonic_now() < deadline;) {
+        std::this_thread::sleep_for(kOutcomePollInterval);
+        const auto message = send_and_receive(channel, request);
         const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
         if (!answer || answer->operation != operation) { // pgbalancer has exited, or is an earlier release
             break;
@@ -356,10 +277,11 @@ std::optional<AnswerBody> await_outcome(ControlChannel &channel, uint64_t operat
 // Prints an operation's outcome and returns the exit code. Without --wait, the exit code and standard output say only
 // that the operation has begun, and the command waits briefly for an early failure only of a recovery, or if run at a
 // terminal. So a script that moves or restarts a server in use is not delayed.
-int tell_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t operation) {
+int report_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t operation) {
     fflush(stdout);
-    const bool watches = request.body.kind == RequestKind::recover || isatty(STDERR_FILENO) != 0;
-    const auto outcome = await_outcome(channel, operation, request.wait.value_or(watches ? kFirstMoments : 0s));
+    const bool watch_briefly = request.body.kind == RequestKind::recover || isatty(STDERR_FILENO) != 0;
+    const auto outcome =
+        wait_for_outcome(channel, operation, request.wait.value_or(watch_briefly ? kEarlyFailureTime : 0s));
     const bool succeeded = outcome && outcome->code == AnswerCode::done;
     if (outcome) {
         print_answer(*outcome, succeeded && request.wait ? stdout : stderr);
@@ -367,53 +289,74 @@ int tell_outcome(ControlChannel &channel, const CtlRequest &request, uint64_t op
         fprintf(stderr, "The outcome is not known yet. Run \"pgbalancer ctl operations\" and look for number %llu.\n",
                 static_cast<unsigned long long>(operation));
     }
-    return succeeded || request.wait.value_or(0s) == 0s ? 0 : kRefused;
+    return succeeded || request.wait.value_or(0s) == 0s ? 0 : kExitFailed;
 }
 
 } // namespace
 
-std::optional<int> explain_ctl(std::span<const std::string> words) {
-    const auto request = parse_ctl_request(words);
-    if (!request) {
-        fprintf(stderr, "pgbalancer: %s\nTry \"pgbalancer ctl help\".\n", request.error().message.c_str());
-        return kNotUnderstood;
+Result<CtlRequest> parse_ctl_request(std::span<const std::string> words) {
+    CtlRequest request;
+    if (words.empty() || words.front() == "help" || words.front() == "--help") {
+        request.help = true;
+        return request;
     }
-    if (!request->help) {
-        return std::nullopt;
+    const auto *const syntax = std::ranges::find(kRequests, words.front(), &RequestSyntax::name);
+    if (syntax == std::end(kRequests)) {
+        return make_error("unknown request \"{}\"", words.front());
     }
-    fputs(kCtlHelp, stdout);
-    return 0;
+    request.body.kind = syntax->kind;
+    std::vector<OptionSpec> options = ctl_options(request);
+    std::erase_if(options, [&](const OptionSpec &option) { return !lists_option(syntax->options, option.name); });
+    std::vector<std::string> operands;
+    const Status read = read_exact_options(words.subspan(1), options, [&](const std::string &word) -> Status {
+        operands.push_back(word);
+        return word.starts_with("--") ? make_error("{} has no option {}", syntax->name, word) : Status(Ok{});
+    });
+    const auto used = read ? parse_operands(syntax->operands, operands, request) : read.error();
+    if (!used) {
+        return used.error();
+    }
+    if (*used < operands.size()) {
+        return make_error("\"{}\" is an unexpected argument", operands[*used]);
+    }
+    return request;
 }
 
-int run_ctl(const Config &config, std::span<const std::string> words) {
-    const auto request = parse_ctl_request(words);
-    if (!request) {
-        return kNotUnderstood;
-    }
+int send_ctl_request(const Config &config, const CtlRequest &request) {
     auto connected = connect_control_socket(config.work_dir);
     if (!connected) {
-        fprintf(stderr, "pgbalancer: not running: %s\n", connected.error().message.c_str());
-        return kExitNotRunning;
+        return report_error(make_error("not running: {}", connected.error().message), kExitNotRunning);
     }
     ControlChannel channel(std::move(*connected));
-    const auto message = ask(channel, *request);
+    const auto message = send_and_receive(channel, request);
     const auto answer = message ? message->body_as<AnswerBody>() : std::nullopt;
     if (!answer) {
-        fprintf(stderr, "pgbalancer: %s\n",
-                message ? "could not understand pgbalancer's answer" : message.error().message.c_str());
-        return kRefused;
+        return report_error(message ? Error{"could not understand pgbalancer's answer"} : message.error());
     }
-    const bool good = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;
+    const bool accepted = answer->code == AnswerCode::done || answer->code == AnswerCode::begun;
     if (message->fd) {
         const auto text = read_sealed_text(message->fd);
         fputs(text ? text->c_str() : text.error().message.c_str(), stdout);
     } else {
-        print_answer(*answer, good ? stdout : stderr);
+        print_answer(*answer, accepted ? stdout : stderr);
     }
     if (answer->code == AnswerCode::begun && answer->operation != 0) {
-        return tell_outcome(channel, *request, answer->operation);
+        return report_outcome(channel, request, answer->operation);
     }
-    return good ? 0 : kRefused;
+    return accepted ? 0 : kExitFailed;
+}
+
+int run_ctl(const CommandLine &line) {
+    const auto request = parse_ctl_request(line.arguments);
+    if (!request) {
+        return report_usage_error(request.error(), "ctl help");
+    }
+    if (request->help) {
+        fputs(kCtlHelp, stdout);
+        return 0;
+    }
+    const auto config = load_configuration(line).config;
+    return config ? send_ctl_request(*config, *request) : kExitDoNotRestart;
 }
 
 } // namespace pgbalancer

@@ -1,8 +1,10 @@
+// import_command.cpp: `pgbalancer import`: converts a pgpool.conf or a pgbouncer.ini (see migration/README.md), reports
+// the differences, and prints the result or writes it to a directory.
 #include "cli/commands.h"
-
 #include "cli/migration/translation.h"
 #include "cli/setup/installation.h"
 #include "common/edited_file.h"
+#include "common/options.h"
 #include "common/random.h"
 #include "config/config_loader.h"
 #include "main/process/named_files.h"
@@ -22,7 +24,6 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int kImportFailed = 1;
 constexpr int kImportRefused = 2;
 
 constexpr const char *kImportHelp =
@@ -39,60 +40,46 @@ See "Moving from pgpool-II or pgbouncer" in QUICK_START.md.
 Exit code: 0 success, 2 the import was refused and nothing was written.
 )";
 
-struct ImportWords {
-    ImportRequest request;
-    bool help = false;
-};
-
-Result<ImportWords> parse_import(std::span<const std::string> words) {
-    constexpr std::string_view kAccept = "--accept=";
-    constexpr std::string_view kDirectory = "--output-directory=";
-    const auto failure = [](std::string why) { return Error{std::move(why)}; };
-    ImportWords parsed;
-    std::vector<std::string> files;
-    for (const std::string &word : words) {
-        if (word == "-h" || word == "--help") {
-            parsed.help = true;
-            return parsed;
+Status parse_import(std::span<const std::string> words, ImportRequest &request, bool &help) {
+    const auto add_accepted = [&](const std::string &name) -> Status {
+        request.accepted.push_back(name);
+        return Ok{};
+    };
+    const auto store_directory = [&](const std::string &directory) -> Status {
+        if (directory.empty()) {
+            return Error{"unknown option --output-directory="};
         }
-        if (word.starts_with(kAccept)) {
-            parsed.request.accepted.push_back(word.substr(kAccept.size()));
-        } else if (word.starts_with(kDirectory) && word.size() > kDirectory.size()) {
-            parsed.request.directory = std::filesystem::absolute(word.substr(kDirectory.size())).lexically_normal();
-        } else if (word.starts_with('-')) {
-            return failure("unknown option " + word);
-        } else {
-            files.push_back(word);
-        }
+        request.directory = std::filesystem::absolute(directory).lexically_normal();
+        return Ok{};
+    };
+    const OptionSpec options[] = {
+        {"accept", 0, OptionValue::after_equals, add_accepted},
+        {"output-directory", 0, OptionValue::after_equals, store_directory},
+        {"help", 'h', OptionValue::none, store_constant(help, true), true},
+    };
+    int files = 0;
+    Status read = read_exact_options(words, options, [&](const std::string &word) -> Status {
+        request.path = word;
+        files++;
+        return word.starts_with('-') ? make_error("unknown option {}", word) : Status(Ok{});
+    });
+    if (read && !help && files != 1) {
+        return Error{"import takes one file, a pgpool.conf or a pgbouncer.ini"};
     }
-    if (files.size() != 1) {
-        return failure("import takes one file, a pgpool.conf or a pgbouncer.ini");
-    }
-    parsed.request.path = files.front();
-    return parsed;
+    return read;
 }
 
-std::string fresh_secret() {
+std::string random_key() {
     std::array<unsigned char, 33> bytes{};
     random_bytes(bytes);
     return base64_encode({reinterpret_cast<const char *>(bytes.data()), bytes.size()});
 }
 
-struct Group {
-    RemarkKind kind;
-    const char *title;
-};
-constexpr Group kGroups[] = {
-    {RemarkKind::changed, "Changed"}, {RemarkKind::dropped, "Dropped as not needed"},
-    {RemarkKind::lost, "Lost"},       {RemarkKind::to_do, "To do"},
-    {RemarkKind::refused, "Refused"},
-};
-
 // Prints the remarks of one kind. Remarks with the same text are merged.
-void print_group(const Group &group, const std::vector<ImportRemark> &remarks) {
+void print_remarks(RemarkKind kind, const char *title, const std::vector<ImportRemark> &remarks) {
     std::vector<std::pair<std::string, std::string>> texts; // each text, and its subjects
     for (const ImportRemark &remark : remarks) {
-        if (remark.kind != group.kind) {
+        if (remark.kind != kind) {
             continue;
         }
         const auto known = std::ranges::find(texts, remark.text, &std::pair<std::string, std::string>::first);
@@ -103,27 +90,21 @@ void print_group(const Group &group, const std::vector<ImportRemark> &remarks) {
         }
     }
     if (!texts.empty()) {
-        fprintf(stderr, "%s:\n", group.title);
+        fprintf(stderr, "%s:\n", title);
     }
     for (const auto &[text, subjects] : texts) {
         fprintf(stderr, "  %s\n    %s\n", subjects.c_str(), text.c_str());
     }
 }
 
-void print_report(const ImportedConfiguration &made) {
-    for (const Group &group : kGroups) {
-        print_group(group, made.remarks);
-    }
-}
-
 // Refuses the import if the configuration names an unusable file, which would make `pgbalancer check` fail.
-void check_files_of(ImportedConfiguration &made, const std::string &path) {
-    const ConfigLoad load = load_config_text(made.text, path);
+void check_imported_files(ImportedConfiguration &imported, const std::string &path) {
+    const ConfigLoad load = load_config_text(imported.text, path);
     const auto errors = load.config ? check_named_files(*load.config).errors : std::vector<std::string>();
     for (const std::string &error : errors) {
-        made.remarks.push_back(
+        imported.remarks.push_back(
             {.kind = RemarkKind::refused, .subject = "a file named in the configuration", .text = error});
-        made.refused = true;
+        imported.refused = true;
     }
 }
 
@@ -142,16 +123,16 @@ class ImportedFiles {
     std::string configuration() const { return directory_ + "/pgbalancer.conf"; }
     void keep() { written_.clear(); }
 
-    Status write(const ImportedConfiguration &made) {
+    Status write(const ImportedConfiguration &imported) {
         if (mkdir(directory_.c_str(), 0755) != 0 && errno != EEXIST) {
-            return Error{directory_ + ": " + strerror(errno)};
+            return make_error("{}: {}", directory_, strerror(errno));
         }
-        Status written = write_new(configuration(), made.text);
-        if (written && made.pool_passwd) {
-            written = write_new(directory_ + "/pool_passwd", made.pool_passwd->view());
+        Status written = write_new(configuration(), imported.text);
+        if (written && imported.pool_passwd) {
+            written = write_new(directory_ + "/pool_passwd", imported.pool_passwd->view());
         }
-        if (written && made.pool_hba) {
-            written = write_new(directory_ + "/pool_hba.conf", *made.pool_hba);
+        if (written && imported.pool_hba) {
+            written = write_new(directory_ + "/pool_hba.conf", *imported.pool_hba);
         }
         return written;
     }
@@ -161,7 +142,7 @@ class ImportedFiles {
         const Status written = access(path.c_str(), F_OK) == 0 ? Status(Error{"the file already exists"})
                                                                : replace_edited_file(path, text);
         if (!written) {
-            return Error{path + ": " + written.error().message};
+            return make_error("{}: {}", path, written.error().message);
         }
         written_.push_back(path);
         return Ok{};
@@ -171,41 +152,40 @@ class ImportedFiles {
     std::vector<std::string> written_;
 };
 
-int fail(const std::string &text) {
-    fprintf(stderr, "pgbalancer: %s\n", text.c_str());
-    return kImportFailed;
-}
-
 } // namespace
 
-int run_import(std::span<const std::string> words) {
-    auto parsed = parse_import(words);
-    if (!parsed) {
-        fprintf(stderr, "pgbalancer: %s\nTry \"pgbalancer import --help\".\n", parsed.error().message.c_str());
-        return kImportRefused;
+int run_import(const CommandLine &line) {
+    ImportRequest request;
+    bool help = false;
+    if (const Status parsed = parse_import(line.arguments, request, help); !parsed) {
+        return report_usage_error(parsed.error(), "import --help");
     }
-    if (parsed->help) {
+    if (help) {
         fputs(kImportHelp, stdout);
         return 0;
     }
-    ImportRequest &request = parsed->request;
-    request.fresh_secret = fresh_secret();
-    const auto usual = understand_configuration(request.path, "");
-    if (const auto owner = find_service_owner(usual ? usual->config.work_dir : "")) {
+    request.random_key = random_key();
+    const auto defaults = understand_configuration(request.path, "");
+    if (const auto owner = find_service_owner(defaults ? defaults->config.work_dir : "")) {
         request.account = owner->name;
         request.may_write = [owner = *owner](const std::string &directory) { return may_write(owner, directory); };
     }
-    auto made = import_configuration(request);
-    if (!made) {
-        return fail(made.error().message);
+    auto imported = import_configuration(request);
+    if (!imported) {
+        return report_error(imported.error());
     }
     ImportedFiles files(request.directory);
-    if (const Status written = made->refused || request.directory.empty() ? Ok{} : files.write(*made); !written) {
-        return fail(written.error().message);
+    if (const Status written = imported->refused || request.directory.empty() ? Ok{} : files.write(*imported);
+        !written) {
+        return report_error(written.error());
     }
-    check_files_of(*made, request.directory.empty() ? request.path : files.configuration());
-    print_report(*made);
-    if (made->refused) {
+    check_imported_files(*imported, request.directory.empty() ? request.path : files.configuration());
+    print_remarks(RemarkKind::changed, "Changed", imported->remarks);
+    print_remarks(RemarkKind::dropped, "Dropped as not needed", imported->remarks);
+    print_remarks(RemarkKind::lost, "Lost", imported->remarks);
+    print_remarks(RemarkKind::to_do, "To do", imported->remarks);
+    print_remarks(RemarkKind::refused, "Refused", imported->remarks);
+    if (imported->refused) {
         fprintf(stderr, "No configuration was written.\n");
         return kImportRefused;
     }
@@ -213,12 +193,13 @@ int run_import(std::span<const std::string> words) {
     if (!request.directory.empty()) {
         return 0;
     }
-    if (made->has_secrets) {
+    if (imported->has_secrets) {
         fprintf(stderr,
                 "The configuration contains passwords. Let only pgbalancer's account read the file (chmod 600).\n");
     }
-    fputs(made->text.c_str(), stdout);
-    return fflush(stdout) == 0 ? 0 : fail(std::string("could not write to standard output: ") + strerror(errno));
+    fputs(imported->text.c_str(), stdout);
+    return fflush(stdout) == 0 ? 0
+                               : report_error(make_error("could not write to standard output: {}", strerror(errno)));
 }
 
 } // namespace pgbalancer

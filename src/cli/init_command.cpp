@@ -1,4 +1,5 @@
-// init_command.cpp: parses the arguments of `pgbalancer init`. Pure.
+// init_command.cpp: `pgbalancer init`: sets up pgbalancer for an existing cluster, as doc/QUICK_START.md describes, and
+// reports what it has done. InitCommand::run() lists the steps; the parts that they use are in setup/.
 #include "cli/check_command.h"
 #include "cli/commands.h"
 #include "cli/setup/admission.h"
@@ -9,10 +10,11 @@
 #include "cli/setup/patroni_probe.h"
 #include "cli/setup/role_setup.h"
 #include "cli/setup/same_server.h"
-#include "cli/typed_password.h"
 #include "common/edited_file.h"
 #include "common/host_port.h"
+#include "common/options.h"
 #include "common/own_machine.h"
+#include "common/password_prompt.h"
 #include "common/result.h"
 #include "common/scram_keys.h"
 #include "config/config.h"
@@ -22,10 +24,10 @@
 #include "pgclient/server_error.h"
 
 #include <algorithm>
-#include <cstdint>
 #include <cstdio>
 #include <fcntl.h>
 #include <filesystem>
+#include <fmt/format.h>
 #include <map>
 #include <span>
 #include <string>
@@ -35,88 +37,11 @@
 
 namespace pgbalancer {
 
-struct InitOptions {
-    std::string conninfo; // empty = log in as an earlier run's cluster_admin_user, or else with libpq's defaults
-    std::string directory;
-    std::string role = "pgbalancer";
-    std::string listen; // empty = leave listen_addresses as it is
-    bool print_sql = false;
-    bool start = true;
-    bool help = false;
-};
+namespace {
 
-extern const char *const kInitHelp;
-Result<InitOptions> parse_init(std::span<const std::string> words);
+using namespace std::chrono_literals;
 
-// PART
-// the report that `pgbalancer init` prints at the end.
-
-class InitReport {
-  public:
-    void did(const char *what, std::string how) { done_.emplace_back(what, std::move(how)); }
-    void left(std::string what) { left_.push_back(std::move(what)); }
-    void serves(uint16_t port) { port_ = port; }
-
-    void print(std::FILE *out) const;
-
-  private:
-    std::vector<std::pair<const char *, std::string>> done_;
-    std::vector<std::string> left_; // what the operator still has to decide or fix
-    uint16_t port_ = 0;             // 0 = pgbalancer has not been started
-};
-
-// PART
-// one run of `pgbalancer init`, step by step.
-
-class Initialisation {
-  public:
-    Initialisation(InitOptions options, std::string config_file);
-
-    // Runs all steps. If the cluster cannot be examined or prepared, writes no configuration and starts nothing.
-    Status run();
-    const InitReport &report() const { return report_; }
-
-  private:
-    Status read_present();
-    Status look_at_cluster();
-    Status name_servers_only();
-    Status make_roles();
-    void recognise_configured();
-    void find_others();
-    void find_decider();
-    Status load_draft();
-    Status write();
-    Status write_companions();
-    const SilentServer *silence_of(const ServerAddress &server) const;
-    void check_logins();
-    void check_operations();
-    void tell_of_silent_strangers();
-    void tell_what_is_left();
-    void look_for_unreadable();
-    Status start();
-    std::vector<DraftPart> parts() const;
-    Result<ServerLink> open_as_admin(const ServerAddress &server) const;
-    bool may_make_superuser() const;
-    bool wants_commands() const;
-
-    InitOptions options_;
-    std::string config_file_;
-    OwnRoles own_;
-    std::string api_secret_;
-    ServiceStarter starter_ = ServiceStarter::nobody;
-    ServiceOwner owner_;
-    PresentConfiguration present_;
-    GivenCluster cluster_;
-    std::vector<ServerPortrait> former_nodes_; // see NodeDraft::former
-    std::vector<ConninfoOption> tls_;
-    std::string new_roles_; // describes the created roles, for the report
-    std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
-    std::string text_;      // the text of the new configuration file
-    Config config_;         // the new configuration, including the nodes that were found
-    InitReport report_;
-};
-
-const char *const kInitHelp =
+constexpr const char *kInitHelp =
     R"(pgbalancer [-f FILE] init [OPTION] [CONNECTION]
 
 Sets up pgbalancer for an existing cluster. The command finds the servers, creates pgbalancer's roles and writes the
@@ -134,14 +59,22 @@ or a prompt.
   --role=NAME       name the roles NAME and NAME_admin instead of pgbalancer and pgbalancer_admin
 )";
 
-namespace {
+constexpr size_t kMaxRoleLength = 50; // leaves room for the suffix "_admin"
+constexpr auto kInitLoginTimeout = 5s;
+constexpr size_t kMaxInitFileBytes = 1 << 18;
 
-constexpr size_t kLongestRole = 50; // leaves room for the suffix "_admin"
+struct InitOptions {
+    std::string conninfo; // empty = log in as an earlier run's cluster_admin_user, or else with libpq's defaults
+    std::string directory;
+    std::string role = "pgbalancer";
+    std::string listen; // empty = leave listen_addresses as it is
+    bool print_sql = false;
+    bool start = true;
+    bool help = false;
+};
 
-Error init_error(std::string text) { return {.message = std::move(text)}; }
-
-bool is_plain_name(const std::string &name) {
-    return !name.empty() && name.size() <= kLongestRole && std::ranges::all_of(name, [](char c) {
+bool is_valid_role_name(const std::string &name) {
+    return !name.empty() && name.size() <= kMaxRoleLength && std::ranges::all_of(name, [](char c) {
         return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '_';
     });
 }
@@ -152,73 +85,33 @@ std::string as_conninfo(const std::string &word) {
     return is_conninfo ? word : "postgresql://" + word;
 }
 
-} // namespace
-
 Result<InitOptions> parse_init(std::span<const std::string> words) {
     InitOptions options;
-    for (size_t i = 0; i < words.size(); i++) {
-        const std::string &word = words[i];
-        const std::string name = word.substr(0, word.find('='));
-        std::string *value = name == "--directory" ? &options.directory
-                             : name == "--role"    ? &options.role
-                             : name == "--listen"  ? &options.listen
-                                                   : nullptr;
-        if (word == "-h" || word == "--help") {
-            options.help = true;
-            return options;
+    const OptionSpec specs[] = {
+        {"directory", 0, OptionValue::required, store_value(options.directory)},
+        {"role", 0, OptionValue::required, store_value(options.role)},
+        {"listen", 0, OptionValue::required, store_value(options.listen)},
+        {"print-sql", 0, OptionValue::none, store_constant(options.print_sql, true)},
+        {"no-start", 0, OptionValue::none, store_constant(options.start, false)},
+        {"help", 'h', OptionValue::none, store_constant(options.help, true), true},
+    };
+    const Status read = read_exact_options(words, specs, [&](const std::string &word) -> Status {
+        if (word.starts_with('-')) {
+            return make_error("unknown option {}", word.substr(0, word.find('=')));
         }
-        if (word == "--print-sql") {
-            options.print_sql = true;
-        } else if (word == "--no-start") {
-            options.start = false;
-        } else if (value != nullptr) {
-            const bool is_next = name == word;
-            if (is_next && ++i == words.size()) {
-                return init_error("option " + name + " needs a value");
-            }
-            *value = is_next ? words[i] : word.substr(name.size() + 1);
-        } else if (word.starts_with('-')) {
-            return init_error("unknown option " + name);
-        } else if (!options.conninfo.empty()) {
-            return init_error(
-                "only one connection string is allowed; list several servers like this: postgresql://postgres@db1,db2");
-        } else {
-            options.conninfo = as_conninfo(word);
+        if (!options.conninfo.empty()) {
+            return Error{
+                "only one connection string is allowed; list several servers like this: postgresql://postgres@db1,db2"};
         }
+        options.conninfo = as_conninfo(word);
+        return Ok{};
+    });
+    if (read && !options.help && !is_valid_role_name(options.role)) {
+        return make_error("--role must consist of lower-case letters, digits and _; the maximum length is {}",
+                          kMaxRoleLength);
     }
-    if (!is_plain_name(options.role)) {
-        return init_error("--role must consist of lower-case letters, digits and _; the maximum length is " +
-                          std::to_string(kLongestRole));
-    }
-    return options;
+    return read ? Result<InitOptions>(options) : read.error();
 }
-
-void InitReport::print(std::FILE *out) const {
-    for (const auto &[what, how] : done_) {
-        fprintf(out, "%-10s %s\n", what, how.c_str());
-    }
-    if (port_ != 0) {
-        fprintf(out,
-                "\nConnect as you do to PostgreSQL, with the same users and passwords:\n\n"
-                "    psql -h localhost -p %u -U USER DATABASE\n",
-                port_);
-    }
-    if (!left_.empty()) {
-        fprintf(out, "\nStill to do:\n");
-    }
-    for (const std::string &what : left_) {
-        fprintf(out, "  - %s\n", what.c_str());
-    }
-}
-
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr auto kServerPatience = 5s;
-constexpr size_t kMostFileBytes = 1 << 18;
-
-Error stop(std::string why) { return {.message = std::move(why)}; }
 
 // Builds a connection string from cluster_admin_user, as set by an earlier run. It is used if the command line gives
 // none, so the user needs no superuser login of their own.
@@ -240,49 +133,88 @@ std::string configured_login(const Config &config) {
 std::string name_of(const ServerAddress &server) { return host_and_port(server.host, server.port); }
 
 // Returns advice on how to make an unreachable standby reachable.
-std::string way_to(const HiddenMember &standby, const ServerAddress &primary) {
+std::string unreachable_standby_hint(const HiddenMember &standby, const ServerAddress &primary) {
     if (const auto admission = missing_admission(standby.place, standby.reason)) {
         return *admission + "\n    Then run \"pgbalancer init\" again";
     }
     if (find_sqlstate(standby.reason) == "28P01") {
         return "the standby has not replayed the new roles yet. Run \"pgbalancer init\" again when it has caught up";
     }
-    return standby.reason + ". Give the standby's host and port: pgbalancer init postgresql://" + name_of(primary) +
-           "," + standby.place.host + ":PORT";
+    return fmt::format("{}. Give the standby's host and port: pgbalancer init postgresql://{},{}:PORT", standby.reason,
+                       name_of(primary), standby.place.host);
 }
 
-ServerAddress place_of(const BackendConfig &backend) { return {.host = backend.hostname, .port = backend.port}; }
+ServerAddress backend_address(const BackendConfig &backend) { return {.host = backend.hostname, .port = backend.port}; }
 
-std::string node_name(const BackendConfig &backend) {
-    return "node " + std::to_string(backend.id) + " (" + name_of(place_of(backend)) + ")";
-}
-
-std::string way_back(const Config &config, const BackendConfig &backend) {
-    const std::string command =
-        "run \"pgbalancer ctl recover " + std::to_string(backend.id) + "\" to make it a standby";
-    return config.recovery_command.empty()
-               ? command + ", after you set recovery_command (see \"Recovery\" in FAILOVER.md)"
-               : command;
+std::string recovery_hint(const Config &config, const BackendConfig &backend) {
+    return fmt::format(
+        "run \"pgbalancer ctl recover {}\" to make it a standby{}", backend.id,
+        config.recovery_command.empty() ? ", after you set recovery_command (see \"Recovery\" in FAILOVER.md)" : "");
 }
 
 // Returns the configured node for this server, even under another host name, or null. Resolves host names.
 const BackendConfig *node_at(const Config &config, const ServerAddress &server) {
-    const auto found = std::ranges::find_if(
-        config.backends, [&](const BackendConfig &backend) { return lead_to_one_server(server, place_of(backend)); });
+    const auto found = std::ranges::find_if(config.backends, [&](const BackendConfig &backend) {
+        return lead_to_one_server(server, backend_address(backend));
+    });
     return found == config.backends.end() ? nullptr : &*found;
 }
 
-std::string joined(const std::vector<std::string> &words) {
-    std::string text;
-    for (const std::string &word : words) {
-        text += (text.empty() ? "" : ", ") + word;
+class InitCommand {
+  public:
+    InitCommand(InitOptions options, std::string config_file);
+
+    // Runs all steps. If the cluster cannot be examined or prepared, writes no configuration and starts nothing.
+    Status run();
+    void print_report() const;
+
+  private:
+    void add_done(const char *title, const std::string &text) { done_ += fmt::format("{:<10} {}\n", title, text); }
+    template <class... Args> void add_to_do(fmt::format_string<Args...> format, Args &&...args) {
+        to_do_ += "  - " + fmt::format(format, std::forward<Args>(args)...) + "\n";
     }
-    return text;
-}
 
-} // namespace
+    Status read_existing_config();
+    Status examine_cluster();
+    Status use_named_servers();
+    Status create_roles();
+    void match_configured_nodes();
+    void find_standbys();
+    void detect_cluster_manager();
+    Status load_draft();
+    Status write_files();
+    Status write_password_files();
+    const SilentServer *find_unreachable(const ServerAddress &server) const;
+    void check_logins();
+    void check_operations();
+    void report_unreachable_servers();
+    void report_remaining_work();
+    void report_unreadable_files();
+    std::vector<DraftPart> parts() const;
+    Result<ServerLink> connect_as_admin(const ServerAddress &server) const;
+    bool may_create_superuser() const;
+    bool wants_commands() const;
 
-Initialisation::Initialisation(InitOptions options, std::string config_file)
+    InitOptions options_;
+    std::string config_file_;
+    OwnRoles own_;
+    std::string api_secret_;
+    ServiceStarter starter_ = ServiceStarter::nobody;
+    ServiceOwner owner_;
+    PresentConfiguration present_;
+    GivenCluster cluster_;
+    std::vector<ServerPortrait> former_nodes_; // see NodeDraft::former
+    std::vector<ConninfoOption> tls_;
+    std::string new_roles_; // describes the created roles, for the report
+    std::string discovery_; // the new backend_discovery value, if the nodes are to be discovered
+    std::string text_;      // the text of the new configuration file
+    Config config_;         // the new configuration, including the nodes that were found
+    std::string done_;      // the report's lines about what was found and done
+    std::string to_do_;     // the report's lines about what the operator still has to decide or fix
+    bool started_ = false;
+};
+
+InitCommand::InitCommand(InitOptions options, std::string config_file)
     : options_(std::move(options)), config_file_(std::move(config_file)), own_{.user = options_.role,
                                                                                .user_password = new_password(),
                                                                                .admin_password = new_password()},
@@ -294,50 +226,65 @@ Initialisation::Initialisation(InitOptions options, std::string config_file)
     config_file_ = std::filesystem::absolute(config_file_, error).lexically_normal();
 }
 
-Status Initialisation::run() {
-    if (Status read = read_present(); !read) {
+Status InitCommand::run() {
+    if (Status read = read_existing_config(); !read) {
         return read;
     }
-    if (Status looked = options_.print_sql ? name_servers_only() : look_at_cluster(); !looked) {
-        return looked;
+    if (Status examined = options_.print_sql ? use_named_servers() : examine_cluster(); !examined) {
+        return examined;
     }
     if (Status drafted = load_draft(); !drafted) {
         return drafted;
     }
     if (options_.print_sql) {
-        Status written = write();
+        Status written = write_files();
         if (written) {
             printf("-- Run this as a superuser on the primary, in the database postgres\n%s",
                    role_script(role_needs(config_, own_)).c_str());
-            report_.left("have a superuser run the SQL; then run \"pgbalancer init\" without arguments to find the "
-                         "standbys and start pgbalancer");
+            add_to_do("have a superuser run the SQL; then run \"pgbalancer init\" without arguments to find the "
+                      "standbys and start pgbalancer");
         }
         return written;
     }
-    if (Status made = make_roles(); !made) {
+    if (Status made = create_roles(); !made) {
         return made;
     }
-    find_others();
-    find_decider();
+    find_standbys();
+    detect_cluster_manager();
     if (Status drafted = load_draft(); !drafted) {
         return drafted;
     }
-    if (Status written = write(); !written) {
+    if (Status written = write_files(); !written) {
         return written;
     }
     check_logins();
     check_operations();
-    tell_of_silent_strangers();
-    tell_what_is_left();
-    return options_.start ? start() : Status(Ok{});
+    report_unreachable_servers();
+    report_remaining_work();
+    started_ = options_.start && start_or_reload(config_, starter_);
+    return started_ || !options_.start ? Status(Ok{}) : Error{"pgbalancer was set up, but could not be started"};
 }
 
-Status Initialisation::read_present() {
+void InitCommand::print_report() const {
+    FILE *out = options_.print_sql ? stderr : stdout;
+    fputs(done_.c_str(), out);
+    if (started_) {
+        fprintf(out,
+                "\nConnect as you do to PostgreSQL, with the same users and passwords:\n\n"
+                "    psql -h localhost -p %u -U USER DATABASE\n",
+                static_cast<unsigned>(config_.port));
+    }
+    if (!to_do_.empty()) {
+        fprintf(out, "\nStill to do:\n%s", to_do_.c_str());
+    }
+}
+
+Status InitCommand::read_existing_config() {
     std::string text;
     if (access(config_file_.c_str(), F_OK) == 0) {
-        const auto file = read_edited_file(config_file_, kMostFileBytes);
+        const auto file = read_edited_file(config_file_, kMaxInitFileBytes);
         if (!file) {
-            return stop(config_file_ + ": " + file.error().message);
+            return make_error("{}: {}", config_file_, file.error().message);
         }
         text = file->text.view();
     }
@@ -358,12 +305,13 @@ Status Initialisation::read_present() {
     return provide_parent(config_file_);
 }
 
-Status Initialisation::look_at_cluster() {
-    GivenLogin login(options_.conninfo.empty() ? configured_login(present_.config) : options_.conninfo, type_password);
+Status InitCommand::examine_cluster() {
+    GivenLogin login(options_.conninfo.empty() ? configured_login(present_.config) : options_.conninfo,
+                     prompt_password);
     if (Status good = login.check(); !good) {
         return good;
     }
-    auto cluster = pgbalancer::look_at_cluster(login, present_.config);
+    auto cluster = look_at_cluster(login, present_.config);
     if (!cluster) {
         return cluster.error();
     }
@@ -379,8 +327,8 @@ Status Initialisation::look_at_cluster() {
     return Ok{};
 }
 
-Status Initialisation::name_servers_only() {
-    const GivenLogin login(options_.conninfo, type_password);
+Status InitCommand::use_named_servers() {
+    const GivenLogin login(options_.conninfo, prompt_password);
     if (Status good = login.check(); !good) {
         return good;
     }
@@ -388,34 +336,34 @@ Status Initialisation::name_servers_only() {
     cluster_.passwords = ClientPasswords::from_servers;
     for (const ServerAddress &server : login.servers()) {
         if (server.host.empty()) {
-            return stop("--print-sql does not connect, so you must name all servers, as in postgresql://db1,db2");
+            return Error{"--print-sql does not connect, so you must name all servers, as in postgresql://db1,db2"};
         }
         const auto same = [&](const ServerAddress &other) { return lead_to_one_server(server, other); };
         const BackendConfig *node = node_at(present_.config, server);
         if (std::ranges::none_of(cluster_.members, same, &ServerPortrait::address)) {
-            cluster_.members.emplace_back().address = node != nullptr ? place_of(*node) : server;
+            cluster_.members.emplace_back().address = node != nullptr ? backend_address(*node) : server;
             cluster_.members.back().asked_by_superuser = true;
         }
     }
     return Ok{};
 }
 
-bool Initialisation::may_make_superuser() const { return cluster_.members.front().asked_by_superuser; }
+bool InitCommand::may_create_superuser() const { return cluster_.members.front().asked_by_superuser; }
 
 // Returns true if the server commands should be configured. That needs the data directories, read by a superuser.
-bool Initialisation::wants_commands() const {
-    return manages_servers(present_, cluster_.manager) && may_make_superuser() &&
+bool InitCommand::wants_commands() const {
+    return manages_servers(present_, cluster_.manager) && may_create_superuser() &&
            !cluster_.members.front().data_directory.empty();
 }
 
-std::vector<DraftPart> Initialisation::parts() const {
-    const bool has_places = is_usual_file(config_file_) || present_.says("work_dir");
+std::vector<DraftPart> InitCommand::parts() const {
+    const bool has_directories = is_usual_file(config_file_) || present_.says("work_dir");
     std::vector<DraftPart> parts{
         draft_nodes(present_, {.members = cluster_.members, .manager = cluster_.manager, .former = former_nodes_}),
-        draft_logins(present_, own_, cluster_.manager.empty() && may_make_superuser()),
+        draft_logins(present_, own_, cluster_.manager.empty() && may_create_superuser()),
         draft_server_tls(tls_),
         draft_clients(present_, own_, cluster_.passwords),
-        draft_api(present_, has_places ? present_.config.work_dir : "state", api_secret_),
+        draft_api(present_, has_directories ? present_.config.work_dir : "state", api_secret_),
     };
     if (wants_commands() && access(server_program_path().c_str(), X_OK) == 0) {
         parts.push_back(draft_commands(present_, server_program_path()));
@@ -424,7 +372,7 @@ std::vector<DraftPart> Initialisation::parts() const {
         parts.push_back({.comment = "The addresses on which pgbalancer accepts clients.",
                          .settings = {{"listen_addresses", options_.listen}}});
     }
-    if (!has_places) {
+    if (!has_directories) {
         parts.push_back(draft_own_places());
     }
     if (starter_ == ServiceStarter::nobody && geteuid() == 0) {
@@ -432,7 +380,7 @@ std::vector<DraftPart> Initialisation::parts() const {
                          .settings = {{"pgbalancer_user", owner_.name}}});
     }
     // A running pgbalancer occupies its own ports. The default pid file is another pgbalancer's if this one is new.
-    if (!has_places || !is_running(present_.config)) {
+    if (!has_directories || !is_running(present_.config)) {
         parts.push_back(draft_free_ports(present_));
         parts.push_back(draft_sockets(present_, owner_));
     }
@@ -440,7 +388,7 @@ std::vector<DraftPart> Initialisation::parts() const {
 }
 
 // Builds text_ and config_. config_ lists the nodes even with backend_discovery, because the later checks need them.
-Status Initialisation::load_draft() {
+Status InitCommand::load_draft() {
     std::vector<DraftPart> all = parts();
     auto text = with_parts(present_, all);
     if (!text) {
@@ -462,7 +410,7 @@ Status Initialisation::load_draft() {
     return Ok{};
 }
 
-Status Initialisation::make_roles() {
+Status InitCommand::create_roles() {
     const ServerAddress &primary = cluster_.members.front().address;
     if (accepts_all(config_, primary)) {
         return Ok{};
@@ -470,10 +418,10 @@ Status Initialisation::make_roles() {
     const RoleNeeds needs = role_needs(config_, own_);
     const Passwords passwords = present_.says("health_check_password") ? Passwords::known_before : Passwords::made_now;
     if (const Status made = provide_roles(cluster_.primary, needs, passwords); !made) {
-        return stop("could not create the roles on " + name_of(primary) + ": " + made.error().message +
-                    (may_make_superuser() ? ""
-                                          : "\nIf you have no superuser login, print the SQL for your administrator: "
-                                            "pgbalancer init --print-sql"));
+        const char *hint =
+            "\nIf you have no superuser login, print the SQL for your administrator: pgbalancer init --print-sql";
+        return make_error("could not create the roles on {}: {}{}", name_of(primary), made.error().message,
+                          may_create_superuser() ? "" : hint);
     }
     new_roles_ = needs.user + (needs.user.empty() || needs.admin.empty() ? "" : ", and ") +
                  (needs.admin.empty() ? "" : "the superuser " + needs.admin);
@@ -481,21 +429,22 @@ Status Initialisation::make_roles() {
     return Ok{};
 }
 
-Result<ServerLink> Initialisation::open_as_admin(const ServerAddress &server) const {
+Result<ServerLink> InitCommand::connect_as_admin(const ServerAddress &server) const {
     BackendConfig backend = config_.backends.front();
     backend.hostname = server.host;
     backend.port = server.port;
-    LoginAttempt attempt = log_in(backend, admin_login(config_), kServerPatience);
+    LoginAttempt attempt = log_in(backend, admin_login(config_), kInitLoginTimeout);
     return attempt.problem.empty() ? Result<ServerLink>(ServerLink(std::move(attempt.connection), server))
-                                   : stop(judge_refusal(attempt.problem, attempt.needs_password).reason);
+                                   : Error{judge_refusal(attempt.problem, attempt.needs_password).reason};
 }
 
 // Matches the configured nodes with the servers that were found, which the configuration may know by other names.
-void Initialisation::recognise_configured() {
+void InitCommand::match_configured_nodes() {
     std::map<std::string, const BackendConfig *> known; // keyed by ServerPortrait::instance
     for (const BackendConfig &backend : present_.config.backends) {
-        const ServerAddress address = place_of(backend);
-        const auto link = silence_of(address) == nullptr ? open_as_admin(address) : Result<ServerLink>(Error{});
+        const ServerAddress address = backend_address(backend);
+        const auto link =
+            find_unreachable(address) == nullptr ? connect_as_admin(address) : Result<ServerLink>(Error{});
         const auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
         if (!portrait) {
             continue;
@@ -503,59 +452,59 @@ void Initialisation::recognise_configured() {
         const auto [first, is_first] = known.emplace(portrait->instance, &backend);
         const auto member = std::ranges::find(cluster_.members, portrait->instance, &ServerPortrait::instance);
         if (!is_first) {
-            report_.left(node_name(backend) + " is the same server as " + node_name(*first->second) +
-                         ": remove one of them from " + config_file_);
+            add_to_do("{} is the same server as {}: remove one of them from {}", configured_node_label(backend),
+                      configured_node_label(*first->second), config_file_);
         } else if (member != cluster_.members.end()) {
             member->address = address;
         } else if (portrait->cluster == cluster_.members.front().cluster && portrait->in_recovery) {
             cluster_.members.push_back(*portrait);
         } else if (std::ranges::find(cluster_.former, portrait->instance, &ServerPortrait::instance) ==
                    cluster_.former.end()) {
-            report_.left(node_name(backend) + " is not a standby of " + name_of(cluster_.members.front().address) +
-                         ": " + way_back(config_, backend));
+            add_to_do("{} is not a standby of {}: {}", configured_node_label(backend),
+                      name_of(cluster_.members.front().address), recovery_hint(config_, backend));
             if (portrait->cluster == cluster_.members.front().cluster) {
                 former_nodes_.push_back(*portrait);
             }
         }
     }
     for (const ServerPortrait &former : cluster_.former) {
-        const BackendConfig *node = node_at(present_.config, former.address);
-        if (node != nullptr) {
-            former_nodes_.emplace_back(former).address = place_of(*node);
+        const std::string primary = name_of(cluster_.members.front().address);
+        if (const BackendConfig *node = node_at(present_.config, former.address)) {
+            former_nodes_.emplace_back(former).address = backend_address(*node);
+            add_to_do("{} is an old primary that has been replaced by {}: {}", configured_node_label(*node), primary,
+                      recovery_hint(config_, *node));
+        } else {
+            add_to_do("{} is an old primary that has been replaced by {}, so it was not added. Make the old primary a "
+                      "standby, then run \"pgbalancer init\" again",
+                      name_of(former.address), primary);
         }
-        report_.left(
-            (node != nullptr ? node_name(*node) : name_of(former.address)) +
-            " is an old primary that has been replaced by " + name_of(cluster_.members.front().address) +
-            (node != nullptr
-                 ? ": " + way_back(config_, *node)
-                 : ", so it was not added. Make the old primary a standby, then run \"pgbalancer init\" again"));
     }
 }
 
-const SilentServer *Initialisation::silence_of(const ServerAddress &server) const {
+const SilentServer *InitCommand::find_unreachable(const ServerAddress &server) const {
     const auto found = std::ranges::find(cluster_.silent, server, &SilentServer::address);
     return found == cluster_.silent.end() ? nullptr : &*found;
 }
 
-void Initialisation::find_others() {
-    recognise_configured();
+void InitCommand::find_standbys() {
+    match_configured_nodes();
     Membership found = find_members(std::move(cluster_.members),
-                                    [this](const ServerAddress &server) { return open_as_admin(server); });
+                                    [this](const ServerAddress &server) { return connect_as_admin(server); });
     cluster_.members = std::move(found.members);
     for (const HiddenMember &standby : found.hidden) {
-        report_.left("the standby \"" + standby.name + "\" at " + standby.place.host +
-                     " could not be reached: " + way_to(standby, cluster_.members.front().address));
+        add_to_do("the standby \"{}\" at {} could not be reached: {}", standby.name, standby.place.host,
+                  unreachable_standby_hint(standby, cluster_.members.front().address));
     }
     for (ServerPortrait &member : cluster_.members) {
         member.address = node_at(present_.config, member.address) == nullptr ? quickest_way(member) : member.address;
-        report_.did(member.in_recovery ? "Standby" : "Primary", name_of(member.address));
+        add_done(member.in_recovery ? "Standby" : "Primary", name_of(member.address));
     }
     if (!new_roles_.empty()) {
-        report_.did("Roles", new_roles_);
+        add_done("Roles", new_roles_);
     }
 }
 
-void Initialisation::find_decider() {
+void InitCommand::detect_cluster_manager() {
     if (cluster_.manager.empty()) {
         return;
     }
@@ -566,33 +515,35 @@ void Initialisation::find_decider() {
         }
         discovery_ = find_patroni(hosts);
     }
-    report_.did("Managed by", cluster_.manager +
-                                  ": pgbalancer uses the primary that this tool chooses, and never promotes a standby");
+    add_done("Managed by",
+             cluster_.manager + ": pgbalancer uses the primary that this tool chooses, and never promotes a standby");
     if (cluster_.manager == "Patroni" && discovery_.empty() && !present_.says("backend_discovery")) {
-        report_.left(
-            "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in " +
-            config_file_ + " and remove the servers there, so that pgbalancer follows Patroni without delay");
+        add_to_do(
+            "Patroni's REST API did not answer on port 8008. Set backend_discovery = 'patroni:http://HOST:PORT,…' in "
+            "{} and remove the servers there, so that pgbalancer follows Patroni without delay",
+            config_file_);
     }
 }
 
-void Initialisation::check_logins() {
+void InitCommand::check_logins() {
     for (const BackendConfig &backend : config_.backends) {
-        const ServerAddress server = place_of(backend);
-        const SilentServer *silent = silence_of(server);
+        const ServerAddress server = backend_address(backend);
+        const SilentServer *silent = find_unreachable(server);
         for (const NeededLogin &needed : needed_logins(config_, backend)) {
-            const LoginOpinion opinion = silent != nullptr ? LoginOpinion{.reason = silent->reason, .is_silent = true}
-                                                           : try_login(config_, backend, needed, kServerPatience);
-            if (opinion.verdict == LoginVerdict::accepted) {
+            const LoginOpinion result = silent != nullptr ? LoginOpinion{.reason = silent->reason, .is_silent = true}
+                                                          : try_login(config_, backend, needed, kInitLoginTimeout);
+            if (result.verdict == LoginVerdict::accepted) {
                 continue;
             }
-            if (opinion.is_silent) {
-                report_.left(node_name(backend) + " cannot be reached: " + opinion.reason +
-                             "\n    pgbalancer runs without this node, and uses the node when it answers as a standby");
+            if (result.is_silent) {
+                add_to_do("{} cannot be reached: {}\n    pgbalancer runs without this node, and uses the node when it "
+                          "answers as a standby",
+                          configured_node_label(backend), result.reason);
                 break;
             }
-            const auto admission = missing_admission(server, opinion.reason);
-            report_.left(name_of(server) + " failed the login test for role " + needed.login.user + ": " +
-                         (admission ? *admission : opinion.reason));
+            const auto admission = missing_admission(server, result.reason);
+            add_to_do("{} failed the login test for role {}: {}", name_of(server), needed.login.user,
+                      admission.value_or(result.reason));
             if (admission) {
                 break; // the same advice would apply to the other roles
             }
@@ -600,79 +551,64 @@ void Initialisation::check_logins() {
     }
 }
 
-void Initialisation::check_operations() {
+void InitCommand::check_operations() {
     if (wants_commands() && !present_.says("recovery_command") && config_.recovery_command.empty()) {
-        report_.left(server_program_path() +
-                     " is missing, so the commands for recovery, switchover and restart are not set" +
-                     "\n    Install the program, and run \"pgbalancer init\" again");
+        add_to_do("{} is missing, so the commands for recovery, switchover and restart are not set"
+                  "\n    Install the program, and run \"pgbalancer init\" again",
+                  server_program_path());
     }
-    Config answering = config_; // skip unreachable servers, to avoid waiting for them again
-    std::erase_if(answering.backends, [&](const BackendConfig &node) { return silence_of(place_of(node)) != nullptr; });
-    for (const ClusterFinding &finding : check_cluster_as(owner_, answering)) {
-        report_.left(finding.text);
+    Config reachable = config_; // skip unreachable servers, to avoid waiting for them again
+    std::erase_if(reachable.backends,
+                  [&](const BackendConfig &node) { return find_unreachable(backend_address(node)) != nullptr; });
+    for (const ClusterFinding &finding : check_cluster_as(owner_, reachable)) {
+        add_to_do("{}", finding.text);
     }
 }
 
 // Reports the servers that were named, but were not added to the configuration because they did not answer.
-void Initialisation::tell_of_silent_strangers() {
+void InitCommand::report_unreachable_servers() {
     for (const SilentServer &silent : cluster_.silent) {
         if (node_at(config_, silent.address) == nullptr) {
-            report_.left(name_of(silent.address) + " cannot be reached and was not added: " + silent.reason +
-                         "\n    Run \"pgbalancer init\" again when the server answers");
+            add_to_do(
+                "{} cannot be reached and was not added: {}\n    Run \"pgbalancer init\" again when the server answers",
+                name_of(silent.address), silent.reason);
         }
     }
 }
 
-void Initialisation::tell_what_is_left() {
-    look_for_unreadable();
+void InitCommand::report_remaining_work() {
+    report_unreadable_files();
     {
         const BorrowedAccount as_service(owner_.user, owner_.group);
-        for (const std::string &shortcoming : find_shortcomings(config_)) {
-            report_.left(shortcoming);
+        for (const std::string &problem : find_setup_problems(config_)) {
+            add_to_do("{}", problem);
         }
     }
     if (!cluster_.without_password.empty()) {
-        report_.left("these roles have no password, so they cannot log in through pgbalancer: " +
-                     joined(cluster_.without_password));
+        add_to_do("these roles have no password, so they cannot log in through pgbalancer: {}",
+                  fmt::join(cluster_.without_password, ", "));
     }
     if (std::ranges::all_of(config_.listen_addresses, names_own_machine)) {
-        report_.left("to accept clients from other machines, set listen_addresses = '*' in " + config_file_ +
-                     " and restart pgbalancer");
+        add_to_do("to accept clients from other machines, set listen_addresses = '*' in {} and restart pgbalancer",
+                  config_file_);
     }
 }
 
-Status Initialisation::start() {
-    if (!start_or_reload(config_, starter_)) {
-        return stop("pgbalancer was set up, but could not be started");
-    }
-    report_.serves(config_.port);
-    return Ok{};
-}
-
-// PART
-// writes the files of `pgbalancer init`: the configuration, and the files that it names.
-
-namespace {
-
-constexpr const char *kAdministrator = "admin";
-
-} // namespace
-
-Status Initialisation::write() {
+Status InitCommand::write_files() {
     for (const std::string &directory :
          {config_.work_dir, std::string(std::filesystem::path(config_.pid_file_name).parent_path())}) {
         if (Status made = provide_directory(directory, owner_); !made) {
             return made;
         }
     }
-    if (Status written = write_companions(); !written || text_ == present_.text) {
+    if (Status written = write_password_files(); !written || text_ == present_.text) {
         return written;
     }
-    report_.did("Written", config_file_);
+    add_done("Written", config_file_);
     return write_for_service(config_file_, text_, owner_, FileRight::read);
 }
 
-Status Initialisation::write_companions() {
+Status InitCommand::write_password_files() {
     const auto is_missing = [](const std::string &path) { return !path.empty() && access(path.c_str(), F_OK) != 0; };
     if (is_missing(config_.pool_passwd)) {
         const char *text = "# One user:secret line for each user whose password is not fetched from the servers. To "
@@ -685,50 +621,40 @@ Status Initialisation::write_companions() {
         return Ok{};
     }
     const std::string password = new_password();
-    report_.did("REST API", "http://" + host_and_port(config_.rest_api_hostname, config_.rest_api_port) + ", user " +
-                                kAdministrator + ", password " + password + " (shown only now)");
+    add_done("REST API", fmt::format("http://{}, user admin, password {} (shown only now)",
+                                     host_and_port(config_.rest_api_hostname, config_.rest_api_port), password));
     return write_for_service(config_.rest_api_users_file,
-                             std::string(kAdministrator) + ":admin:" + format_verifier(new_verifier(password)) + "\n",
-                             owner_, FileRight::write);
+                             fmt::format("admin:admin:{}\n", format_verifier(new_verifier(password))), owner_,
+                             FileRight::write);
 }
 
 // Reports the TLS files for server connections that the service's account cannot read.
-void Initialisation::look_for_unreadable() {
+void InitCommand::report_unreadable_files() {
     for (const std::string *path :
          {&config_.backend_ssl_ca_cert, &config_.backend_ssl_crl_file, &config_.backend_ssl_cert}) {
         const BorrowedAccount borrowed(owner_.user, owner_.group);
         if (borrowed && !path->empty() && *path != kSystemAuthorities &&
             faccessat(AT_FDCWD, path->c_str(), R_OK, AT_EACCESS) != 0) {
-            report_.left("the service runs as " + owner_.name + ", and that account cannot read " + *path);
+            add_to_do("the service runs as {}, and that account cannot read {}", owner_.name, *path);
         }
     }
 }
 
-namespace {
-
-constexpr int kInitFailed = 1;
-constexpr int kInitUsage = 2;
-
 } // namespace
 
-int run_init(const std::string &config_file, std::span<const std::string> words) {
-    const auto options = parse_init(words);
+int run_init(const CommandLine &line) {
+    const auto options = parse_init(line.arguments);
     if (!options) {
-        fprintf(stderr, "pgbalancer: %s\nTry \"pgbalancer init --help\".\n", options.error().message.c_str());
-        return kInitUsage;
+        return report_usage_error(options.error(), "init --help");
     }
     if (options->help) {
         fputs(kInitHelp, stdout);
         return 0;
     }
-    Initialisation initialisation(*options, config_file);
-    const Status done = initialisation.run();
-    // Print the report even after a failure, because it may contain a new password.
-    initialisation.report().print(options->print_sql ? stderr : stdout);
-    if (!done) {
-        fprintf(stderr, "pgbalancer: %s\n", done.error().message.c_str());
-    }
-    return done ? 0 : kInitFailed;
+    InitCommand init(*options, line.config_file); // the file need not exist
+    const Status done = init.run();
+    init.print_report(); // even after a failure, because the report may contain a new password
+    return done ? 0 : report_error(done.error());
 }
 
 } // namespace pgbalancer

@@ -1,8 +1,19 @@
+// service_commands.cpp: starts the service, and implements `pgbalancer stop`, `reload` and `status`. These three find
+// the running service through the lock on its pid file.
+#include "cli/check_command.h"
 #include "cli/commands.h"
-
+#include "common/log.h"
 #include "common/unique_fd.h"
+#include "main/process/daemon.h"
 #include "main/process/lock_file.h"
+#include "main/process/passphrase.h"
+#include "main/process/process_title.h"
+#include "main/process/service_account.h"
+#include "main/process/spawn_policy.h"
 #include "main/process/status_file.h"
+#include "main/requests/control_socket.h"
+#include "main/service.h"
+#include "restapi/restapi.h"
 
 #include <cerrno>
 #include <csignal>
@@ -19,7 +30,7 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr int kUnknown = 4;
+constexpr int kExitStatusUnknown = 4;
 
 struct Instance {
     pid_t pid;
@@ -28,26 +39,20 @@ struct Instance {
     UniqueFd process;
 };
 
-// Returns the running instance, or nullopt. If the lookup itself fails, prints the error and sets `failed`.
-std::optional<Instance> find_instance(const Config &config, bool &failed) {
-    failed = false;
+// Returns the running instance, or nullopt if there is none.
+Result<std::optional<Instance>> find_instance(const Config &config) {
     const auto owner = find_owner(config.pid_file_name);
     if (!owner) {
-        fprintf(stderr, "pgbalancer: %s\n", owner.error().message.c_str());
-        failed = true;
-        return std::nullopt;
+        return owner.error();
     }
     if (!*owner) {
-        return std::nullopt;
+        return std::optional<Instance>();
     }
     // glibc's own pidfd_open (2.36) cannot be called from C++: its header lacks extern "C".
     Instance instance{.pid = **owner, .process = UniqueFd(static_cast<int>(syscall(SYS_pidfd_open, **owner, 0)))};
     // Check that the process still holds the lock. This proves that its pid was not reused before pidfd_open.
     const auto again = find_owner(config.pid_file_name);
-    if (!again || *again != *owner) {
-        return std::nullopt;
-    }
-    return instance;
+    return again && *again == *owner ? std::optional(std::move(instance)) : std::nullopt;
 }
 
 int signal_of(ShutDownMode mode) {
@@ -71,7 +76,7 @@ bool send_signal(const Instance &instance, int signal) {
 }
 
 // Returns true if the process exits within `timeout`.
-bool await_end(const Instance &instance, std::chrono::milliseconds timeout) {
+bool wait_for_exit(const Instance &instance, std::chrono::milliseconds timeout) {
     if (instance.process) {
         pollfd ended{.fd = instance.process.get(), .events = POLLIN, .revents = 0}; // readable when its process ends
         return poll(&ended, 1, static_cast<int>(timeout.count())) == 1;
@@ -86,54 +91,101 @@ bool await_end(const Instance &instance, std::chrono::milliseconds timeout) {
     return false;
 }
 
+int reload_by_signal(const Config &config) {
+    const auto found = find_instance(config);
+    if (!found || !*found) {
+        return report_error(found ? Error{"not running"} : found.error());
+    }
+    return send_signal(**found, SIGHUP) ? 0 : kExitFailed;
+}
+
 } // namespace
 
-int stop_instance(const Config &config, ShutDownMode mode, std::chrono::seconds timeout) {
-    bool failed = false;
-    const auto instance = find_instance(config, failed);
-    if (!instance) {
-        if (!failed) {
-            fprintf(stderr, "pgbalancer: not running\n");
-        }
-        return failed ? 1 : 0;
+int run_serve(const CommandLine &line, ProcessTitle &title) {
+    ConfigLoad load = load_configuration(line);
+    // Get the passphrase before becoming a daemon, because the user may have to type it on the terminal.
+    if (!load.config || !succeeded(become_service_account(*load.config, AccountFor::service)) ||
+        !succeeded(learn_passphrase(*load.config))) {
+        return kExitDoNotRestart;
     }
-    if (!send_signal(*instance, signal_of(mode))) {
-        return 1;
+    if (line.foreground) {
+        log_keep_standard_error();
+        StartNotice unused;
+        return run_service(std::move(load), title, unused).exit_code;
     }
-    if (await_end(*instance, timeout)) {
+    for (const std::string &problem : check_rest_api_files(*load.config)) {
+        fprintf(stderr, "%s; the REST API runs without this file until you correct it\n", problem.c_str());
+    }
+    auto notice = become_daemon();
+    if (!notice) {
+        return report_error(make_error("could not start as a daemon: {}", notice.error().message));
+    }
+    const ServiceEnd end = run_service(std::move(load), title, *notice);
+    // This notice has an effect only if the service never became ready.
+    notice->tell(end.exit_code != 0 ? end.exit_code : 1,
+                 end.failure.empty() ? "stopped before startup was complete" : end.failure);
+    return end.exit_code;
+}
+
+int run_stop(const CommandLine &line) {
+    const auto config = load_configuration(line).config;
+    if (!config) {
+        return kExitDoNotRestart;
+    }
+    const auto found = find_instance(*config);
+    if (!found || !*found) {
+        return found ? report_error({"not running"}, 0) : report_error(found.error());
+    }
+    const Instance &instance = **found;
+    if (!send_signal(instance, signal_of(line.stop_mode))) {
+        return kExitFailed;
+    }
+    if (wait_for_exit(instance, line.stop_timeout)) {
         printf("pgbalancer has stopped\n");
         return 0;
     }
-    fprintf(stderr, "pgbalancer: process %d has not stopped within %lld s%s\n", instance->pid,
-            static_cast<long long>(timeout.count()),
-            mode == ShutDownMode::smart ? ": clients are still in transactions; use \"stop -m fast\" to disconnect them"
-                                        : "");
-    return 1;
+    const char *hint = line.stop_mode == ShutDownMode::smart
+                           ? ": clients are still in transactions; use \"stop -m fast\" to disconnect them"
+                           : "";
+    return report_error(
+        make_error("process {} has not stopped within {} s{}", instance.pid, line.stop_timeout.count(), hint));
 }
 
-int reload_instance(const Config &config) {
-    bool failed = false;
-    const auto instance = find_instance(config, failed);
-    if (!instance) {
-        if (!failed) {
-            fprintf(stderr, "pgbalancer: not running\n");
-        }
-        return 1;
+// If a configured file is unusable, its old contents stay in effect and the rest is applied. The answer names what
+// needs a restart. If work_dir was changed, no control socket is there yet, so SIGHUP is used.
+int run_reload(const CommandLine &line) {
+    const auto config = load_configuration(line).config;
+    if (!config) {
+        return kExitDoNotRestart;
     }
-    return send_signal(*instance, SIGHUP) ? 0 : 1;
+    // Skip the file check if this account cannot read root's private keys. The running pgbalancer reports their errors.
+    const bool skip_files = !config->pgbalancer_user.empty() && geteuid() != 0;
+    // The files are checked with the rights of the running pgbalancer, which owns the pid file.
+    const bool usable = succeeded(become_service_account(*config, AccountFor::command)) &&
+                        succeeded(become_owner_of(config->pid_file_name, *config)) &&
+                        (skip_files || are_named_files_usable(*config));
+    CtlRequest request;
+    request.body.kind = RequestKind::reload;
+    const int exit_code =
+        connect_control_socket(config->work_dir) ? send_ctl_request(*config, request) : reload_by_signal(*config);
+    return usable ? exit_code : kExitDoNotRestart;
 }
 
-int show_instance_status(const Config &config) {
-    bool failed = false;
-    const auto instance = find_instance(config, failed);
-    if (!instance) {
-        if (!failed) {
-            printf("pgbalancer is not running\n");
-        }
-        return failed ? kUnknown : kExitNotRunning;
+int run_status(const CommandLine &line) {
+    const auto config = load_configuration(line).config;
+    if (!config) {
+        return kExitStatusUnknown;
     }
-    printf("pgbalancer is running (PID %d)\n", instance->pid);
-    const UniqueFd fd(open(StatusFile::path_in(config.work_dir).c_str(), O_RDONLY | O_CLOEXEC));
+    const auto found = find_instance(*config);
+    if (!found) {
+        return report_error(found.error(), kExitStatusUnknown);
+    }
+    if (!*found) {
+        printf("pgbalancer is not running\n");
+        return kExitNotRunning;
+    }
+    printf("pgbalancer is running (PID %d)\n", (*found)->pid);
+    const UniqueFd fd(open(StatusFile::path_in(config->work_dir).c_str(), O_RDONLY | O_CLOEXEC));
     char text[4096];
     ssize_t n = 0;
     while (fd && (n = read(fd.get(), text, sizeof text)) > 0) {

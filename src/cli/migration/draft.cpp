@@ -1,3 +1,4 @@
+// draft.cpp: collects the lines of an imported configuration, and turns them into the text of a file. Pure.
 #include "cli/migration/translation.h"
 #include "common/masking.h"
 #include "common/words.h"
@@ -10,15 +11,18 @@
 namespace pgbalancer {
 
 void Draft::copy(const ForeignSetting &setting) {
-    lines_.push_back(
-        {.name = setting.name, .value = setting.value, .why = {}, .origin = setting.name, .subject = setting.shown()});
+    lines_.push_back({.name = setting.name,
+                      .value = setting.value,
+                      .why = {},
+                      .origin = setting.name,
+                      .subject = setting.describe()});
 }
 
 void Draft::set(std::string name, std::string value, std::string why, const ForeignSetting *setting) {
     const std::string origin = setting == nullptr ? name : setting->name;
-    const std::string subject = setting == nullptr ? name + " is not set" : setting->shown();
-    const ForeignSetting made{.name = name, .value = value, .place = {}};
-    remark(RemarkKind::changed, subject, made.shown().substr(2) + ": " + why);
+    const std::string subject = setting == nullptr ? name + " is not set" : setting->describe();
+    const ForeignSetting changed{.name = name, .value = value, .place = {}};
+    remark(RemarkKind::changed, subject, changed.describe().substr(2) + ": " + why);
     lines_.push_back({.name = std::move(name),
                       .value = std::move(value),
                       .why = std::move(why),
@@ -38,12 +42,8 @@ void Draft::remark(RemarkKind kind, std::string subject, std::string text) {
 bool Draft::refuse(std::string_view name, std::string subject, std::string text) {
     const bool accepted =
         std::ranges::any_of(accepted_, [name](const std::string &one) { return same_word(one, name); });
-    if (accepted) {
-        remark(RemarkKind::lost, std::move(subject), std::move(text));
-    } else {
-        remark(RemarkKind::refused, std::move(subject),
-               std::move(text) + " (--accept=" + std::string(name) + " continues anyway)");
-    }
+    remark(accepted ? RemarkKind::lost : RemarkKind::refused, std::move(subject),
+           accepted ? std::move(text) : fmt::format("{} (--accept={} continues anyway)", text, name));
     return accepted;
 }
 
@@ -53,11 +53,11 @@ bool Draft::is_refused() const {
 
 namespace {
 
-constexpr size_t kWidth = 100;
-constexpr std::string_view kBehind = "    # ";
+constexpr size_t kCommentWidth = 100;
+constexpr std::string_view kCommentStart = "    # ";
 
 // Formats a setting as a line with a newline. Numbers, on and off get no quotes, as people would write them.
-std::string line_of(const std::string &name, const std::string &value) {
+std::string setting_line(const std::string &name, const std::string &value) {
     const auto line = configuration_line(name, value);
     if (!line) {
         return {};
@@ -70,10 +70,10 @@ std::string line_of(const std::string &name, const std::string &value) {
 }
 
 // Wraps text into "# ..." comment lines of about kWidth characters.
-std::string comment(std::string_view text) {
+std::string comment_lines(std::string_view text) {
     std::string lines;
     while (!text.empty()) {
-        const size_t space = text.size() <= kWidth ? text.size() : text.rfind(' ', kWidth);
+        const size_t space = text.size() <= kCommentWidth ? text.size() : text.rfind(' ', kCommentWidth);
         const size_t length = std::min(space, text.size());
         lines += "# " + std::string(text.substr(0, length)) + "\n";
         text.remove_prefix(std::min(length + 1, text.size()));
@@ -99,7 +99,6 @@ std::string plain_text(Draft &draft) {
 
 // Refuses the lines that have errors. Returns true if it removed lines, so that the caller should load the rest again.
 bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
-    bool taken = false;
     std::vector<DraftLine> &lines = draft.lines();
     for (auto problem = problems.rbegin(); problem != problems.rend(); ++problem) {
         if (problem->severity != ConfigSeverity::error) {
@@ -115,12 +114,12 @@ bool refuse_lines(Draft &draft, const std::vector<ConfigProblem> &problems) {
             std::erase_if(lines, [&line](const DraftLine &one) { return one.origin == line.origin; });
             return true;
         }
-        taken = false;
     }
-    return taken;
+    return false;
 }
 
-std::string arranged(const std::vector<DraftLine> &lines, const Config &config) {
+// Returns the lines in the manual's order, each with its reason as a comment.
+std::string commented_text(const std::vector<DraftLine> &lines, const Config &config) {
     std::string text;
     for (const ParameterStatus &parameter : describe_parameters(config, Viewer::administrator)) {
         const auto line =
@@ -129,12 +128,12 @@ std::string arranged(const std::vector<DraftLine> &lines, const Config &config) 
             ((line->why.empty() || line->is_renamed) && parameter.value == parameter.default_value)) {
             continue;
         }
-        std::string written = line_of(parameter.name, parameter.value == kMask ? line->value : parameter.value);
-        const bool fits_behind = written.size() + line->why.size() < kWidth - kBehind.size();
-        if (fits_behind && !line->why.empty()) {
-            written.insert(written.size() - 1, std::string(kBehind) + line->why);
+        std::string written = setting_line(parameter.name, parameter.value == kMask ? line->value : parameter.value);
+        const bool fits_on_line = written.size() + line->why.size() < kCommentWidth - kCommentStart.size();
+        if (fits_on_line && !line->why.empty()) {
+            written.insert(written.size() - 1, std::string(kCommentStart) + line->why);
         } else {
-            text += comment(line->why);
+            text += comment_lines(line->why);
         }
         text += written;
     }
@@ -149,7 +148,8 @@ std::string write_configuration(Draft &draft, const std::string &path, const std
             .file = plain_text(draft), .overrides = {}, .members = {}, .places = {}, .own_number = own_number};
         const ConfigLoad load = load_config_text(text.joined(), path);
         if (load.config) {
-            return "# Made from " + source + " by \"pgbalancer import\".\n\n" + arranged(draft.lines(), *load.config);
+            return fmt::format("# Made from {} by \"pgbalancer import\".\n\n{}", source,
+                               commented_text(draft.lines(), *load.config));
         }
         if (!refuse_lines(draft, load.problems)) {
             return {};

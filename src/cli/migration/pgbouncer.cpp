@@ -1,4 +1,5 @@
-// Parses pgbouncer.ini: sections, lines of `name = value` to the line's end, and comments that begin with ; or #.
+// pgbouncer.cpp: reads a pgbouncer.ini, and converts the parameters that need more than renaming. Each function
+// handles a group of related parameters; kConversions, near the end, says which.
 #include "cli/migration/translation.h"
 #include "common/number_text.h"
 #include "common/own_machine.h"
@@ -12,7 +13,24 @@
 
 namespace pgbalancer {
 
+// Many functions have a namesake for the other program, and the sources of a folder are compiled as one.
+namespace from_pgbouncer {
 namespace {
+
+// --- The reader: sections, lines of `name = value` to the line's end, and comments that begin with ; or # ---
+
+// A line of [databases] or [users]: a name and its settings.
+struct PgbouncerEntry {
+    std::string name; // "*" stands for all other names
+    std::string place;
+    ForeignSettings settings;
+};
+
+struct PgbouncerFile {
+    std::vector<PgbouncerEntry> databases;
+    std::vector<PgbouncerEntry> users;
+    ForeignSettings general;
+};
 
 // Takes an optionally quoted text from `rest`; a doubled quote is literal. Returns nullopt if the closing quote is
 // missing.
@@ -42,7 +60,7 @@ class PgbouncerReader {
     void read(std::string_view text, const std::string &path, int depth) {
         for (int number = 1; !text.empty(); number++) {
             const std::string line = with_plain_spaces(take_until(text, '\n'), '\'');
-            read_line(trimmed(line), path, path + ":" + std::to_string(number), depth);
+            read_line(trimmed(line), path, fmt::format("{}:{}", path, number), depth);
         }
     }
 
@@ -63,27 +81,23 @@ class PgbouncerReader {
         } else if (section_ == "users") {
             read_entry(line, place, file_.users);
         } else if (section_ == "pgbouncer") {
-            read_setting(line, place);
+            const std::string_view name = trimmed(take_until(line, '='));
+            file_.general.add({.name = std::string(name), .value = std::string(trimmed(line)), .place = place});
         } else if (section_ != "peers") { // [peers] is not needed: workers forward cancel requests themselves
             out_.remark(RemarkKind::refused, place,
                         section_.empty() ? "this line is outside any section"
-                                         : "pgbouncer has no section [" + printable(section_) + "]");
+                                         : fmt::format("pgbouncer has no section [{}]", printable(section_)));
         }
     }
 
     void include(const std::string &name, const std::string &path, const std::string &place, int depth) {
         const std::string other = (std::filesystem::path(path).parent_path() / name).string();
-        const auto text = depth < kDeepestInclude ? read_beside(other) : std::nullopt;
+        const auto text = depth < kMaxIncludeDepth ? read_source_file(other) : std::nullopt;
         if (text) {
             read(text->view(), other, depth + 1);
         } else {
-            out_.refuse("include", place + ": %include", "\"" + other + "\" cannot be read");
+            out_.refuse("include", place + ": %include", fmt::format("\"{}\" cannot be read", other));
         }
-    }
-
-    void read_setting(std::string_view line, const std::string &place) {
-        const std::string_view name = trimmed(take_until(line, '='));
-        file_.general.add({.name = std::string(name), .value = std::string(trimmed(line)), .place = place});
     }
 
     // Parses a line of the form: name = key=value key='a value' ...
@@ -100,7 +114,8 @@ class PgbouncerReader {
             line = trimmed(line);
             auto value = take_text(line, '\'', " \t");
             if (!value) {
-                out_.remark(RemarkKind::refused, place, "the value of " + printable(key) + " has no closing quote");
+                out_.remark(RemarkKind::refused, place,
+                            fmt::format("the value of {} has no closing quote", printable(key)));
                 return;
             }
             entry.settings.add({.name = std::string(key), .value = std::move(*value), .place = place});
@@ -113,25 +128,14 @@ class PgbouncerReader {
     std::string section_;
 };
 
-} // namespace
-
-PgbouncerFile read_pgbouncer(Draft &out, std::string_view text, const std::string &path) {
-    PgbouncerReader reader(out);
-    reader.read(text, path, 0);
-    return reader.take();
-}
-
-// PART
-// Converts [databases] and [users]: the servers of one cluster, and per-database and per-user settings.
-
-namespace {
+// --- [databases] and [users]: the servers of one cluster, and per-database and per-user settings ---
 
 constexpr std::string_view kAll = "*";
 
 using Server = std::pair<std::string, std::string>; // host, port
 
 // localhost, 127.0.0.1 and a socket lead to one server.
-bool is_same(const Server &a, const Server &b) {
+bool is_same_server(const Server &a, const Server &b) {
     return a.second == b.second && (a.first == b.first || (names_own_machine(a.first) && names_own_machine(b.first)));
 }
 
@@ -143,34 +147,35 @@ class EntryTranslator {
         : translation_(translation), out_(translation.out), file_(file) {}
 
     void run() {
-        servers();
-        modes(file_.databases, "database_pool_mode", mode_of_the_rest());
-        modes(file_.users, "user_pool_mode", "");
+        convert_servers();
+        convert_modes(file_.databases, "database_pool_mode", adopt_wildcard_mode());
+        convert_modes(file_.users, "user_pool_mode", "");
         for (const char *name : {"auth_user", "auth_query", "auth_dbname"}) {
-            take_for_all(name);
+            make_general(name);
         }
-        server_users();
+        convert_server_users();
         for (const PgbouncerEntry &database : file_.databases) {
-            names(database);
-            what_is_lost(database, {"host", "port", "dbname", "user", "password", "pool_mode", "pool_size", "auth_user",
-                                    "auth_query", "auth_dbname", "min_pool_size", "reserve_pool", "reserve_pool_size"});
+            refuse_alias(database);
+            report_lost_settings(database,
+                                 {"host", "port", "dbname", "user", "password", "pool_mode", "pool_size", "auth_user",
+                                  "auth_query", "auth_dbname", "min_pool_size", "reserve_pool", "reserve_pool_size"});
         }
         for (const PgbouncerEntry &user : file_.users) {
-            what_is_lost(user, {"pool_mode", "pool_size", "min_pool_size", "reserve_pool_size"});
+            report_lost_settings(user, {"pool_mode", "pool_size", "min_pool_size", "reserve_pool_size"});
         }
-        pools();
+        convert_pool_sizes();
     }
 
   private:
     // Returns the distinct servers that [databases] names, in order. A host setting may be a list.
-    std::vector<Server> servers_named() const {
+    std::vector<Server> listed_servers() const {
         std::vector<Server> servers;
         const std::string socket = translation_.in.value("unix_socket_dir", "/tmp");
         for (const PgbouncerEntry &database : file_.databases) {
             const std::string hosts = database.settings.value("host", socket);
             for (std::string_view rest = hosts; !rest.empty();) {
                 Server server{std::string(trimmed(take_until(rest, ','))), database.settings.value("port", "5432")};
-                if (std::ranges::none_of(servers, [&](const Server &known) { return is_same(known, server); })) {
+                if (std::ranges::none_of(servers, [&](const Server &known) { return is_same_server(known, server); })) {
                     servers.push_back(std::move(server));
                 }
             }
@@ -178,22 +183,22 @@ class EntryTranslator {
         return servers;
     }
 
-    void servers() {
-        std::vector<Server> servers = servers_named();
+    void convert_servers() {
+        std::vector<Server> servers = listed_servers();
         if (servers.empty()) {
             out_.remark(RemarkKind::to_do, "backend_hostname0",
                         "set the address of the server: the file lists no database");
             servers.emplace_back("localhost", "5432");
         }
-        bool one_cluster = servers.size() == 1;
-        if (!one_cluster) {
+        if (servers.size() > 1) {
             std::string names;
             for (const auto &[host, port] : servers) {
                 names += (names.empty() ? "" : ", ") + host + ":" + port;
             }
-            one_cluster = out_.refuse("host", "[databases]",
-                                      "pgbalancer serves only one primary and its standbys. Continue only if " + names +
-                                          " form one cluster; otherwise run a separate pgbalancer for each");
+            out_.refuse("host", "[databases]",
+                        fmt::format("pgbalancer serves only one primary and its standbys. Continue only if {} form one "
+                                    "cluster; otherwise run a separate pgbalancer for each",
+                                    names));
         }
         for (size_t i = 0; i < servers.size(); i++) {
             const std::string number = std::to_string(i);
@@ -211,7 +216,7 @@ class EntryTranslator {
     }
 
     // Makes the mode of "*" the general pool_mode. Returns the previous general mode if it differs, otherwise "".
-    std::string mode_of_the_rest() {
+    std::string adopt_wildcard_mode() {
         const auto rest = std::ranges::find(file_.databases, kAll, &PgbouncerEntry::name);
         const ForeignSetting *mode = rest == file_.databases.end() ? nullptr : rest->settings.find("pool_mode");
         if (mode == nullptr) {
@@ -223,24 +228,24 @@ class EntryTranslator {
     }
 
     // Turns a per-database setting into a general one, because pgbalancer has one value for all databases.
-    void take_for_all(const char *name) {
+    void make_general(const char *name) {
         for (const PgbouncerEntry &database : file_.databases) {
             const ForeignSetting *own = database.settings.find(name);
             const ForeignSetting *known = translation_.in.find(name);
             if (own != nullptr && known == nullptr) {
                 translation_.in.add(*own);
             } else if (own != nullptr && known->value != own->value) {
-                out_.remark(RemarkKind::lost, own->shown(),
+                out_.remark(RemarkKind::lost, own->describe(),
                             "pgbalancer uses one value for all databases: " + known->value);
             }
         }
     }
 
-    // `usual` is the mode for entries that set none. If it is empty, those entries use the general pool_mode.
-    void modes(const std::vector<PgbouncerEntry> &entries, const char *name, const std::string &usual) {
+    // `fallback` is the mode for entries that set none. If it is empty, those entries use the general pool_mode.
+    void convert_modes(const std::vector<PgbouncerEntry> &entries, const char *name, const std::string &fallback) {
         NamedWords modes;
         for (const PgbouncerEntry &entry : entries) {
-            const std::string mode = entry.settings.value("pool_mode", usual);
+            const std::string mode = entry.settings.value("pool_mode", fallback);
             if (!mode.empty() && entry.name != kAll) {
                 modes.emplace_back(entry.name, same_word(mode, "session") ? "session" : "transaction");
             }
@@ -251,7 +256,7 @@ class EntryTranslator {
     }
 
     // Converts the user= settings to server_user_map, which names the user that logs in to the server for the clients.
-    void server_users() {
+    void convert_server_users() {
         std::string map;
         std::string for_others;
         bool some_have_none = false;
@@ -262,13 +267,13 @@ class EntryTranslator {
                 out_.remark(RemarkKind::lost, entry_name(database) + ": password",
                             "password= is ignored without user=; each user's password comes from pool_passwd");
             }
-            if (user.empty() || !learn_password(database, user)) {
+            if (user.empty() || !add_password(database, user)) {
                 continue;
             }
             if (database.name == kAll) {
-                for_others = "all:all:\"" + user + "\"";
+                for_others = fmt::format("all:all:\"{}\"", user);
             } else {
-                map += (map.empty() ? "" : ", ") + ("\"" + database.name + "\":all:\"" + user + "\"");
+                map += fmt::format("{}\"{}\":all:\"{}\"", map.empty() ? "" : ", ", database.name, user);
             }
         }
         if (!for_others.empty() && some_have_none) {
@@ -284,16 +289,18 @@ class EntryTranslator {
     }
 
     // Adds the entry's password to pool_passwd, where pgbalancer needs it. Returns false if the import is refused.
-    bool learn_password(const PgbouncerEntry &database, const std::string &user) {
+    bool add_password(const PgbouncerEntry &database, const std::string &user) {
         const std::string password = database.settings.value("password");
         const auto known = translation_.passwords.password_of(user);
         if (password.empty() || (known && known->view() == password)) {
             return true;
         }
         if (translation_.request.directory.empty()) {
-            return out_.refuse("password", entry_name(database),
-                               "the password of \"" + user +
-                                   "\" must be in pool_passwd: use --output-directory=DIR to create that file");
+            return out_.refuse(
+                "password", entry_name(database),
+                fmt::format(
+                    "the password of \"{}\" must be in pool_passwd: use --output-directory=DIR to create that file",
+                    user));
         }
         SecretText secret("TEXT");
         secret.append(password);
@@ -301,18 +308,20 @@ class EntryTranslator {
         return true;
     }
 
-    void names(const PgbouncerEntry &database) {
+    void refuse_alias(const PgbouncerEntry &database) {
         const std::string name = database.settings.value("dbname", database.name);
         if (name != database.name) {
-            out_.refuse("dbname", entry_name(database),
-                        "database aliases are not supported: clients must connect to \"" + name +
-                            "\", the name on the server");
+            out_.refuse(
+                "dbname", entry_name(database),
+                fmt::format(
+                    "database aliases are not supported: clients must connect to \"{}\", the name on the server",
+                    name));
         }
     }
 
-    void what_is_lost(const PgbouncerEntry &entry, std::initializer_list<std::string_view> treated) {
+    void report_lost_settings(const PgbouncerEntry &entry, std::initializer_list<std::string_view> converted) {
         for (const ForeignSetting &setting : entry.settings.list()) {
-            if (std::ranges::find(treated, lower_case(setting.name)) != treated.end()) {
+            if (std::ranges::find(converted, lower_case(setting.name)) != converted.end()) {
                 continue;
             }
             const ForeignParameter *row = find_foreign_parameter(setting.name, ForeignProgram::pgbouncer);
@@ -324,15 +333,16 @@ class EntryTranslator {
     }
 
     // Derives max_pool. pgbouncer limits server connections per database and user, but pgbalancer per worker.
-    void pools() {
-        const int usual = parse_number<int>(translation_.in.value("default_pool_size")).value_or(20);
+    void convert_pool_sizes() {
+        const int fallback = parse_number<int>(translation_.in.value("default_pool_size")).value_or(20);
         int sum = 0;
         for (const PgbouncerEntry &database : file_.databases) {
-            sum += parse_number<int>(database.settings.value("pool_size")).value_or(usual);
+            sum += parse_number<int>(database.settings.value("pool_size")).value_or(fallback);
         }
-        out_.set("max_pool", translation_.share_of(std::max(sum, usual)),
-                 "server connections for each of " + std::to_string(translation_.workers) +
-                     " workers; the total covers the pools of all databases, assuming one user per database",
+        out_.set("max_pool", translation_.connections_per_worker(std::max(sum, fallback)),
+                 fmt::format("server connections for each of {} workers; the total covers the pools of all databases, "
+                             "assuming one user per database",
+                             translation_.workers),
                  translation_.in.find("default_pool_size"));
     }
 
@@ -341,34 +351,21 @@ class EntryTranslator {
     const PgbouncerFile &file_;
 };
 
-} // namespace
-
-void translate_pgbouncer_entries(Translation &translation, const PgbouncerFile &file) {
-    EntryTranslator(translation, file).run();
-}
-
-} // namespace pgbalancer
-
-namespace pgbalancer::pgbouncer_parameters {
-
-// PART
-// Converts pgbouncer's settings for authentication and TLS.
-
-namespace {
+// --- Authentication and TLS ---
 
 // Authentication methods that pgbalancer offers only through a rule in pool_hba.conf.
-struct RuleFor {
+struct MethodRule {
     std::string_view method;
     std::string_view rules; // the rules, without the method's options
 };
-constexpr RuleFor kRules[] = {
+constexpr MethodRule kRules[] = {
     {"cert", "hostssl all all all cert"},
     {"peer", "local all all peer"},
     {"pam", "local all all pam\nhost all all all pam"},
     {"ldap", "host all all all ldap"},
 };
 
-void rules_for(Translation &translation, const ForeignSetting &type, const RuleFor &rule) {
+void create_hba_rule(Translation &translation, const ForeignSetting &type, const MethodRule &rule) {
     if (translation.request.directory.empty()) {
         translation.out.refuse(
             type, "this method needs a rule in pool_hba.conf: use --output-directory=DIR to create that file");
@@ -380,15 +377,15 @@ void rules_for(Translation &translation, const ForeignSetting &type, const RuleF
     translation.out.set("pool_hba_file", "pool_hba.conf", "created for the method in auth_type", &type);
 }
 
-void rules_of(Translation &translation, const ForeignSetting &type) {
+void use_hba_file(Translation &translation, const ForeignSetting &type) {
     const ForeignSettings &in = translation.in;
     const std::string path = translation.absolute(in.value("auth_hba_file"));
     if (!use_client_rules(translation, path, in.find("auth_hba_file"))) {
-        translation.out.refuse(type, "auth_hba_file, \"" + path + "\", cannot be read");
+        translation.out.refuse(type, fmt::format("auth_hba_file, \"{}\", cannot be read", path));
         return;
     }
     translation.out.set("enable_pool_hba", "on", "auth_type was hba", &type);
-    if (const ForeignSetting *maps = in.find("auth_ident_file"); maps != nullptr && !maps->value.empty()) {
+    if (const ForeignSetting *maps = in.find_nonempty("auth_ident_file")) {
         translation.out.set("pool_ident_file", translation.absolute(maps->value),
                             "pgbalancer reads the original file, not a copy", maps);
     }
@@ -407,32 +404,30 @@ bool lacks_schema(std::string_view query) {
     return name.find('.') == std::string_view::npos && !name.starts_with("pg_");
 }
 
-void copy_path(Translation &translation, std::string_view there, const char *here) {
-    const ForeignSetting *setting = translation.in.find(there);
-    if (setting != nullptr && !setting->value.empty()) {
-        translation.out.rename(here, translation.absolute(setting->value), *setting);
+void copy_path(Translation &translation, std::string_view source, const char *target) {
+    if (const ForeignSetting *setting = translation.in.find_nonempty(source)) {
+        translation.out.rename(target, translation.absolute(setting->value), *setting);
     }
 }
 
 // Converts a TLS setting, unless its value is a pgbouncer keyword such as "secure"; pgbalancer's default applies then.
-void copy_unless_word(Translation &translation, std::string_view name) {
+void copy_unless_keyword(Translation &translation, std::string_view name) {
     constexpr std::string_view kWords[] = {"", "default", "secure", "fast", "normal", "all", "auto", "legacy", "none"};
     const ForeignSetting *setting = translation.in.find(name);
     if (setting != nullptr && std::ranges::find(kWords, lower_case(setting->value)) == std::end(kWords)) {
-        translate_plainly(translation, *setting);
+        translate_by_table(translation, *setting);
     }
 }
 
-} // namespace
-
-void learn_passwords(Translation &translation) {
+void read_auth_file(Translation &translation) {
     const std::string path = translation.absolute(translation.in.value("auth_file"));
-    if (const auto text = path.empty() ? std::nullopt : read_beside(path)) {
+    if (const auto text = path.empty() ? std::nullopt : read_source_file(path)) {
         translation.passwords = PasswordList::parse(text->view());
     } else if (!path.empty()) {
         translation.out.remark(RemarkKind::to_do, path, "could not read this file, so its users cannot log in");
     }
-    for (const std::string &user : translation.passwords.users_without_secret()) {
+    for (const std::string &user :
+         translation.passwords.users_where([](std::string_view secret) { return secret.empty(); })) {
         translation.out.remark(RemarkKind::lost, printable(user),
                                "this user has no password in auth_file and cannot log in");
     }
@@ -440,7 +435,7 @@ void learn_passwords(Translation &translation) {
 
 // Chooses a user for health checks, which pgbouncer does not have. Any user with a known plain password works, but a
 // user that pgbouncer itself logs in as is preferred.
-void health_checks(Translation &translation, const PgbouncerFile &file) {
+void choose_health_check_user(Translation &translation, const PgbouncerFile &file) {
     std::vector<std::string> users;
     std::string database;
     for (const PgbouncerEntry &entry : file.databases) {
@@ -467,32 +462,32 @@ void health_checks(Translation &translation, const PgbouncerFile &file) {
         "set health_check_user and health_check_password: clients cannot log in until a health check succeeds");
 }
 
-void client_logins(Translation &translation) {
+void convert_auth_type(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("auth_type");
     const ForeignSetting type{.name = "auth_type",
                               .value = lower_case(setting == nullptr ? "md5" : setting->value),
                               .place = setting == nullptr ? translation.request.path : setting->place};
-    const auto *rule = std::ranges::find(kRules, type.value, &RuleFor::method);
+    const auto *rule = std::ranges::find(kRules, type.value, &MethodRule::method);
     if (rule != std::end(kRules)) {
-        rules_for(translation, type, *rule);
+        create_hba_rule(translation, type, *rule);
     } else if (type.value == "hba") {
-        rules_of(translation, type);
+        use_hba_file(translation, type);
     } else if (type.value == "any") {
         translation.out.refuse(type, "this method is not supported, because any client could log in as any user");
     } else {
         const std::string method = type.value == "plain" ? "password" : type.value;
         translation.out.set("client_auth_method", method, "renamed from auth_type", &type);
         if (method == "trust" && !names_own_machine(translation.in.value("listen_addr", "localhost"))) {
-            translation.out.remark(RemarkKind::to_do, type.shown(),
+            translation.out.remark(RemarkKind::to_do, type.describe(),
                                    "to trust clients on other machines, set allow_trust_remote = on");
         }
     }
 }
 
-void asked_passwords(Translation &translation) {
+void convert_auth_query(Translation &translation) {
     const ForeignSettings &in = translation.in;
-    const ForeignSetting *user = in.find("auth_user");
-    if (user == nullptr || user->value.empty()) {
+    const ForeignSetting *user = in.find_nonempty("auth_user");
+    if (user == nullptr) {
         return;
     }
     translation.out.copy(*user);
@@ -503,7 +498,7 @@ void asked_passwords(Translation &translation) {
                         in.find("auth_dbname") != nullptr ? "renamed from auth_dbname"
                                                           : "pgbouncer runs auth_query in the client's database",
                         in.find("auth_dbname"));
-    if (const ForeignSetting *query = in.find("auth_query"); query != nullptr && !query->value.empty()) {
+    if (const ForeignSetting *query = in.find_nonempty("auth_query")) {
         translation.out.copy(*query);
         if (lacks_schema(query->value)) {
             translation.out.remark(
@@ -513,7 +508,7 @@ void asked_passwords(Translation &translation) {
     }
 }
 
-void password_file(Translation &translation) {
+void convert_auth_file(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("auth_file");
     if (!translation.request.directory.empty()) {
         translation.pool_passwd = translation.passwords.text();
@@ -521,14 +516,14 @@ void password_file(Translation &translation) {
         return;
     }
     const std::string path = translation.absolute(translation.in.value("auth_file"));
-    if (!path.empty() && read_beside(path)) {
+    if (!path.empty() && read_source_file(path)) {
         translation.out.set("pool_passwd", path,
                             "pgbalancer reads the original file, not a copy; keep it when you remove pgbouncer",
                             setting);
     }
 }
 
-void client_encryption(Translation &translation) {
+void convert_client_tls(Translation &translation) {
     const ForeignSetting *mode = translation.in.find("client_tls_sslmode");
     const std::string word = mode == nullptr ? "disable" : lower_case(mode->value);
     if (word == "disable") {
@@ -550,11 +545,11 @@ void client_encryption(Translation &translation) {
     }
     for (const char *name :
          {"client_tls_ciphers", "client_tls13_ciphers", "client_tls_ecdhcurve", "client_tls_dheparams"}) {
-        copy_unless_word(translation, name);
+        copy_unless_keyword(translation, name);
     }
 }
 
-void server_encryption(Translation &translation) {
+void convert_server_tls(Translation &translation) {
     const ForeignSetting *mode = translation.in.find("server_tls_sslmode");
     translation.out.set(
         "backend_sslmode", mode == nullptr ? "prefer" : lower_case(mode->value),
@@ -564,43 +559,43 @@ void server_encryption(Translation &translation) {
     copy_path(translation, "server_tls_key_file", "backend_ssl_key");
 }
 
-} // namespace pgbalancer::pgbouncer_parameters
+// --- Listeners, limits and logging ---
 
-namespace pgbalancer {
-
-namespace {
-
-// Converts the parameter `there` to `here`. If it is unset, writes pgbouncer's default `usual`, since ours differs.
-void set_usual(Translation &translation, std::string_view there, const char *here, std::string_view usual) {
-    const ForeignSetting *setting = translation.in.find(there);
-    if (setting != nullptr && there == here) {
+// Converts the parameter `source` to `target`. If it is unset, writes pgbouncer's default, since ours differs.
+void convert_with_default(Translation &translation, std::string_view source, const char *target,
+                          std::string_view fallback) {
+    const ForeignSetting *setting = translation.in.find(source);
+    if (setting != nullptr && source == target) {
         translation.out.copy(*setting);
     } else if (setting != nullptr) {
-        translation.out.rename(here, setting->value, *setting);
+        translation.out.rename(target, setting->value, *setting);
     } else {
-        translation.out.set(here, std::string(usual), "the default of pgbouncer", nullptr);
+        translation.out.set(target, std::string(fallback), "the default of pgbouncer", nullptr);
     }
 }
 
-void listen_addresses(Translation &translation) { set_usual(translation, "listen_addr", "listen_addresses", ""); }
-void port(Translation &translation) { set_usual(translation, "listen_port", "port", "6432"); }
-void client_limit(Translation &translation) { set_usual(translation, "max_client_conn", "max_client_conn", "100"); }
-void log_connections(Translation &translation) { set_usual(translation, "log_connections", "log_connections", "on"); }
-void log_disconnections(Translation &translation) {
-    set_usual(translation, "log_disconnections", "log_disconnections", "on");
+void convert_listeners(Translation &translation) {
+    convert_with_default(translation, "listen_addr", "listen_addresses", "");
+    convert_with_default(translation, "listen_port", "port", "6432");
+    convert_with_default(translation, "max_client_conn", "max_client_conn", "100");
 }
 
-void pool_mode(Translation &translation) {
+void convert_connection_log(Translation &translation) {
+    convert_with_default(translation, "log_connections", "log_connections", "on");
+    convert_with_default(translation, "log_disconnections", "log_disconnections", "on");
+}
+
+void convert_pool_mode(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("pool_mode");
     if (setting != nullptr && same_word(setting->value, "statement")) {
         translation.out.set("pool_mode", "transaction",
                             "statement mode is not supported; transaction mode is the closest", setting);
     } else {
-        set_usual(translation, "pool_mode", "pool_mode", "session");
+        convert_with_default(translation, "pool_mode", "pool_mode", "session");
     }
 }
 
-void log(Translation &translation) {
+void convert_log(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *file = in.find("logfile");
     if (in.is_on("syslog")) {
@@ -614,64 +609,68 @@ void log(Translation &translation) {
     }
 }
 
-void pid_file(Translation &translation) {
+void convert_pid_file(Translation &translation) {
     if (translation.in.find("pidfile") != nullptr) {
         translation.out.remark(RemarkKind::dropped, "pidfile",
                                "pgbalancer uses its own PID file, so that pgbouncer can keep running");
     }
 }
 
-void sockets(Translation &translation) {
+void convert_sockets(Translation &translation) {
     if (const ForeignSetting *setting = translation.in.find("unix_socket_dir")) {
         use_socket_directories(translation, *setting);
     }
 }
 
-void connect_timeout(Translation &translation) {
+void convert_connect_timeout(Translation &translation) {
     if (const ForeignSetting *setting = translation.in.find("server_connect_timeout")) {
         translation.out.rename("connect_timeout", setting->value + "s", *setting);
     }
 }
 
-constexpr Treatment kPgbouncerTreatments[] = {
-    {"listen_addr", listen_addresses},
-    {"listen_port", port},
-    {"max_client_conn", client_limit},
-    {"pool_mode", pool_mode},
+constexpr Conversion kConversions[] = {
+    {"listen_addr", convert_listeners},
+    {"listen_port", nullptr},
+    {"max_client_conn", nullptr},
+    {"pool_mode", convert_pool_mode},
     {"default_pool_size", nullptr},
-    {"auth_type", pgbouncer_parameters::client_logins},
+    {"auth_type", convert_auth_type},
     {"auth_hba_file", nullptr},
     {"auth_ident_file", nullptr},
     {"auth_ldap_options", nullptr},
-    {"auth_user", pgbouncer_parameters::asked_passwords},
+    {"auth_user", convert_auth_query},
     {"auth_query", nullptr},
     {"auth_dbname", nullptr},
-    {"auth_file", pgbouncer_parameters::password_file},
-    {"client_tls_sslmode", pgbouncer_parameters::client_encryption},
+    {"auth_file", convert_auth_file},
+    {"client_tls_sslmode", convert_client_tls},
     {"client_tls*", nullptr},
-    {"server_tls_sslmode", pgbouncer_parameters::server_encryption},
+    {"server_tls_sslmode", convert_server_tls},
     {"server_tls_ca_file", nullptr},
     {"server_tls_cert_file", nullptr},
     {"server_tls_key_file", nullptr},
-    {"server_connect_timeout", connect_timeout},
-    {"logfile", log},
+    {"server_connect_timeout", convert_connect_timeout},
+    {"logfile", convert_log},
     {"syslog*", nullptr},
     {"verbose", nullptr},
-    {"pidfile", pid_file},
-    {"unix_socket_dir", sockets},
-    {"log_connections", log_connections},
-    {"log_disconnections", log_disconnections},
+    {"pidfile", convert_pid_file},
+    {"unix_socket_dir", convert_sockets},
+    {"log_connections", convert_connection_log},
+    {"log_disconnections", nullptr},
 };
 
 } // namespace
+} // namespace from_pgbouncer
 
 void translate_pgbouncer(Translation &translation, std::string_view text) {
-    const PgbouncerFile file = read_pgbouncer(translation.out, text, translation.request.path);
+    using namespace from_pgbouncer;
+    PgbouncerReader reader(translation.out);
+    reader.read(text, translation.request.path, 0);
+    const PgbouncerFile file = reader.take();
     translation.in = file.general;
-    pgbouncer_parameters::learn_passwords(translation);
-    translate_pgbouncer_entries(translation, file);
-    pgbouncer_parameters::health_checks(translation, file);
-    translate(translation, kPgbouncerTreatments);
+    read_auth_file(translation);
+    EntryTranslator(translation, file).run(); // precedes translate(), because it adds general settings
+    choose_health_check_user(translation, file);
+    translate(translation, kConversions);
 }
 
 } // namespace pgbalancer

@@ -1,5 +1,7 @@
-// Converts pgpool-II's settings for servers, client limits and load balancing.
+// pgpool.cpp: reads a pgpool.conf, and converts the parameters that need more than renaming. Each function handles a
+// group of related parameters; kConversions, near the end, says which.
 #include "cli/migration/translation.h"
+#include "common/auth_secret.h"
 #include "common/number_text.h"
 #include "common/own_machine.h"
 #include "common/typed_text.h"
@@ -8,18 +10,23 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <fmt/format.h>
 #include <optional>
 #include <unistd.h>
 
-namespace pgbalancer::pgpool_parameters {
+namespace pgbalancer {
 
+// Many functions have a namesake for the other program, and the sources of a folder are compiled as one.
+namespace from_pgpool {
 namespace {
 
+// --- Servers, client limits and load balancing ---
+
 // Whether the file is from before pgpool-II 4.3, when some defaults were different.
-bool is_older(const ForeignSettings &in) {
-    constexpr std::string_view kGone[] = {"socket_dir", "master_slave_mode", "replication_mode",
-                                          "master_slave_sub_mode"};
-    return std::ranges::any_of(kGone, [&in](std::string_view name) { return in.find(name) != nullptr; });
+bool is_before_4_3(const ForeignSettings &in) {
+    constexpr std::string_view kRemoved[] = {"socket_dir", "master_slave_mode", "replication_mode",
+                                             "master_slave_sub_mode"};
+    return std::ranges::any_of(kRemoved, [&in](std::string_view name) { return in.find(name) != nullptr; });
 }
 
 std::string replaced(std::string text, std::string_view word, std::string_view by) {
@@ -29,16 +36,17 @@ std::string replaced(std::string text, std::string_view word, std::string_view b
     return text;
 }
 
-void redirects(Translation &translation, std::string_view name) {
-    const ForeignSetting *setting = translation.in.find(name);
-    if (setting == nullptr || setting->value.empty()) {
-        return;
-    }
-    const std::string value = replaced(replaced(setting->value, ":master", ":primary"), ":slave", ":standby");
-    if (value == setting->value) {
-        translation.out.copy(*setting);
-    } else {
-        translation.out.set(std::string(name), value, "master and slave are called primary and standby", setting);
+void convert_redirects(Translation &translation) {
+    for (const char *name :
+         {"database_redirect_preference_list", "app_name_redirect_preference_list", "user_redirect_preference_list"}) {
+        const ForeignSetting *setting = translation.in.find_nonempty(name);
+        const std::string value =
+            replaced(replaced(translation.in.value(name), ":master", ":primary"), ":slave", ":standby");
+        if (setting != nullptr && value == setting->value) {
+            translation.out.copy(*setting);
+        } else if (setting != nullptr) {
+            translation.out.set(name, value, "master and slave are called primary and standby", setting);
+        }
     }
 }
 
@@ -48,12 +56,10 @@ int number_in(const ForeignSettings &in, std::string_view name, int fallback) {
 
 // Whether pgpool-II measured the lag. If not, its lag thresholds had no effect. They must not be copied then, because
 // in pgbalancer they could keep all reads away from the standbys.
-bool knows_delay(const ForeignSettings &in) { return !same_value(in.value("sr_check_period", "10"), "0"); }
-
-} // namespace
+bool measures_lag(const ForeignSettings &in) { return !same_value(in.value("sr_check_period", "10"), "0"); }
 
 // Copies the nodes' host names. Drops all backend_* settings of a node number that has no host name.
-void servers(Translation &translation) {
+void convert_servers(Translation &translation) {
     const std::vector<int> nodes = translation.in.numbers("backend_hostname");
     translation.in.remove_if([&nodes](const ForeignSetting &setting) {
         const size_t end = setting.name.find_last_not_of("0123456789") + 1;
@@ -71,14 +77,14 @@ void servers(Translation &translation) {
     }
 }
 
-void clients(Translation &translation) {
+void convert_client_limits(Translation &translation) {
     constexpr int kPgpoolDefault = 32;
     const ForeignSettings &in = translation.in;
     const int clients = number_in(in, "num_init_children", kPgpoolDefault);
     const int reserved = number_in(in, "reserved_connections", 0);
-    translation.out.set("max_pool", translation.share_of(clients),
-                        "server connections for each of " + std::to_string(translation.workers) +
-                            " workers; pgpool-II served " + std::to_string(clients) + " clients at a time",
+    translation.out.set("max_pool", translation.connections_per_worker(clients),
+                        fmt::format("server connections for each of {} workers; pgpool-II served {} clients at a time",
+                                    translation.workers, clients),
                         in.find("num_init_children"));
     if (reserved > 0 && clients > reserved) {
         translation.out.set("max_client_conn", std::to_string(clients - reserved),
@@ -87,16 +93,15 @@ void clients(Translation &translation) {
     }
 }
 
-void load_balance_mode(Translation &translation) {
-    const ForeignSetting *setting = translation.in.find("load_balance_mode");
-    if (setting != nullptr) {
+void convert_load_balance_mode(Translation &translation) {
+    if (const ForeignSetting *setting = translation.in.find("load_balance_mode")) {
         translation.out.copy(*setting);
-    } else if (is_older(translation.in)) {
+    } else if (is_before_4_3(translation.in)) {
         translation.out.set("load_balance_mode", "off", "the default before pgpool-II 4.3", nullptr);
     }
 }
 
-void balance_after_write(Translation &translation) {
+void convert_balance_after_write(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("disable_load_balance_on_write");
     if (setting == nullptr) {
         return;
@@ -111,21 +116,21 @@ void balance_after_write(Translation &translation) {
     }
 }
 
-void delay_in_bytes(Translation &translation) {
+void convert_delay_in_bytes(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("delay_threshold");
     if (setting == nullptr || same_value(setting->value, "0")) {
         return;
     }
-    if (knows_delay(translation.in)) {
+    if (measures_lag(translation.in)) {
         translation.out.copy(*setting);
     } else {
-        translation.out.remark(RemarkKind::dropped, setting->shown(),
+        translation.out.remark(RemarkKind::dropped, setting->describe(),
                                "this threshold had no effect, because sr_check_period is 0");
     }
 }
 
 // Converts black_function_list. Omits PostgreSQL's sequence functions, which pgbalancer already knows.
-void writing_functions(Translation &translation) {
+void convert_write_functions(Translation &translation) {
     constexpr std::string_view kKnown[] = {"nextval", "setval", "currval", "lastval"};
     const ForeignSetting *setting = translation.in.find("black_function_list");
     std::string functions;
@@ -141,9 +146,9 @@ void writing_functions(Translation &translation) {
     }
 }
 
-void delay_by_time(Translation &translation) {
+void convert_delay_by_time(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("delay_threshold_by_time");
-    if (setting != nullptr && !knows_delay(translation.in)) {
+    if (setting != nullptr && !measures_lag(translation.in)) {
         return;
     }
     const auto bare = setting == nullptr ? std::optional(0) : parse_number<int>(setting->value);
@@ -156,12 +161,8 @@ void delay_by_time(Translation &translation) {
     }
 }
 
-void database_redirects(Translation &translation) { redirects(translation, "database_redirect_preference_list"); }
-void application_redirects(Translation &translation) { redirects(translation, "app_name_redirect_preference_list"); }
-void user_redirects(Translation &translation) { redirects(translation, "user_redirect_preference_list"); }
-
 // Uses the longest of the general and the per-node timeouts, because pgbalancer has only one.
-void connect_timeout(Translation &translation) {
+void convert_connect_timeout(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *longest = in.find("connect_timeout");
     for (const int node : in.numbers("connect_timeout")) {
@@ -179,7 +180,7 @@ void connect_timeout(Translation &translation) {
     }
 }
 
-void idle_limit(Translation &translation) {
+void convert_idle_limit(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("client_idle_limit");
     if (setting != nullptr && !same_value(setting->value, "0")) {
         translation.out.copy(*setting);
@@ -188,55 +189,52 @@ void idle_limit(Translation &translation) {
     }
 }
 
-// PART
-// Converts pgpool-II's settings for health checks and failover.
-
-namespace {
+// --- Health checks and failover ---
 
 // Whether a duration is zero, such as "0" or "0s".
 bool is_zero(std::string_view duration) { return duration.find_first_of("123456789") == std::string_view::npos; }
 
 void copy_if_set(Translation &translation, const std::string &name) {
-    const ForeignSetting *setting = translation.in.find(name);
-    if (setting != nullptr && !setting->value.empty()) {
+    if (const ForeignSetting *setting = translation.in.find_nonempty(name)) {
         translation.out.copy(*setting);
     }
 }
 
-// Converts pgpool-II's password parameter `name` to pgbalancer's `here`. If unset, looks up `user` in pool_passwd.
-void password(Translation &translation, const std::string &name, const std::string &here, const std::string &user) {
+// Converts pgpool-II's password parameter `name` to pgbalancer's `target`. If unset, looks up `user` in pool_passwd.
+void convert_password(Translation &translation, const std::string &name, const std::string &target,
+                      const std::string &user) {
     const ForeignSetting *setting = translation.in.find(name);
     const std::string value = setting == nullptr ? "" : setting->value;
-    const std::string subject = setting == nullptr ? name + " is not set" : setting->shown();
+    const std::string subject = setting == nullptr ? name + " is not set" : setting->describe();
     const bool is_hash = value.starts_with("md5") && value.size() == 35;
     if (value.starts_with("TEXT")) {
-        translation.out.set(here, value.substr(4), "the prefix TEXT was removed", setting);
+        translation.out.set(target, value.substr(4), "the prefix TEXT was removed", setting);
     } else if (value.starts_with("AES") || is_hash) {
         translation.out.refuse(
             name, subject,
             "pgbalancer needs the plain password: write it in the pgpool-II file as TEXT followed by the password");
-    } else if (!value.empty() && name == here) {
+    } else if (!value.empty() && name == target) {
         translation.out.copy(*setting);
     } else if (!value.empty()) {
-        translation.out.set(here, value, "taken from " + name, setting);
+        translation.out.set(target, value, "taken from " + name, setting);
     } else if (const auto known = translation.passwords.password_of(user)) {
-        translation.out.set(here, std::string(known->view()), "taken from pool_passwd", setting);
+        translation.out.set(target, std::string(known->view()), "taken from pool_passwd", setting);
     } else if (translation.passwords.find(user) != nullptr) {
-        translation.out.refuse(
-            name, subject,
-            "pgbalancer needs the plain password of \"" + user +
-                "\", but pool_passwd has a hashed or encrypted one: write it there as TEXT followed by the password");
+        translation.out.refuse(name, subject,
+                               fmt::format("pgbalancer needs the plain password of \"{}\", but pool_passwd has a "
+                                           "hashed or encrypted one: write it there as TEXT followed by the password",
+                                           user));
     }
 }
 
 // Converts the health check settings of one node (`suffix` is its number), or of all nodes if `suffix` is empty.
-void health_checks_of(Translation &translation, const std::string &suffix) {
+void convert_node_health_checks(Translation &translation, const std::string &suffix) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *period = in.find("health_check_period" + suffix);
     if (period != nullptr && !is_zero(period->value)) {
         translation.out.copy(*period);
     } else if (period != nullptr) {
-        translation.out.remark(RemarkKind::dropped, period->shown(),
+        translation.out.remark(RemarkKind::dropped, period->describe(),
                                "health checks cannot be disabled, because they find the primary");
     }
     const ForeignSetting *timeout = in.find("health_check_timeout" + suffix);
@@ -247,12 +245,11 @@ void health_checks_of(Translation &translation, const std::string &suffix) {
     copy_if_set(translation, "health_check_database" + suffix);
     const std::string user = in.value("health_check_user" + suffix, in.value("health_check_user"));
     if (suffix.empty() || in.find("health_check_password" + suffix) != nullptr) {
-        const std::string name = "health_check_password" + suffix;
-        password(translation, name, name, user);
+        convert_password(translation, "health_check_password" + suffix, "health_check_password" + suffix, user);
     }
 }
 
-std::string flags_here(const std::string &flags, bool may_fail_over) {
+std::string converted_flags(const std::string &flags, bool may_fail_over) {
     std::string text;
     for (std::string_view rest = flags; !rest.empty();) {
         const std::string_view word = trimmed(take_until(rest, '|'));
@@ -261,14 +258,12 @@ std::string flags_here(const std::string &flags, bool may_fail_over) {
             text += (text.empty() ? "" : "|") + std::string(is_old_name ? "ALWAYS_PRIMARY" : word);
         }
     }
-    const bool says_so = lower_case(text).find("disallow_to_failover") != std::string::npos;
-    return may_fail_over || says_so ? text : text + (text.empty() ? "" : "|") + "DISALLOW_TO_FAILOVER";
+    const bool is_disallowed = lower_case(text).find("disallow_to_failover") != std::string::npos;
+    return may_fail_over || is_disallowed ? text : text + (text.empty() ? "" : "|") + "DISALLOW_TO_FAILOVER";
 }
 
-} // namespace
-
 // If pgpool-II checked only replication, uses sr_check_user for health checks, because that login is known to work.
-void health_checks(Translation &translation) {
+void convert_health_checks(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const bool checked = !is_zero(in.value("health_check_period", "0"));
     const bool is_prepared = !in.value("health_check_user").empty() && !in.value("health_check_password").empty();
@@ -276,15 +271,15 @@ void health_checks(Translation &translation) {
         const ForeignSetting *user = in.find("sr_check_user");
         translation.out.set("health_check_user", user->value,
                             "taken from sr_check_user, because health checks were disabled in pgpool-II", user);
-        password(translation, "sr_check_password", "health_check_password", user->value);
-        if (const ForeignSetting *database = in.find("sr_check_database"); database && !database->value.empty()) {
+        convert_password(translation, "sr_check_password", "health_check_password", user->value);
+        if (const ForeignSetting *database = in.find_nonempty("sr_check_database")) {
             translation.out.set("health_check_database", database->value, "taken from sr_check_database", database);
         }
         return;
     }
-    health_checks_of(translation, "");
+    convert_node_health_checks(translation, "");
     for (const int node : in.numbers("backend_hostname")) {
-        health_checks_of(translation, std::to_string(node));
+        convert_node_health_checks(translation, std::to_string(node));
     }
     if (in.value("health_check_user").empty()) {
         translation.out.remark(
@@ -293,58 +288,58 @@ void health_checks(Translation &translation) {
     }
 }
 
-void replication_checks(Translation &translation) {
+void convert_replication_checks(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *period = in.find("sr_check_period");
     if (period != nullptr && is_zero(period->value)) {
         translation.out.copy(*period);
     } else if (period != nullptr) {
-        translation.out.remark(RemarkKind::dropped, period->shown(),
+        translation.out.remark(RemarkKind::dropped, period->describe(),
                                "pgbalancer's default sr_check_period is used, because a longer period keeps reads "
                                "on the primary for longer after each write");
     }
     copy_if_set(translation, "sr_check_user");
     copy_if_set(translation, "sr_check_database");
     if (const std::string user = in.value("sr_check_user"); !user.empty()) {
-        password(translation, "sr_check_password", "sr_check_password", user);
+        convert_password(translation, "sr_check_password", "sr_check_password", user);
     }
 }
 
 // Without failover_command, pgpool-II promotes no standby. Disallow failover then: another tool may promote standbys,
 // and two tools could create two primaries.
-void failover(Translation &translation) {
+void convert_failover(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *command = in.find("failover_command");
     const std::vector<int> nodes = in.numbers("backend_hostname");
     const bool promotes = command != nullptr && !command->value.empty();
     if (promotes) {
         translation.out.copy(*command);
-        translation.out.remark(RemarkKind::to_do, command->shown(),
+        translation.out.remark(RemarkKind::to_do, command->describe(),
                                "this command runs only when the primary is lost, not when a standby is lost; replace "
                                "any pcp_* calls in it with bctl");
     }
-    bool told = false;
+    bool explained = false;
     for (const int node : nodes) {
         const std::string name = "backend_flag" + std::to_string(node);
         const ForeignSetting *setting = in.find(name);
         const std::string before = in.value(name);
-        const std::string flags = flags_here(before, promotes || nodes.size() < 2);
+        const std::string flags = converted_flags(before, promotes || nodes.size() < 2);
         if (flags == before && !flags.empty()) {
             translation.out.copy(*setting);
         } else if (!flags.empty()) {
             translation.out.set(name, flags,
-                                told ? "changed for the same reason as the previous node's backend_flag"
+                                explained ? "changed for the same reason as the previous node's backend_flag"
                                 : promotes
                                     ? "ALWAYS_MASTER is called ALWAYS_PRIMARY"
                                     : "failover_command was empty, so pgpool-II never promoted a standby; remove "
                                       "DISALLOW_TO_FAILOVER to enable failover, unless another tool handles failover",
                                 setting == nullptr ? command : setting);
-            told = true;
+            explained = true;
         }
     }
 }
 
-void follow_primary(Translation &translation) {
+void convert_follow_primary(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("follow_primary_command");
     const ForeignSetting *old = translation.in.find("follow_master_command");
     const ForeignSetting *command = setting != nullptr ? setting : old;
@@ -356,60 +351,53 @@ void follow_primary(Translation &translation) {
     } else {
         translation.out.copy(*command);
     }
-    translation.out.remark(RemarkKind::to_do, command->shown(),
+    translation.out.remark(RemarkKind::to_do, command->describe(),
                            "if the script calls pcp_attach_node, replace that call with \"bctl nodes attach\"");
 }
 
-void auto_failback(Translation &translation) {
-    const ForeignSetting *setting = translation.in.find("auto_failback");
-    if (setting != nullptr) {
+void convert_auto_failback(Translation &translation) {
+    if (const ForeignSetting *setting = translation.in.find("auto_failback")) {
         translation.out.copy(*setting);
     } else {
         translation.out.set("auto_failback", "off", "the default of pgpool-II", nullptr);
     }
 }
 
-// PART
-// Converts pgpool-II's settings for authentication, TLS and listeners.
+// --- Authentication, TLS and listeners ---
 
-namespace {
-
-constexpr std::string_view kHowToMakeOne =
+constexpr std::string_view kPoolPasswdHint =
     "fill pool_passwd with the output of \"SELECT rolname || ':' || rolpassword FROM pg_authid WHERE rolcanlogin\", or "
     "set auth_user (see 'Passwords from the servers' in SECURITY.md)";
 
-std::string joined(const std::vector<std::string> &names) {
-    std::string text;
-    for (const std::string &name : names) {
-        text += (text.empty() ? "" : ", ") + printable(name);
-    }
-    return text;
+bool is_md5_secret(std::string_view text) {
+    const auto secret = parse_secret(text);
+    return secret && std::holds_alternative<Md5Secret>(*secret);
 }
 
-} // namespace
-
-void passwords(Translation &translation) {
+void convert_pool_passwd(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("pool_passwd");
     const std::string path = translation.absolute(translation.in.value("pool_passwd", "pool_passwd"));
-    const auto text = path.empty() ? std::nullopt : read_beside(path);
+    const auto text = path.empty() ? std::nullopt : read_source_file(path);
     Draft &out = translation.out;
     if (!text) {
         out.remark(RemarkKind::to_do, "pool_passwd",
-                   (path.empty() ? std::string("the parameter is empty") : "\"" + path + "\" cannot be read") +
-                       ", so no client can log in: " + std::string(kHowToMakeOne));
+                   path.empty()
+                       ? fmt::format("the parameter is empty, so no client can log in: {}", kPoolPasswdHint)
+                       : fmt::format("\"{}\" cannot be read, so no client can log in: {}", path, kPoolPasswdHint));
         return;
     }
     translation.passwords = PasswordList::parse(text->view());
-    const std::string encrypted = joined(translation.passwords.users_with_aes());
-    if (!encrypted.empty() &&
-        !out.refuse("pool_passwd", path,
-                    "cannot read the AES-encrypted passwords of " + encrypted + ": " + std::string(kHowToMakeOne))) {
+    std::vector<std::string> encrypted = translation.passwords.users_where(is_aes_secret);
+    std::ranges::transform(encrypted, encrypted.begin(), printable);
+    if (!encrypted.empty() && !out.refuse("pool_passwd", path,
+                                          fmt::format("cannot read the AES-encrypted passwords of {}: {}",
+                                                      fmt::join(encrypted, ", "), kPoolPasswdHint))) {
         return;
     }
     const SecretText usable = translation.passwords.text();
     if (usable.empty() || translation.in.is_on("allow_clear_text_frontend_auth")) {
         out.remark(RemarkKind::to_do, path,
-                   "users who are not in this file cannot log in: " + std::string(kHowToMakeOne));
+                   fmt::format("users who are not in this file cannot log in: {}", kPoolPasswdHint));
     }
     if (!translation.request.directory.empty()) {
         translation.pool_passwd = usable;
@@ -419,7 +407,7 @@ void passwords(Translation &translation) {
     }
 }
 
-void client_rules(Translation &translation) {
+void convert_hba(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("enable_pool_hba");
     Draft &out = translation.out;
     if (setting != nullptr && setting->is_on()) {
@@ -429,21 +417,22 @@ void client_rules(Translation &translation) {
         } else {
             out.refuse(
                 *setting,
-                "\"" + path +
-                    "\" cannot be read; without its rules, any user with a password could log in from everywhere");
+                fmt::format(
+                    "\"{}\" cannot be read; without its rules, any user with a password could log in from everywhere",
+                    path));
         }
         return;
     }
-    if (translation.passwords.has_md5()) {
+    if (!translation.passwords.users_where(is_md5_secret).empty()) {
         out.set("client_auth_method", "md5",
                 "pool_passwd contains md5 hashes; users with a SCRAM verifier still use scram-sha-256", setting);
     }
-    out.remark(RemarkKind::changed, setting == nullptr ? "enable_pool_hba is not set" : setting->shown(),
+    out.remark(RemarkKind::changed, setting == nullptr ? "enable_pool_hba is not set" : setting->describe(),
                "pgpool-II let the servers authenticate clients; pgbalancer uses client_auth_method and pool_passwd");
 }
 
 // In pgpool-II, the one parameter `ssl` turns on TLS both for clients and for servers.
-void encryption(Translation &translation) {
+void convert_tls(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *ssl = in.find("ssl");
     if (ssl == nullptr || !ssl->is_on()) {
@@ -452,45 +441,44 @@ void encryption(Translation &translation) {
     Draft &out = translation.out;
     out.set("backend_sslmode", "prefer", "in pgpool-II, ssl also applies to server connections", ssl);
     if (in.value("ssl_cert").empty() || in.value("ssl_key").empty()) {
-        out.remark(RemarkKind::changed, ssl->shown(),
+        out.remark(RemarkKind::changed, ssl->describe(),
                    "TLS for clients stays off, because it needs both ssl_cert and ssl_key");
         return;
     }
     for (const char *name : {"ssl_cert", "ssl_key"}) {
         const std::string path = translation.absolute(in.value(name));
         if (access(path.c_str(), R_OK) != 0) {
-            out.refuse(*ssl,
-                       "\"" + path + "\" cannot be read; without TLS, passwords and data would be sent unencrypted");
+            out.refuse(
+                *ssl,
+                fmt::format("\"{}\" cannot be read; without TLS, passwords and data would be sent unencrypted", path));
             return;
         }
     }
     out.copy(*ssl);
     for (const char *name : {"ssl_cert", "ssl_key", "ssl_ca_cert", "ssl_crl_file", "ssl_dh_params_file"}) {
-        if (const ForeignSetting *file = in.find(name); file != nullptr && !file->value.empty()) {
-            ForeignSetting whole = *file;
-            whole.value = translation.absolute(file->value);
-            out.copy(whole);
+        if (const ForeignSetting *file = in.find_nonempty(name)) {
+            out.copy({.name = file->name, .value = translation.absolute(file->value), .place = file->place});
         }
     }
     for (const char *name : {"ssl_prefer_server_ciphers", "ssl_passphrase_command"}) {
-        if (const ForeignSetting *setting = in.find(name); setting != nullptr && !setting->value.empty()) {
+        if (const ForeignSetting *setting = in.find_nonempty(name)) {
             out.copy(*setting);
         }
     }
     // Skip values that equal pgpool-II's defaults, because pgbalancer's defaults are more modern.
     constexpr std::pair<const char *, std::string_view> kDefaults[] = {
         {"ssl_ciphers", "HIGH:MEDIUM:+3DES:!aNULL"}, {"ssl_ecdh_curve", "prime256v1"}, {"ssl_ca_cert_dir", ""}};
-    for (const auto &[name, usual] : kDefaults) {
-        if (const ForeignSetting *setting = in.find(name); setting != nullptr && setting->value != usual) {
-            translate_plainly(translation, *setting);
+    for (const auto &[name, default_value] : kDefaults) {
+        if (const ForeignSetting *setting = in.find(name); setting != nullptr && setting->value != default_value) {
+            translate_by_table(translation, *setting);
         }
     }
 }
 
 // Converts pcp_listen_addresses to the REST API's address, if PCP was reachable from other machines.
-void remote_control(Translation &translation) {
-    const ForeignSetting *setting = translation.in.find("pcp_listen_addresses");
-    if (setting == nullptr || setting->value.empty() || names_own_machine(setting->value)) {
+void convert_pcp(Translation &translation) {
+    const ForeignSetting *setting = translation.in.find_nonempty("pcp_listen_addresses");
+    if (setting == nullptr || names_own_machine(setting->value)) {
         return;
     }
     const std::string first = setting->value.substr(0, setting->value.find(','));
@@ -501,7 +489,7 @@ void remote_control(Translation &translation) {
                            "cannot be imported");
 }
 
-void inet_sockets(Translation &translation) {
+void convert_inet_sockets(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("allow_inet_domain_socket");
     if (setting != nullptr && !setting->is_on()) {
         translation.out.set("listen_addresses", "", "allow_inet_domain_socket was off", setting);
@@ -509,7 +497,7 @@ void inet_sockets(Translation &translation) {
 }
 
 // Newer versions of pgpool-II call the parameter unix_socket_directories, and older ones socket_dir.
-void sockets(Translation &translation) {
+void convert_sockets(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("unix_socket_directories");
     setting = setting != nullptr ? setting : translation.in.find("socket_dir");
     if (setting != nullptr) {
@@ -517,10 +505,7 @@ void sockets(Translation &translation) {
     }
 }
 
-// PART
-// Converts pgpool-II's watchdog settings: the members and their virtual IP address.
-
-namespace {
+// --- The watchdog: its members and their virtual IP address ---
 
 struct Member {
     std::string host;
@@ -543,7 +528,7 @@ std::vector<Member> listed_members(const ForeignSettings &in) {
 
 // Reads the members as written before pgpool-II 4.2, when each machine numbered the others itself. Sorting by host name
 // gives each member the same number on all machines.
-std::vector<Member> own_and_others(const ForeignSettings &in) {
+std::vector<Member> legacy_members(const ForeignSettings &in) {
     std::vector<Member> members{
         {.host = in.value("wd_hostname"), .wd_port = in.value("wd_port", "9000"), .port = in.value("port", "9999")}};
     for (const int number : in.numbers("other_pgpool_hostname")) {
@@ -562,7 +547,7 @@ std::optional<int> number_of(const std::vector<Member> &members, auto is_own) {
 }
 
 // Finds this machine's member number. Sets pgbalancer_node_id unless an address reveals it. Returns false if unknown.
-bool tell_own_number(Translation &translation, const std::vector<Member> &members) {
+bool find_own_number(Translation &translation, const std::vector<Member> &members) {
     const auto recognised = number_of(members, [](const Member &member) {
         return !member.host.empty() && (is_own_address(member.host) || is_own_name(member.host));
     });
@@ -570,7 +555,7 @@ bool tell_own_number(Translation &translation, const std::vector<Member> &member
         translation.own_number = *recognised;
         return true;
     }
-    const auto file = read_beside(translation.absolute("pgpool_node_id"));
+    const auto file = read_source_file(translation.absolute("pgpool_node_id"));
     const std::string own_host = translation.in.value("wd_hostname");
     auto number = file ? parse_number<int>(trimmed(file->view().substr(0, file->view().find('\n')))) : std::nullopt;
     if (!number && !own_host.empty()) {
@@ -592,47 +577,44 @@ std::string device_in(std::string_view command) {
     return std::string(take_until(rest, ' '));
 }
 
-void virtual_address(Translation &translation) {
-    const ForeignSetting *address = translation.in.find("delegate_ip");
-    if (address == nullptr || address->value.empty()) {
+void convert_virtual_address(Translation &translation) {
+    const ForeignSetting *address = translation.in.find_nonempty("delegate_ip");
+    if (address == nullptr) {
         return;
     }
     translation.out.copy(*address);
-    if (const ForeignSetting *command = translation.in.find("if_up_cmd")) {
-        if (const std::string device = device_in(command->value); !device.empty()) {
-            translation.out.set("delegate_device", device,
-                                "taken from if_up_cmd; pgbalancer adds the virtual IP address to this interface itself",
-                                command);
-        }
+    if (const std::string device = device_in(translation.in.value("if_up_cmd")); !device.empty()) {
+        translation.out.set("delegate_device", device,
+                            "taken from if_up_cmd; pgbalancer adds the virtual IP address to this interface itself",
+                            translation.in.find("if_up_cmd"));
     }
 }
 
-void shared_secret(Translation &translation) {
-    constexpr size_t kLeastBytes = 16;
+void convert_authkey(Translation &translation) {
+    constexpr size_t kMinBytes = 16;
     const ForeignSetting *key = translation.in.find("wd_authkey");
-    if (key != nullptr && key->value.size() >= kLeastBytes) {
+    if (key != nullptr && key->value.size() >= kMinBytes) {
         translation.out.copy(*key);
         return;
     }
-    translation.out.set("wd_authkey", translation.request.fresh_secret,
+    translation.out.set("wd_authkey", translation.request.random_key,
                         "newly generated; the key must be the same on all machines", key);
     translation.out.remark(RemarkKind::to_do, "wd_authkey",
                            "copy this setting, or the whole file, to the other pgbalancers; see WATCHDOG.md");
 }
 
-} // namespace
-
-void watchdog(Translation &translation) {
+void convert_watchdog(Translation &translation) {
     const ForeignSettings &in = translation.in;
     const ForeignSetting *use = in.find("use_watchdog");
     if (use == nullptr || !use->is_on()) {
         return;
     }
     const bool listed = !in.numbers("hostname").empty();
-    const std::vector<Member> members = listed ? listed_members(in) : own_and_others(in);
-    if (!tell_own_number(translation, members)) {
-        translation.out.refuse(*use, "could not determine which hostnameN is this machine: write the number into \"" +
-                                         translation.absolute("pgpool_node_id") + "\"");
+    const std::vector<Member> members = listed ? listed_members(in) : legacy_members(in);
+    if (!find_own_number(translation, members)) {
+        translation.out.refuse(
+            *use, fmt::format("could not determine which hostnameN is this machine: write the number into \"{}\"",
+                              translation.absolute("pgpool_node_id")));
         return;
     }
     translation.out.copy(*use);
@@ -648,20 +630,19 @@ void watchdog(Translation &translation) {
         add("wd_port", members[i].wd_port);
         add("pgbalancer_port", members[i].port);
     }
-    shared_secret(translation);
-    virtual_address(translation);
+    convert_authkey(translation);
+    convert_virtual_address(translation);
     for (const char *name : {"wd_priority", "wd_escalation_command", "wd_de_escalation_command", "trusted_servers",
                              "failover_require_consensus", "enable_consensus_with_half_votes"}) {
-        if (const ForeignSetting *setting = in.find(name); setting != nullptr && !setting->value.empty()) {
-            translate_plainly(translation, *setting);
+        if (const ForeignSetting *setting = in.find_nonempty(name)) {
+            translate_by_table(translation, *setting);
         }
     }
 }
 
-// PART
-// Converts pgpool-II's settings for logging, and reset_query_list.
+// --- Logging, and reset_query_list ---
 
-void log_destination(Translation &translation) {
+void convert_log_destination(Translation &translation) {
     const ForeignSettings &in = translation.in;
     if (in.is_on("logging_collector")) {
         const ForeignSetting *collector = in.find("logging_collector");
@@ -670,8 +651,8 @@ void log_destination(Translation &translation) {
         use_log_file(translation, directory + "/pgbalancer.log", place != nullptr ? place : collector);
         return;
     }
-    const ForeignSetting *destination = in.find("log_destination");
-    if (destination == nullptr || destination->value.empty()) {
+    const ForeignSetting *destination = in.find_nonempty("log_destination");
+    if (destination == nullptr) {
         return;
     }
     if (destination->value.find(',') != std::string::npos) {
@@ -681,7 +662,7 @@ void log_destination(Translation &translation) {
     }
 }
 
-void debug_level(Translation &translation) {
+void convert_debug_level(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("debug_level");
     if (setting != nullptr && !same_value(setting->value, "0")) {
         translation.out.set("log_min_messages", "debug", "debug_level was more than 0", setting);
@@ -689,74 +670,68 @@ void debug_level(Translation &translation) {
 }
 
 // Also accepts PostgreSQL's values for log_statement, such as "all" and "none".
-void statements(Translation &translation) {
+void convert_log_statement(Translation &translation) {
     const ForeignSetting *setting = translation.in.find("log_statement");
     if (setting != nullptr && !same_value(setting->value, "off") && !same_word(setting->value, "none")) {
         translation.out.set("log_per_node_statement", "on", "replaces log_statement", setting);
     }
 }
 
-void reset_queries(Translation &translation) {
-    constexpr std::string_view kUsual[] = {"", "abort", "reset all", "discard all",
-                                           "set session authorization default"};
+void convert_reset_queries(Translation &translation) {
+    constexpr std::string_view kBuiltIn[] = {"", "abort", "reset all", "discard all",
+                                             "set session authorization default"};
     const ForeignSetting *setting = translation.in.find("reset_query_list");
     std::string list = translation.in.value("reset_query_list");
     for (std::string_view rest = list; !rest.empty();) {
         const std::string query = lower_case(trimmed(take_until(rest, ';')));
-        if (std::ranges::find(kUsual, query) == std::end(kUsual)) {
+        if (std::ranges::find(kBuiltIn, query) == std::end(kBuiltIn)) {
             translation.out.remark(
-                RemarkKind::lost, setting->shown(),
+                RemarkKind::lost, setting->describe(),
                 "pgbalancer resets session state automatically and does not run custom reset statements");
             return;
         }
     }
 }
 
-} // namespace pgbalancer::pgpool_parameters
+// --- The table and the reader ---
 
-namespace pgbalancer {
-
-namespace {
-
-namespace is = pgpool_parameters;
-
-// The treatments run in this order, because later ones use the results of earlier ones.
-constexpr Treatment kPgpoolTreatments[] = {
-    {"pool_passwd", is::passwords},
+// The conversions run in this order, because later ones use the results of earlier ones.
+constexpr Conversion kConversions[] = {
+    {"pool_passwd", convert_pool_passwd},
     {"allow_clear_text_frontend_auth", nullptr},
-    {"enable_pool_hba", is::client_rules},
-    {"backend_hostname*", is::servers},
-    {"num_init_children", is::clients},
+    {"enable_pool_hba", convert_hba},
+    {"backend_hostname*", convert_servers},
+    {"num_init_children", convert_client_limits},
     {"max_pool", nullptr},
     {"reserved_connections", nullptr},
-    {"load_balance_mode", is::load_balance_mode},
-    {"disable_load_balance_on_write", is::balance_after_write},
-    {"delay_threshold_by_time", is::delay_by_time},
-    {"delay_threshold", is::delay_in_bytes},
-    {"black_function_list", is::writing_functions},
-    {"database_redirect_preference_list", is::database_redirects},
-    {"app_name_redirect_preference_list", is::application_redirects},
-    {"user_redirect_preference_list", is::user_redirects},
-    {"connect_timeout*", is::connect_timeout},
-    {"client_idle_limit", is::idle_limit},
-    {"health_check_period*", is::health_checks},
+    {"load_balance_mode", convert_load_balance_mode},
+    {"disable_load_balance_on_write", convert_balance_after_write},
+    {"delay_threshold_by_time", convert_delay_by_time},
+    {"delay_threshold", convert_delay_in_bytes},
+    {"black_function_list", convert_write_functions},
+    {"database_redirect_preference_list", convert_redirects},
+    {"app_name_redirect_preference_list", nullptr},
+    {"user_redirect_preference_list", nullptr},
+    {"connect_timeout*", convert_connect_timeout},
+    {"client_idle_limit", convert_idle_limit},
+    {"health_check_period*", convert_health_checks},
     {"health_check_timeout*", nullptr},
     {"health_check_user*", nullptr},
     {"health_check_password*", nullptr},
     {"health_check_database*", nullptr},
-    {"sr_check_*", is::replication_checks},
-    {"failover_command", is::failover},
+    {"sr_check_*", convert_replication_checks},
+    {"failover_command", convert_failover},
     {"backend_flag*", nullptr},
-    {"follow_primary_command", is::follow_primary},
+    {"follow_primary_command", convert_follow_primary},
     {"follow_master_command", nullptr},
-    {"auto_failback", is::auto_failback},
-    {"ssl", is::encryption},
+    {"auto_failback", convert_auto_failback},
+    {"ssl", convert_tls},
     {"ssl_*", nullptr},
-    {"pcp_listen_addresses", is::remote_control},
-    {"allow_inet_domain_socket", is::inet_sockets},
-    {"unix_socket_directories", is::sockets},
+    {"pcp_listen_addresses", convert_pcp},
+    {"allow_inet_domain_socket", convert_inet_sockets},
+    {"unix_socket_directories", convert_sockets},
     {"socket_dir", nullptr},
-    {"use_watchdog", is::watchdog},
+    {"use_watchdog", convert_watchdog},
     {"delegate_ip", nullptr},
     {"wd_*", nullptr},
     {"hostname*", nullptr},
@@ -772,19 +747,19 @@ constexpr Treatment kPgpoolTreatments[] = {
     {"failover_require_consensus", nullptr},
     {"allow_multiple_failover_requests_from_node", nullptr},
     {"enable_consensus_with_half_votes", nullptr},
-    {"log_destination", is::log_destination},
+    {"log_destination", convert_log_destination},
     {"logging_collector", nullptr},
     {"log_directory", nullptr},
     {"log_filename", nullptr},
-    {"debug_level", is::debug_level},
-    {"log_statement", is::statements},
-    {"reset_query_list", is::reset_queries},
+    {"debug_level", convert_debug_level},
+    {"log_statement", convert_log_statement},
+    {"reset_query_list", convert_reset_queries},
 };
 
 void read_text(Translation &translation, std::string_view text, const std::string &path, int depth) {
     ProblemList problems(path);
     for (Setting &setting : read_conf(text, problems).list) {
-        const std::string place = path + ":" + std::to_string(setting.line);
+        const std::string place = fmt::format("{}:{}", path, setting.line);
         // pgpool-II does not treat backslashes as escapes, so use the verbatim value.
         std::string value = setting.verbatim ? std::move(*setting.verbatim) : std::move(setting.value);
         if (setting.shape == ValueShape::unreadable) {
@@ -805,24 +780,28 @@ void read_text(Translation &translation, std::string_view text, const std::strin
             continue;
         }
         const std::string other = (std::filesystem::path(path).parent_path() / value).string();
-        const auto included = depth < kDeepestInclude ? read_beside(other) : std::nullopt;
+        const auto included = depth < kMaxIncludeDepth ? read_source_file(other) : std::nullopt;
         if (included) {
             read_text(translation, included->view(), other, depth + 1);
         } else {
-            translation.out.refuse("include", place + ": include", "\"" + other + "\" cannot be read");
+            translation.out.refuse("include", place + ": include", fmt::format("\"{}\" cannot be read", other));
         }
     }
     for (const ConfigProblem &problem : problems.take()) {
-        translation.out.remark(RemarkKind::refused, path + ":" + std::to_string(problem.line), problem.message);
+        translation.out.remark(RemarkKind::refused, fmt::format("{}:{}", path, problem.line), problem.message);
     }
 }
 
 } // namespace
+} // namespace from_pgpool
 
-void read_pgpool(Translation &translation, std::string_view text) {
-    read_text(translation, text, translation.request.path, 0);
+bool translate_pgpool(Translation &translation, std::string_view text) {
+    from_pgpool::read_text(translation, text, translation.request.path, 0);
+    if (translation.in.list().empty() && !translation.out.is_refused()) {
+        return false;
+    }
+    translate(translation, from_pgpool::kConversions);
+    return true;
 }
-
-void translate_pgpool(Translation &translation) { translate(translation, kPgpoolTreatments); }
 
 } // namespace pgbalancer

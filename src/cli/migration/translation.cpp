@@ -1,3 +1,4 @@
+// translation.cpp: the parts of an import that pgpool-II and pgbouncer share. import_configuration() is at the end.
 #include "cli/migration/translation.h"
 
 #include "common/auth_secret.h"
@@ -15,27 +16,76 @@ namespace pgbalancer {
 
 namespace {
 
-std::string_view plain_value(std::string_view value) {
+std::string_view canonical_value(std::string_view value) {
     constexpr std::string_view kOn[] = {"on", "true", "yes", "1", "t", "y"};
     constexpr std::string_view kOff[] = {"off", "false", "no", "0", "f", "n"};
     const auto is = [value](std::string_view word) { return same_word(word, value); };
     return std::ranges::any_of(kOn, is) ? "on" : std::ranges::any_of(kOff, is) ? "off" : value;
 }
 
+bool name_matches(std::string_view pattern, std::string_view name) {
+    return pattern.ends_with('*') ? lower_case(name).starts_with(pattern.substr(0, pattern.size() - 1))
+                                  : same_word(pattern, name);
+}
+
+// Returns pgbalancer's name for a parameter, keeping the number at the end of the original name.
+std::string converted_name(const ForeignParameter &row, std::string_view name) {
+    const std::string_view digits = name.substr(std::min(row.name.size(), name.size()));
+    return std::string(row.here) + std::string(digits);
+}
+
+void translate_foreign(Translation &translation, const ForeignParameter &row, const ForeignSetting &setting) {
+    Draft &out = translation.out;
+    const std::string reason(row.reason);
+    switch (row.fate) {
+    case Fate::translated:
+        if (row.here.empty()) {
+            out.remark(RemarkKind::dropped, setting.name, reason);
+        } else {
+            out.rename(converted_name(row, setting.name), setting.value, setting);
+        }
+        break;
+    case Fate::obsolete: out.remark(RemarkKind::dropped, setting.name, reason); break;
+    case Fate::missing: out.remark(RemarkKind::lost, setting.describe(), reason); break;
+    case Fate::refused: out.refuse(setting, reason); break;
+    }
+}
+
+bool may_write(const Translation &translation, const std::string &directory) {
+    return !translation.request.may_write || translation.request.may_write(directory);
+}
+
+std::string not_writable_text(const Translation &translation, const std::string &directory) {
+    return fmt::format("{} (the account that runs pgbalancer) cannot write to \"{}\"", translation.request.account,
+                       directory);
+}
+
+// Whether the rules refer to other files by @ or include. Skips comments, since every sample file mentions both.
+bool refers_to_files(std::string_view rules) {
+    while (!rules.empty()) {
+        const std::string_view line = take_until(rules, '\n');
+        const std::string_view rule = line.substr(0, line.find('#'));
+        if (rule.find('@') != std::string_view::npos || rule.find("include") != std::string_view::npos) {
+            return true;
+        }
+    }
+    return false;
+}
+
 } // namespace
 
-bool same_value(std::string_view a, std::string_view b) { return same_word(plain_value(a), plain_value(b)); }
+bool same_value(std::string_view a, std::string_view b) { return same_word(canonical_value(a), canonical_value(b)); }
 
 bool ForeignSetting::is_on() const { return same_value(value, "on"); }
 
-std::string ForeignSetting::shown() const {
+std::string ForeignSetting::describe() const {
     const std::string lower = lower_case(name);
     const bool is_secret = lower.find("password") != std::string::npos || lower.ends_with("authkey");
     const bool is_plain = !value.empty() && value.find_first_of(" ,'#") == std::string::npos;
     const std::string text = is_secret && !value.empty() ? "..."
                              : is_plain                  ? printable(value)
                                                          : "'" + printable(value) + "'";
-    return place + ": " + name + " = " + text;
+    return fmt::format("{}: {} = {}", place, name, text);
 }
 
 void ForeignSettings::add(ForeignSetting setting) {
@@ -47,6 +97,11 @@ const ForeignSetting *ForeignSettings::find(std::string_view name) const {
     const auto found =
         std::ranges::find_if(list_, [name](const ForeignSetting &setting) { return same_word(setting.name, name); });
     return found == list_.end() ? nullptr : &*found;
+}
+
+const ForeignSetting *ForeignSettings::find_nonempty(std::string_view name) const {
+    const ForeignSetting *setting = find(name);
+    return setting != nullptr && !setting->value.empty() ? setting : nullptr;
 }
 
 std::string ForeignSettings::value(std::string_view name, std::string_view fallback) const {
@@ -74,18 +129,12 @@ std::vector<int> ForeignSettings::numbers(std::string_view name) const {
     return numbers;
 }
 
-namespace {
-
-bool is_aes(std::string_view secret) { return secret.starts_with("AES"); }
-
-} // namespace
-
 PasswordList PasswordList::parse(std::string_view text) {
     PasswordList list;
-    const bool of_pgbouncer = is_userlist(text);
+    const bool is_pgbouncer = is_userlist(text);
     while (!text.empty()) {
         const std::string_view line = trimmed(take_until(text, '\n'));
-        if (of_pgbouncer) {
+        if (is_pgbouncer) {
             if (auto entry = parse_userlist_line(line)) {
                 list.add(std::move(entry->user), std::move(entry->secret));
             }
@@ -128,27 +177,10 @@ std::string PasswordList::first_with_password() const {
     return found == users_.end() ? "" : found->name;
 }
 
-bool PasswordList::has_md5() const {
-    return std::ranges::any_of(users_, [](const User &user) {
-        const auto secret = parse_secret(user.secret.view());
-        return secret && std::holds_alternative<Md5Secret>(*secret);
-    });
-}
-
-std::vector<std::string> PasswordList::users_without_secret() const {
+std::vector<std::string> PasswordList::users_where(bool (*condition)(std::string_view secret)) const {
     std::vector<std::string> names;
     for (const User &user : users_) {
-        if (user.secret.empty()) {
-            names.push_back(user.name);
-        }
-    }
-    return names;
-}
-
-std::vector<std::string> PasswordList::users_with_aes() const {
-    std::vector<std::string> names;
-    for (const User &user : users_) {
-        if (is_aes(user.secret.view())) {
+        if (condition(user.secret.view())) {
             names.push_back(user.name);
         }
     }
@@ -158,7 +190,7 @@ std::vector<std::string> PasswordList::users_with_aes() const {
 SecretText PasswordList::text() const {
     SecretText text;
     for (const User &user : users_) {
-        if (!user.secret.empty() && !is_aes(user.secret.view())) {
+        if (!user.secret.empty() && !is_aes_secret(user.secret.view())) {
             text.append(user.name);
             text.append(":");
             text.append(user.secret.view());
@@ -168,84 +200,32 @@ SecretText PasswordList::text() const {
     return text;
 }
 
-namespace {
-
-bool fits(std::string_view pattern, std::string_view name) {
-    return pattern.ends_with('*') ? lower_case(name).starts_with(pattern.substr(0, pattern.size() - 1))
-                                  : same_word(pattern, name);
-}
-
-// Returns pgbalancer's name for a parameter, keeping the number at the end of the original name.
-std::string name_here(const ForeignParameter &row, std::string_view name) {
-    const std::string_view digits = name.substr(std::min(row.name.size(), name.size()));
-    return std::string(row.here) + std::string(digits);
-}
-
-void translate_foreign(Translation &translation, const ForeignParameter &row, const ForeignSetting &setting) {
-    Draft &out = translation.out;
-    const std::string reason(row.reason);
-    switch (row.fate) {
-    case Fate::translated:
-        if (row.here.empty()) {
-            out.remark(RemarkKind::dropped, setting.name, reason);
-        } else {
-            out.rename(name_here(row, setting.name), setting.value, setting);
-        }
-        break;
-    case Fate::obsolete: out.remark(RemarkKind::dropped, setting.name, reason); break;
-    case Fate::missing: out.remark(RemarkKind::lost, setting.shown(), reason); break;
-    case Fate::refused: out.refuse(setting, reason); break;
-    }
-}
-
-bool may_write(const Translation &translation, const std::string &directory) {
-    return !translation.request.may_write || translation.request.may_write(directory);
-}
-
-std::string reason_against(const Translation &translation, const std::string &directory) {
-    return translation.request.account + " (the account that runs pgbalancer) cannot write to \"" + directory + "\"";
-}
-
-// Whether the rules refer to other files by @ or include. Skips comments, since every sample file mentions both.
-bool names_files(std::string_view rules) {
-    while (!rules.empty()) {
-        const std::string_view line = take_until(rules, '\n');
-        const std::string_view said = line.substr(0, line.find('#'));
-        if (said.find('@') != std::string_view::npos || said.find("include") != std::string_view::npos) {
-            return true;
-        }
-    }
-    return false;
-}
-
-} // namespace
-
 std::string Translation::absolute(std::string_view path) const {
     return path.empty() || path.starts_with('/')
                ? std::string(path)
                : (std::filesystem::path(directory) / path).lexically_normal().string();
 }
 
-std::string Translation::share_of(int connections) const {
+std::string Translation::connections_per_worker(int connections) const {
     return std::to_string(std::clamp((connections + workers - 1) / workers, 1, 10000));
 }
 
-void translate(Translation &translation, std::span<const Treatment> treatments) {
-    for (const Treatment &one : treatments) {
-        if (one.treat != nullptr) {
-            one.treat(translation);
+void translate(Translation &translation, std::span<const Conversion> conversions) {
+    for (const Conversion &one : conversions) {
+        if (one.convert != nullptr) {
+            one.convert(translation);
         }
     }
     for (const ForeignSetting &setting : translation.in.list()) {
-        const bool is_treated =
-            std::ranges::any_of(treatments, [&](const Treatment &one) { return fits(one.name, setting.name); });
-        if (!is_treated) {
-            translate_plainly(translation, setting);
+        const bool has_conversion = std::ranges::any_of(
+            conversions, [&](const Conversion &one) { return name_matches(one.name, setting.name); });
+        if (!has_conversion) {
+            translate_by_table(translation, setting);
         }
     }
 }
 
-void translate_plainly(Translation &translation, const ForeignSetting &setting) {
+void translate_by_table(Translation &translation, const ForeignSetting &setting) {
     const ForeignParameter *row = find_foreign_parameter(setting.name, translation.program);
     if (row != nullptr) {
         const bool is_harmless = row->harmless && same_value(setting.value, *row->harmless);
@@ -256,7 +236,7 @@ void translate_plainly(Translation &translation, const ForeignSetting &setting) 
         translation.out.copy(setting);
     } else {
         translation.out.remark(RemarkKind::dropped, setting.name,
-                               "this is not a known parameter of " + std::string(name_of(translation.program)));
+                               fmt::format("this is not a known parameter of {}", name_of(translation.program)));
     }
 }
 
@@ -264,8 +244,8 @@ void use_log_file(Translation &translation, const std::string &path, const Forei
     const std::string directory = std::filesystem::path(path).parent_path();
     if (!may_write(translation, directory)) {
         translation.out.remark(
-            RemarkKind::changed, setting == nullptr ? "the log in \"" + directory + "\"" : setting->shown(),
-            reason_against(translation, directory) +
+            RemarkKind::changed, setting == nullptr ? fmt::format("the log in \"{}\"", directory) : setting->describe(),
+            not_writable_text(translation, directory) +
                 ": the log goes to the journal instead, or to pgbalancer.log in work_dir without systemd");
         return;
     }
@@ -282,13 +262,13 @@ void use_socket_directories(Translation &translation, const ForeignSetting &sett
         if (may_write(translation, directory)) {
             usable += (usable.empty() ? "" : ", ") + directory;
         } else {
-            reasons += reason_against(translation, directory) + "; ";
+            reasons += not_writable_text(translation, directory) + "; ";
         }
     }
     if (reasons.empty()) {
         translation.out.rename("unix_socket_directories", setting.value, setting);
     } else if (usable.empty()) {
-        translation.out.remark(RemarkKind::changed, setting.shown(),
+        translation.out.remark(RemarkKind::changed, setting.describe(),
                                reasons +
                                    "the socket is in /tmp instead: connect with psql -h /tmp or psql -h localhost");
     } else {
@@ -297,12 +277,12 @@ void use_socket_directories(Translation &translation, const ForeignSetting &sett
 }
 
 bool use_client_rules(Translation &translation, const std::string &path, const ForeignSetting *setting) {
-    const auto rules = read_beside(path);
+    const auto rules = read_source_file(path);
     if (!rules) {
         return false;
     }
     const std::string_view text = rules->view();
-    if (translation.request.directory.empty() || names_files(text)) {
+    if (translation.request.directory.empty() || refers_to_files(text)) {
         translation.out.set("pool_hba_file", path, "pgbalancer reads the original file, not a copy", setting);
     } else {
         translation.pool_hba = std::string(text);
@@ -311,29 +291,38 @@ bool use_client_rules(Translation &translation, const std::string &path, const F
     return true;
 }
 
-std::optional<SecretText> read_beside(const std::string &path) {
-    constexpr size_t kMostBytes = 64 * 1024 * 1024;
-    auto file = read_edited_file(path, kMostBytes);
+std::optional<SecretText> read_source_file(const std::string &path) {
+    constexpr size_t kMaxBytes = 64 * 1024 * 1024;
+    auto file = read_edited_file(path, kMaxBytes);
     return file ? std::optional(std::move(file->text)) : std::nullopt;
 }
 
-namespace {
-
-int workers_here() {
-    const ConfigLoad plain = load_config_text("backend_hostname0 = localhost\n", "/pgbalancer.conf");
-    return plain.config ? plain.config->num_init_children : 1;
-}
-
-std::string absolute(const std::string &path) {
+Result<ImportedConfiguration> import_configuration(const ImportRequest &request) {
+    const auto file = read_edited_file(request.path, kMaxConfigBytes);
+    if (!file) {
+        return make_error("{}: {}", request.path, file.error().message);
+    }
+    const std::string_view text = file->text.view();
+    if (is_userlist(text)) {
+        return make_error("{}: this is a password file: import the pgbouncer.ini that refers to it", request.path);
+    }
     std::error_code error;
-    const auto whole = std::filesystem::absolute(path, error);
-    return error ? path : whole.lexically_normal().string();
-}
-
-ImportedConfiguration finish(Translation &translation, const std::string &source) {
-    const std::string &directory = translation.request.directory;
+    const auto absolute = std::filesystem::absolute(request.path, error);
+    const std::filesystem::path source = error ? std::filesystem::path(request.path) : absolute.lexically_normal();
+    const ConfigLoad defaults = load_config_text("backend_hostname0 = localhost\n", "/pgbalancer.conf");
+    Translation translation{.request = request,
+                            .program = is_pgbouncer_text(text) ? ForeignProgram::pgbouncer : ForeignProgram::pgpool,
+                            .directory = source.parent_path(),
+                            .workers = defaults.config ? defaults.config->num_init_children : 1,
+                            .in = {},
+                            .out = Draft(request.accepted)};
+    if (translation.program == ForeignProgram::pgbouncer) {
+        translate_pgbouncer(translation, text);
+    } else if (!translate_pgpool(translation, text)) {
+        return make_error("{}: the file contains no settings", request.path);
+    }
     const std::string path =
-        directory.empty() ? translation.absolute("pgbalancer.conf") : directory + "/pgbalancer.conf";
+        request.directory.empty() ? translation.absolute("pgbalancer.conf") : request.directory + "/pgbalancer.conf";
     ImportedConfiguration result;
     result.text = write_configuration(translation.out, path, source, translation.own_number);
     result.pool_passwd = std::move(translation.pool_passwd);
@@ -344,37 +333,6 @@ ImportedConfiguration finish(Translation &translation, const std::string &source
     });
     result.refused = translation.out.is_refused();
     return result;
-}
-
-} // namespace
-
-Result<ImportedConfiguration> import_configuration(const ImportRequest &request) {
-    const auto file = read_edited_file(request.path, kMaxConfigBytes);
-    if (!file) {
-        return Error{request.path + ": " + file.error().message};
-    }
-    const std::string_view text = file->text.view();
-    if (is_userlist(text)) {
-        return Error{request.path + ": this is a password file: import the pgbouncer.ini that refers to it"};
-    }
-    const bool of_pgbouncer = is_pgbouncer_text(text);
-    const std::string source = absolute(request.path);
-    Translation translation{.request = request,
-                            .program = of_pgbouncer ? ForeignProgram::pgbouncer : ForeignProgram::pgpool,
-                            .directory = std::filesystem::path(source).parent_path().string(),
-                            .workers = workers_here(),
-                            .in = {},
-                            .out = Draft(request.accepted)};
-    if (of_pgbouncer) {
-        translate_pgbouncer(translation, text);
-    } else {
-        read_pgpool(translation, text);
-        if (translation.in.list().empty() && !translation.out.is_refused()) {
-            return Error{request.path + ": the file contains no settings"};
-        }
-        translate_pgpool(translation);
-    }
-    return finish(translation, source);
 }
 
 } // namespace pgbalancer

@@ -1,8 +1,8 @@
 // translation.h: converts a pgpool.conf or a pgbouncer.ini to a pgbalancer configuration.
 //
-// Reads the file, its includes and the password files that it names; writes nothing. config/foreign_parameters.h lists
-// how each parameter is converted. Parameters that need more than renaming are handled in pgpool_*.cpp and
-// pgbouncer_*.cpp of src/cli/migration.
+// A Translation reads ForeignSettings, and writes lines and remarks to a Draft. config/foreign_parameters.h lists how
+// each parameter is converted; those that need more than renaming have a Conversion in pgpool.cpp or pgbouncer.cpp.
+// Reads the file, its includes and the password files that it names; writes nothing.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -24,7 +24,7 @@ struct ImportRequest {
     // The output directory, which also gets its own pool_passwd and pool_hba.conf. If empty, only the configuration is
     // made, and it refers to the original files.
     std::string directory;
-    std::string fresh_secret;                                    // used as wd_authkey if the source has no usable key
+    std::string random_key;                                      // used as wd_authkey if the source has no usable key
     std::string account;                                         // the account that will run pgbalancer
     std::function<bool(const std::string &directory)> may_write; // whether that account may create files there
 };
@@ -50,10 +50,6 @@ struct ImportedConfiguration {
 // in the file become remarks.
 Result<ImportedConfiguration> import_configuration(const ImportRequest &request);
 
-// PART
-// the settings of a pgpool.conf, or of a section of pgbouncer.ini. If a name is set twice, the last
-// line wins. Pure.
-
 struct ForeignSetting {
     std::string name;
     std::string value;
@@ -61,9 +57,10 @@ struct ForeignSetting {
 
     bool is_on() const;
     // Returns "file:line: name = value" for messages, with a secret value hidden.
-    std::string shown() const;
+    std::string describe() const;
 };
 
+// The settings of a pgpool.conf, or of a section of pgbouncer.ini. If a name is set twice, the last line wins.
 class ForeignSettings {
   public:
     void add(ForeignSetting setting);
@@ -72,6 +69,7 @@ class ForeignSettings {
     const std::vector<ForeignSetting> &list() const { return list_; }
     // Finds a setting by name, ignoring case. Returns null if it is not set.
     const ForeignSetting *find(std::string_view name) const;
+    const ForeignSetting *find_nonempty(std::string_view name) const; // also null if the value is empty
     std::string value(std::string_view name, std::string_view fallback = {}) const;
     bool is_on(std::string_view name, bool fallback = false) const;
     // Returns, in ascending order, the numbers N for which nameN is set and not empty.
@@ -84,9 +82,10 @@ class ForeignSettings {
 // Whether two values of a parameter mean the same, such as "off" and "0".
 bool same_value(std::string_view a, std::string_view b);
 
-// PART
-// the users of a pool_passwd or a userlist.txt, with their secrets in pool_passwd's notation. Pure.
+// Whether pgpool-II has encrypted the secret with its AES key.
+inline bool is_aes_secret(std::string_view secret) { return secret.starts_with("AES"); }
 
+// The users of a pool_passwd or a userlist.txt, with their secrets in pool_passwd's notation.
 class PasswordList {
   public:
     // Parses the text of either a pool_passwd or a userlist.txt.
@@ -99,10 +98,8 @@ class PasswordList {
     std::optional<SecretText> password_of(std::string_view user) const;
     // Returns the first user whose plain password is known, or an empty string.
     std::string first_with_password() const;
-    bool has_md5() const;
-    std::vector<std::string> users_without_secret() const;
-    // Returns the users whose secrets pgpool-II has encrypted with its AES key.
-    std::vector<std::string> users_with_aes() const;
+    // Returns the users whose secret meets the condition.
+    std::vector<std::string> users_where(bool (*condition)(std::string_view secret)) const;
 
     // Returns the text of a pool_passwd. Omits users without a secret and users with an AES-encrypted one.
     SecretText text() const;
@@ -115,9 +112,6 @@ class PasswordList {
     std::vector<User> users_;
 };
 
-// PART
-// the configuration while it is being built: its lines in any order, and remarks about them. Pure.
-
 struct DraftLine {
     std::string name;
     std::string value;
@@ -127,6 +121,7 @@ struct DraftLine {
     bool is_renamed = false; // only the name has changed
 };
 
+// The configuration while it is being built: its lines in any order, and remarks about them.
 class Draft {
   public:
     explicit Draft(std::span<const std::string> accepted) : accepted_(accepted) {}
@@ -142,7 +137,7 @@ class Draft {
     // Refuses the import, unless the user has accepted the loss of `name`: then only adds a remark and returns true.
     bool refuse(std::string_view name, std::string subject, std::string text);
     void refuse(const ForeignSetting &setting, std::string text) {
-        refuse(setting.name, setting.shown(), std::move(text));
+        refuse(setting.name, setting.describe(), std::move(text));
     }
 
     bool is_refused() const;
@@ -155,17 +150,10 @@ class Draft {
     std::vector<ImportRemark> remarks_;
 };
 
-// PART
-// turns a draft into the text of a configuration file. Pure.
-
 // Writes the settings in the manual's order, and omits those that merely repeat a default. An invalid line is refused,
 // or left out if the user accepts its loss. `path` is the future location of the file, from which relative paths start.
 // Returns an empty string if the configuration does not load.
 std::string write_configuration(Draft &draft, const std::string &path, const std::string &source, int own_number);
-
-// PART
-// the shared state and helpers of the functions that convert parameters, and the default conversion of
-// all other parameters. Pure, except for reading the files that the source configuration names.
 
 struct Translation {
     const ImportRequest &request;
@@ -182,26 +170,26 @@ struct Translation {
     // Makes a path absolute. A relative path starts from the source file's directory.
     std::string absolute(std::string_view path) const;
     // Returns the connections per worker that give at least `connections` in total, limited to the range 1 to 10000.
-    std::string share_of(int connections) const;
+    std::string connections_per_worker(int connections) const;
 };
 
-// The conversion of one parameter. `treat` is called once, even if the parameter is unset; if it is null, another
+// The conversion of one parameter. `convert` is called once, even if the parameter is unset; if it is null, another
 // entry's function handles the parameter. A name that ends in '*' matches all names with that prefix.
-struct Treatment {
+struct Conversion {
     std::string_view name;
-    void (*treat)(Translation &);
+    void (*convert)(Translation &);
 };
 
-// Converts every parameter: by its treatment if it has one, or else as foreign_parameters.h says.
-void translate(Translation &translation, std::span<const Treatment> treatments);
+// Converts every parameter: by its Conversion if it has one, or else as foreign_parameters.h says.
+void translate(Translation &translation, std::span<const Conversion> conversions);
 
 // Converts one setting as foreign_parameters.h says.
-void translate_plainly(Translation &translation, const ForeignSetting &setting);
+void translate_by_table(Translation &translation, const ForeignSetting &setting);
 
-inline constexpr int kDeepestInclude = 10;
+inline constexpr int kMaxIncludeDepth = 10;
 
 // Reads a file that the source names. Returns nullopt if the file is missing or unreadable.
-std::optional<SecretText> read_beside(const std::string &path);
+std::optional<SecretText> read_source_file(const std::string &path);
 
 // Sets log_file to `path`. Keeps the default log destination if pgbalancer may not write to that directory.
 void use_log_file(Translation &translation, const std::string &path, const ForeignSetting *setting);
@@ -212,90 +200,9 @@ void use_socket_directories(Translation &translation, const ForeignSetting &sett
 // other files. Returns false if the file cannot be read.
 bool use_client_rules(Translation &translation, const std::string &path, const ForeignSetting *setting);
 
-// PART
-// converts the parameters of pgpool-II that need more than renaming. Each function handles a group of related
-// parameters; pgpool.cpp has the table.
-
-// Parses pgpool.conf and its includes. Errors become refusals in the draft.
-void read_pgpool(Translation &translation, std::string_view text);
-void translate_pgpool(Translation &translation);
-
-namespace pgpool_parameters {
-
-// pgpool_servers.cpp
-void servers(Translation &);
-void clients(Translation &);
-void load_balance_mode(Translation &);
-void balance_after_write(Translation &);
-void delay_by_time(Translation &);
-void delay_in_bytes(Translation &);
-void writing_functions(Translation &);
-void connect_timeout(Translation &);
-void idle_limit(Translation &);
-void database_redirects(Translation &);
-void application_redirects(Translation &);
-void user_redirects(Translation &);
-
-// pgpool_failover.cpp
-void health_checks(Translation &);
-void replication_checks(Translation &);
-void failover(Translation &);
-void follow_primary(Translation &);
-void auto_failback(Translation &);
-
-// pgpool_access.cpp
-void passwords(Translation &);
-void client_rules(Translation &);
-void encryption(Translation &);
-void remote_control(Translation &);
-void inet_sockets(Translation &);
-void sockets(Translation &);
-
-// pgpool_watchdog.cpp
-void watchdog(Translation &);
-
-// pgpool_log.cpp
-void log_destination(Translation &);
-void debug_level(Translation &);
-void statements(Translation &);
-void reset_queries(Translation &);
-
-} // namespace pgpool_parameters
-
-// PART
-// the sections of pgbouncer.ini, and the conversion of parameters that need more than renaming.
-
-// A line of [databases] or [users]: a name and its settings.
-struct PgbouncerEntry {
-    std::string name; // "*" stands for all other names
-    std::string place;
-    ForeignSettings settings;
-};
-
-struct PgbouncerFile {
-    std::vector<PgbouncerEntry> databases;
-    std::vector<PgbouncerEntry> users;
-    ForeignSettings general;
-};
-
-// Parses pgbouncer.ini and its includes. Errors become refusals in `out`.
-PgbouncerFile read_pgbouncer(Draft &out, std::string_view text, const std::string &path);
-
+// These parse the text and its includes, and convert every parameter. Mistakes in the text become refusals in the
+// draft. translate_pgpool() returns false if the text has no settings.
+bool translate_pgpool(Translation &translation, std::string_view text);
 void translate_pgbouncer(Translation &translation, std::string_view text);
-
-// Converts servers and per-database and per-user settings (pgbouncer_databases.cpp). Must run before translate().
-void translate_pgbouncer_entries(Translation &translation, const PgbouncerFile &file);
-
-namespace pgbouncer_parameters { // pgbouncer_access.cpp
-
-void learn_passwords(Translation &);
-void health_checks(Translation &, const PgbouncerFile &file);
-void client_logins(Translation &);
-void asked_passwords(Translation &);
-void password_file(Translation &);
-void client_encryption(Translation &);
-void server_encryption(Translation &);
-
-} // namespace pgbouncer_parameters
 
 } // namespace pgbalancer
