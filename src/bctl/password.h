@@ -1,7 +1,7 @@
 // password.h: reads a user name or a password from standard input.
 #pragma once
 
-#include "bctl/failure.h"
+#include "bctl/command_line.h"
 
 #include <string>
 

@@ -6,7 +6,6 @@
 #pragma once
 
 #include "bctl/command_line.h"
-#include "bctl/failure.h"
 
 #include <map>
 #include <string>

@@ -1,6 +1,5 @@
 // What bctl makes of what a server sends: answers, refusals, events, rubbish.
 #include "bctl/api_client.h"
-#include "bctl/event_stream.h"
 
 #include <vector>
 

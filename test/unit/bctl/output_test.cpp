@@ -1,7 +1,6 @@
 // Answers as tables and lines, whatever is in them.
-#include "bctl/fields.h"
+#include "bctl/output.h"
 #include "bctl/printable.h"
-#include "bctl/value_text.h"
 #include <cstring>
 
 #include "unit/test.h"

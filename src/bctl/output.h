@@ -1,0 +1,59 @@
+// output.h: formats one value of a response as text, for people or for programs. Pure.
+#pragma once
+
+#include "bctl/command_line.h"
+#include "common/json.h"
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+
+namespace pgbalancer::bctl {
+
+enum class Kind : uint8_t {
+    text,
+    state, // a status word, coloured on a terminal to show good or bad
+    number,
+    bytes,
+    seconds,
+    milliseconds,
+    percent,
+    yes_no,
+    any, // any type: a string is printed as it is, everything else as JSON
+};
+
+// The audience of the output. People get units ("16 kB"); programs get the value as received (16384).
+enum class Reader : uint8_t { person, program };
+
+// Returns "-" for an absent, null or empty value, and nullopt if the value's type does not match `kind`.
+std::optional<std::string> value_text(const Json &value, Kind kind, Reader reader);
+
+std::string bytes_text(double bytes);
+std::string seconds_text(double seconds); // uses the two largest units: "3 d 4 h"
+
+// PART
+// formats responses as tables for people, or as tab-separated lines for programs. Pure.
+//
+// Each command declares the Fields that it shows. For programs, a row is its values separated by tabs, without a
+// heading, and a record has a line "name<TAB>value" for each field. Values are printed as received (see value_text.h);
+// a tab in a value is written \t. The order of fields is stable: new fields are added only at the end.
+
+struct Field {
+    const char *title; // the heading shown to people
+    const char *path;  // path in the JSON object; also the name shown to programs
+    Kind kind = Kind::text;
+};
+
+struct Look {
+    Reader reader = Reader::person;
+    bool colour = false;
+};
+
+// `rows` must be an array of objects. Fails with not_understood if a value's type does not match its field.
+Attempt<std::string> rows_text(const Json &rows, std::span<const Field> fields, Look look);
+// Formats one row without a heading, for rows that arrive one at a time.
+Attempt<std::string> line_text(const Json &row, std::span<const Field> fields, Look look);
+Attempt<std::string> record_text(const Json &record, std::span<const Field> fields, Look look);
+
+} // namespace pgbalancer::bctl
