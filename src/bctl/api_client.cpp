@@ -1,9 +1,11 @@
 #include "bctl/api_client.h"
 
-#include "bctl/printable.h"
+#include "common/c_handle.h"
+#include "common/text_table.h"
 #include "common/words.h"
 
 #include <algorithm>
+#include <chrono>
 #include <cstdlib>
 #include <curl/curl.h>
 #include <utility>
@@ -12,70 +14,81 @@ namespace pgbalancer::bctl {
 
 namespace {
 
+constexpr const char *kApiRoot = "/api/v1/";
 constexpr long kConnectSeconds = 10;
+// Longer than any request that pgbalancer answers only after completing it.
+constexpr std::chrono::seconds kChangeTimeout{120};
+constexpr size_t kMaxResponseBytes = 32 * 1024 * 1024; // a longer response is aborted with an error
+constexpr size_t kMaxEventBytes = 1024 * 1024;
+constexpr size_t kMaxIdBytes = 100;
+constexpr long kUnauthorized = 401;
+constexpr long kMisdirected = 421;
 
-// Returns the header for a token. A JWT has three parts separated by dots; anything else is an API key.
-std::string credentials(const std::string &token) {
-    const bool jwt = std::ranges::count(token, '.') == 2;
-    return (jwt ? "Authorization: Bearer " : "X-API-Key: ") + token;
-}
-
-class HeaderList {
-  public:
-    ~HeaderList() { curl_slist_free_all(list_); }
-    HeaderList() = default;
-    HeaderList(const HeaderList &) = delete;
-    HeaderList &operator=(const HeaderList &) = delete;
-
-    void add(const std::string &header) {
-        curl_slist *longer = curl_slist_append(list_, header.c_str());
-        if (longer == nullptr) {
-            abort();
-        }
-        list_ = longer;
+ExitCode exit_code(long status) {
+    switch (status) {
+    case 400: return ExitCode::usage;
+    case 401:
+    case 403: return ExitCode::not_allowed;
+    case 404: return ExitCode::not_found;
+    case 409: return ExitCode::conflict;
+    case 504: return ExitCode::no_answer;
+    default: return ExitCode::failed;
     }
-    curl_slist *raw() const { return list_; }
-
-  private:
-    curl_slist *list_ = nullptr;
-};
+}
 
 } // namespace
 
-std::string path_segment(std::string_view text) {
-    constexpr char digits[] = "0123456789ABCDEF";
-    std::string result;
-    for (const char c : text) {
-        const auto byte = static_cast<unsigned char>(c);
-        if ((c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '-' || c == '.' ||
-            c == '_' || c == '~') {
-            result += c;
-        } else {
-            result.append({'%', digits[byte >> 4], digits[byte & 15]});
-        }
-    }
-    return result;
-}
+struct HttpRequest {
+    const char *method = "GET";
+    std::string path; // starts with a slash; percent-encoded
+    std::string body = {};
+    std::chrono::milliseconds timeout{30000};
+    std::string last_event_id = {}; // set when resuming an event stream
+    std::string instance = {};      // the pgbalancer that must answer; empty accepts any
+    DataHandler on_data = {};       // if set, receives the body of a 200 response as it arrives
+};
 
-struct HttpClient::Impl {
-    explicit Impl(const Settings &given) : settings(given), curl(curl_easy_init()) {
-        if (curl == nullptr) {
+// The wrapper around libcurl.
+class HttpClient {
+  public:
+    explicit HttpClient(Settings settings) : settings_(std::move(settings)), curl_(curl_easy_init()) {
+        if (!curl_) {
             abort();
         }
     }
-    ~Impl() { curl_easy_cleanup(curl); }
-    Impl(const Impl &) = delete;
-    Impl &operator=(const Impl &) = delete;
 
-    template <class Value> void set(CURLoption option, Value value) { curl_easy_setopt(curl, option, value); }
+    CommandResult<HttpResponse> send(const HttpRequest &request) {
+        prepare(request);
+        const auto headers = headers_of(request);
+        set(CURLOPT_HTTPHEADER, headers.get());
+        request_ = &request;
+        response_ = {};
+        too_long_ = stopped_ = false;
+        error_[0] = '\0';
+        const CURLcode code = curl_easy_perform(curl_.get());
+        if (too_long_) {
+            return Failure{ExitCode::not_understood, fmt::format("{}: the response is too large", settings_.url)};
+        }
+        if (code != CURLE_OK && !stopped_) {
+            const char *reason = error_[0] != '\0' ? error_ : curl_easy_strerror(code);
+            return Failure{ExitCode::no_answer, fmt::format("{}: {}", settings_.url, reason)};
+        }
+        curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &response_.status);
+        return std::move(response_);
+    }
+
+  private:
+    using HeaderList = CHandle<curl_slist, curl_slist_free_all>;
+
+    template <class Value> void set(CURLoption option, Value value) { curl_easy_setopt(curl_.get(), option, value); }
 
     void prepare(const HttpRequest &request) {
-        curl_easy_reset(curl); // resets the options, but keeps the connection open
+        curl_easy_reset(curl_.get()); // resets the options, but keeps the connection open
         constexpr std::string_view kSocket = "unix:";
-        const bool socket = settings.url.starts_with(kSocket);
-        set(CURLOPT_URL, ((socket ? "http://localhost" : settings.url) + request.path).c_str());
+        const bool socket = settings_.url.starts_with(kSocket);
+        set(CURLOPT_URL, ((socket ? "http://localhost" : settings_.url) + request.path).c_str());
         if (socket) {
-            set(CURLOPT_UNIX_SOCKET_PATH, settings.url.c_str() + kSocket.size());
+            set(CURLOPT_UNIX_SOCKET_PATH, settings_.url.c_str() + kSocket.size());
         }
         set(CURLOPT_PATH_AS_IS, 1L);
         set(CURLOPT_PROXY, "");
@@ -84,101 +97,79 @@ struct HttpClient::Impl {
         set(CURLOPT_CONNECTTIMEOUT, kConnectSeconds);
         set(CURLOPT_TIMEOUT_MS, static_cast<long>(request.timeout.count()));
         set(CURLOPT_CUSTOMREQUEST, request.method);
-        set(CURLOPT_ERRORBUFFER, error);
+        set(CURLOPT_ERRORBUFFER, error_);
         if (std::string_view(request.method) != "GET") { // send Content-Length, even if it is 0
             set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(request.body.size()));
             set(CURLOPT_POSTFIELDS, request.body.c_str());
         }
-        if (!settings.ca_file.empty()) {
-            set(CURLOPT_CAINFO, settings.ca_file.c_str());
+        if (!settings_.ca_file.empty()) {
+            set(CURLOPT_CAINFO, settings_.ca_file.c_str());
         }
-        if (!settings.certificate_file.empty()) {
-            set(CURLOPT_SSLCERT, settings.certificate_file.c_str());
+        if (!settings_.certificate_file.empty()) {
+            set(CURLOPT_SSLCERT, settings_.certificate_file.c_str());
         }
-        if (!settings.key_file.empty()) {
-            set(CURLOPT_SSLKEY, settings.key_file.c_str());
+        if (!settings_.key_file.empty()) {
+            set(CURLOPT_SSLKEY, settings_.key_file.c_str());
         }
-        if (settings.insecure) {
+        if (settings_.insecure) {
             set(CURLOPT_SSL_VERIFYPEER, 0L);
             set(CURLOPT_SSL_VERIFYHOST, 0L);
         }
-        set(CURLOPT_WRITEFUNCTION, &Impl::on_body);
+        set(CURLOPT_WRITEFUNCTION, &HttpClient::on_body);
         set(CURLOPT_WRITEDATA, this);
     }
 
-    Attempt<HttpAnswer> perform(const HttpRequest &request, const char *accept) {
-        prepare(request);
-        HeaderList headers;
-        headers.add(std::string("Accept: ") + accept);
-        headers.add(request.body.empty() ? "Content-Type:" : "Content-Type: application/json"); // empty: no header
-        if (!settings.token.empty()) {
-            headers.add(credentials(settings.token));
-        }
-        if (!request.last_event_id.empty()) {
-            headers.add("Last-Event-ID: " + request.last_event_id);
-        }
-        if (!request.instance.empty()) {
-            headers.add("X-Pgbalancer-Instance: " + request.instance);
-        }
-        set(CURLOPT_HTTPHEADER, headers.raw());
-        answer = {};
-        too_long = enough = false;
-        error[0] = '\0';
-        const CURLcode code = curl_easy_perform(curl);
-        if (too_long) {
-            return Failure{.code = ExitCode::not_understood, .message = settings.url + ": the response is too large"};
-        }
-        if (code != CURLE_OK && !enough) {
-            return Failure{.code = ExitCode::no_answer,
-                           .message = settings.url + ": " + (error[0] != '\0' ? error : curl_easy_strerror(code))};
-        }
-        curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &answer.status);
-        return std::move(answer);
+    HeaderList headers_of(const HttpRequest &request) const {
+        HeaderList list;
+        const auto add = [&](const char *name, const std::string &value) {
+            if (!value.empty()) {
+                list.reset(curl_slist_append(list.release(), (name + value).c_str()));
+                if (!list) {
+                    abort();
+                }
+            }
+        };
+        add("Accept: ", request.on_data ? "text/event-stream" : "application/json");
+        add("", request.body.empty() ? "Content-Type:" : "Content-Type: application/json"); // empty: no header
+        // A JWT has three parts separated by dots; any other token is an API key.
+        add(std::ranges::count(settings_.token, '.') == 2 ? "Authorization: Bearer " : "X-API-Key: ", settings_.token);
+        add("Last-Event-ID: ", request.last_event_id);
+        add("X-Pgbalancer-Instance: ", request.instance);
+        return list;
     }
 
     static size_t on_body(const char *data, size_t, size_t length, void *self) noexcept {
-        return static_cast<Impl *>(self)->take({data, length}) ? length : 0;
+        return static_cast<HttpClient *>(self)->receive({data, length}) ? length : 0;
     }
-    bool take(std::string_view data) {
-        curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &answer.status);
-        if (reader != nullptr && answer.status == 200) {
-            enough = !reader->on_data(data);
-            return !enough;
+    bool receive(std::string_view data) {
+        curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &response_.status);
+        if (request_->on_data && response_.status == 200) {
+            stopped_ = !request_->on_data(data);
+            return !stopped_;
         }
-        too_long = answer.body.size() + data.size() > kMaxAnswerBytes;
-        if (!too_long) {
-            answer.body += data;
-        }
-        return !too_long;
+        too_long_ = response_.body.size() + data.size() > kMaxResponseBytes;
+        response_.body += too_long_ ? std::string_view() : data;
+        return !too_long_;
     }
 
-    Settings settings;
-    CURL *curl;
-    char error[CURL_ERROR_SIZE] = {};
-    HttpAnswer answer;
-    Reader *reader = nullptr;
-    bool too_long = false;
-    bool enough = false;
+    Settings settings_;
+    CHandle<CURL, curl_easy_cleanup> curl_;
+    char error_[CURL_ERROR_SIZE] = {};
+    const HttpRequest *request_ = nullptr; // valid during send()
+    HttpResponse response_;
+    bool too_long_ = false;
+    bool stopped_ = false; // by on_data
 };
 
-HttpClient::HttpClient(const Settings &settings) : impl_(std::make_unique<Impl>(settings)) {}
-HttpClient::~HttpClient() = default;
-
-Attempt<HttpAnswer> HttpClient::send(const HttpRequest &request) { return impl_->perform(request, "application/json"); }
-
-Attempt<HttpAnswer> HttpClient::stream(const HttpRequest &request, Reader &reader) {
-    impl_->reader = &reader;
-    auto answer = impl_->perform(request, "text/event-stream");
-    impl_->reader = nullptr;
-    return answer;
+std::string path_segment(std::string_view text) {
+    std::string result;
+    for (const char c : text) {
+        const bool is_unreserved = (c >= '0' && c <= '9') || (lower(c) >= 'a' && lower(c) <= 'z') || c == '-' ||
+                                   c == '.' || c == '_' || c == '~';
+        result += is_unreserved ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
+    }
+    return result;
 }
-
-namespace {
-
-constexpr size_t kMaxEventBytes = 1024 * 1024;
-constexpr size_t kMaxIdBytes = 100;
-
-} // namespace
 
 std::vector<std::string> EventStream::push(std::string_view bytes) {
     std::vector<std::string> events;
@@ -218,104 +209,85 @@ void EventStream::end_line(std::vector<std::string> &events) {
     }
 }
 
-namespace {
-
-const std::string kRoot = "/api/v1/";
-
-// Longer than any request that pgbalancer answers only after completing it.
-constexpr std::chrono::seconds kChangeTimeout{120};
-
-constexpr long kUnauthorized = 401;
-constexpr long kMisdirected = 421;
-
-ExitCode exit_code(long status) {
-    switch (status) {
-    case 400: return ExitCode::usage;
-    case 401:
-    case 403: return ExitCode::not_allowed;
-    case 404: return ExitCode::not_found;
-    case 409: return ExitCode::conflict;
-    case 504: return ExitCode::no_answer;
-    default: return ExitCode::failed;
-    }
-}
-
-} // namespace
-
-Attempt<Json> parse_response(std::string_view text) {
+CommandResult<Json> parse_response(std::string_view text) {
     const auto document = Json::parse(text, DuplicateKeys::last_wins);
-    if (!document) {
-        return Failure{.code = ExitCode::not_understood,
-                       .message = "the response is not JSON: " + document.error().message};
-    }
-    return *document;
+    return document ? CommandResult<Json>(*document)
+                    : Failure{ExitCode::not_understood, "the response is not JSON: " + document.error().message};
 }
 
-Attempt<Json> read_answer(const HttpAnswer &answer, long also_good) {
-    auto document = parse_response(answer.body);
-    if ((answer.status >= 200 && answer.status < 300) || answer.status == also_good) {
+CommandResult<Json> check_response(const HttpResponse &response, long accepted_status) {
+    auto document = parse_response(response.body);
+    if ((response.status >= 200 && response.status < 300) || response.status == accepted_status) {
         return document;
     }
     const auto text = document ? document->member("error").string() : std::nullopt;
     if (!text) {
-        return Failure{.code = ExitCode::not_understood,
-                       .message = "HTTP status " + std::to_string(answer.status) +
-                                  " without an error message; check that the URL points to pgbalancer's REST API"};
+        return Failure{
+            .code = ExitCode::not_understood,
+            .message = fmt::format(
+                "HTTP status {} without an error message; check that the URL points to pgbalancer's REST API",
+                response.status)};
     }
-    return Failure{
-        .code = exit_code(answer.status), .message = printable(*text), .needs_login = answer.status == kUnauthorized};
+    return Failure{.code = exit_code(response.status),
+                   .message = terminal_safe(*text),
+                   .needs_login = response.status == kUnauthorized};
 }
 
-std::optional<OwnersPlace> read_place(const HttpAnswer &refusal) {
-    const auto document = refusal.status == 403 ? parse_response(refusal.body) : Attempt<Json>(Failure{});
+std::optional<LocalSocket> parse_local_socket(const HttpResponse &refusal) {
+    const auto document = refusal.status == 403 ? parse_response(refusal.body) : CommandResult<Json>(Failure{});
     const auto socket = document ? document->member("socket").string() : std::nullopt;
     const std::string_view instance = document ? document->member("instance").string().value_or("") : "";
     // Accept only pgbalancer's socket names, so that a response cannot direct bctl to another program's socket.
-    const bool ours = socket && socket->starts_with('/') &&
-                      socket->substr(socket->rfind('/')).starts_with("/.s.PGBALANCER.") &&
-                      socket->find("/../") == std::string_view::npos;
-    const bool plain =
+    const bool is_our_socket = socket && socket->starts_with('/') &&
+                               socket->substr(socket->rfind('/')).starts_with("/.s.PGBALANCER.") &&
+                               socket->find("/../") == std::string_view::npos;
+    const bool is_valid_instance =
         !instance.empty() && std::ranges::all_of(instance, [](char c) { return c == '-' || (c >= '0' && c <= '9'); });
-    return ours && plain ? std::optional(OwnersPlace{std::string(*socket), std::string(instance)}) : std::nullopt;
+    return is_our_socket && is_valid_instance ? std::optional(LocalSocket{std::string(*socket), std::string(instance)})
+                                              : std::nullopt;
 }
 
-Attempt<Json> ApiClient::get(const std::string &path, long also_good) {
-    const auto answer = http_.send({.path = kRoot + path});
-    return answer ? read_answer(*answer, also_good) : answer.error();
+ApiClient::ApiClient(const Settings &settings) : settings_(settings), http_(std::make_unique<HttpClient>(settings)) {}
+ApiClient::~ApiClient() = default;
+
+CommandResult<Json> ApiClient::get(const std::string &path, long accepted_status) {
+    const auto response = http_->send({.path = kApiRoot + path});
+    return response ? check_response(*response, accepted_status) : response.error();
 }
 
-Attempt<Json> ApiClient::change(const char *method, const std::string &path, const Json &body) {
+CommandResult<Json> ApiClient::change(const char *method, const std::string &path, const Json &body) {
     HttpRequest request{.method = method,
-                        .path = kRoot + path,
+                        .path = kApiRoot + path,
                         .body = body.is_object() ? body.dump(JsonStyle::spaced) : "",
                         .timeout = kChangeTimeout};
-    const auto answer = http_.send(request);
-    if (!answer) {
-        return answer.error();
+    const auto response = http_->send(request);
+    if (!response) {
+        return response.error();
     }
-    if (const auto place = read_place(*answer)) {
+    if (const auto local_socket = parse_local_socket(*response)) {
         // Retry on the socket, without the token. The instance makes a different pgbalancer refuse the request: the
         // first response may have come from another machine, through ssh or a container's port.
-        request.instance = place->instance;
-        const auto by_owner = HttpClient({.url = "unix:" + place->socket}).send(request);
-        if (by_owner && by_owner->status != kMisdirected) {
-            return read_answer(*by_owner);
+        request.instance = local_socket->instance;
+        const auto local = HttpClient({.url = "unix:" + local_socket->socket}).send(request);
+        if (local && local->status != kMisdirected) {
+            return check_response(*local);
         }
     }
-    return read_answer(*answer);
+    return check_response(*response);
 }
 
-Attempt<Ok> ApiClient::stream(const std::string &path, HttpClient::Reader &reader, const std::string &last_event_id) {
-    const auto answer = http_.stream(
-        {.path = kRoot + path, .timeout = std::chrono::milliseconds(0), .last_event_id = last_event_id}, reader);
-    if (!answer) {
-        return answer.error();
+CommandResult<Ok> ApiClient::stream(const std::string &path, const DataHandler &on_data,
+                                    const std::string &last_event_id) {
+    const auto response = http_->send({.path = kApiRoot + path,
+                                       .timeout = std::chrono::milliseconds(0),
+                                       .last_event_id = last_event_id,
+                                       .on_data = on_data});
+    if (!response) {
+        return response.error();
     }
-    if (answer->status != 200) {
-        const auto refusal = read_answer(*answer);
-        return refusal ? Failure{.code = ExitCode::not_understood,
-                                 .message = "unexpected response from the REST API: no event stream"}
-                       : refusal.error();
+    if (response->status != 200) {
+        const auto refusal = check_response(*response);
+        return refusal ? unexpected_response("no event stream") : refusal.error();
     }
     return Ok{};
 }

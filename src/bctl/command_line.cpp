@@ -1,60 +1,13 @@
 #include "bctl/command_line.h"
 
 #include "common/number_text.h"
+#include "common/options.h"
 
 #include <algorithm>
-#include <getopt.h>
 
 namespace pgbalancer::bctl {
 
 namespace {
-
-enum LongOnly {
-    kUrl = 256,
-    kCaFile,
-    kCertificateFile,
-    kKeyFile,
-    kInsecure,
-    kFirstOfCommands, // the options from here on apply only to some commands
-    kForceOption = kFirstOfCommands,
-    kWaitOption,
-    kSecondsOption,
-    kModeOption,
-    kFollowOption,
-    kRoleOption,
-    kResetOption,
-    kNodeOption,
-    kAtOption,
-    kIfPendingOption,
-    kIfRoleOption,
-    kIfOlderThanOption,
-};
-
-constexpr option kOptions[] = {
-    {"host", required_argument, nullptr, 'H'},
-    {"port", required_argument, nullptr, 'p'},
-    {"url", required_argument, nullptr, kUrl},
-    {"format", required_argument, nullptr, 'F'},
-    {"cacert", required_argument, nullptr, kCaFile},
-    {"cert", required_argument, nullptr, kCertificateFile},
-    {"key", required_argument, nullptr, kKeyFile},
-    {"insecure", no_argument, nullptr, kInsecure},
-    {"help", no_argument, nullptr, 'h'},
-    {"version", no_argument, nullptr, 'V'},
-    {"force", no_argument, nullptr, kForceOption},
-    {"wait", required_argument, nullptr, kWaitOption},
-    {"seconds", required_argument, nullptr, kSecondsOption},
-    {"mode", required_argument, nullptr, kModeOption},
-    {"follow", no_argument, nullptr, kFollowOption},
-    {"role", required_argument, nullptr, kRoleOption},
-    {"reset", no_argument, nullptr, kResetOption},
-    {"node", required_argument, nullptr, kNodeOption},
-    {"at", required_argument, nullptr, kAtOption},
-    {"if-pending", no_argument, nullptr, kIfPendingOption},
-    {"if-role", required_argument, nullptr, kIfRoleOption},
-    {"if-older-than", required_argument, nullptr, kIfOlderThanOption},
-    {nullptr, 0, nullptr, 0},
-};
 
 constexpr char kOptionsHelp[] = R"(
 Connection options:
@@ -70,29 +23,30 @@ Output options:
   -V, --version, -h, --help
 )";
 
+// The options that apply only to the commands that list them.
 struct OptionHelp {
-    CommandOption option;
+    std::string_view name;
     const char *text;
 };
 constexpr OptionHelp kCommandOptions[] = {
-    {kForce, "--force            attach: attach the node even if it does not answer\n"
-             "                         detach: end the node's transactions at once; required for the primary\n"
-             "                         promote: accept that writes may be lost\n"
-             "                         recover: rebuild the node even if it is in use\n"
-             "                         restart: end transactions that take too long"},
-    {kSeconds, "--seconds=N        detach, drain: time limit for open transactions (drain: 60; detach: none)\n"
-               "                         restart: time limit for the server to come back (default: startup_grace)"},
-    {kAt, "--at=TIME          promote, restart: schedule for this time, such as 2026-12-24T03:00:00+01:00"},
-    {kIfPending, "--if-pending       restart: only if a parameter change is waiting for a restart"},
-    {kIfRole, "--if-role=ROLE     restart: only if the node has this role (primary or standby)"},
-    {kIfOlderThan, "--if-older-than=V  restart: only if the node's PostgreSQL is older than version V"},
-    {kWait,
+    {"force", "--force            attach: attach the node even if it does not answer\n"
+              "                         detach: end the node's transactions at once; required for the primary\n"
+              "                         promote: accept that writes may be lost\n"
+              "                         recover: rebuild the node even if it is in use\n"
+              "                         restart: end transactions that take too long"},
+    {"seconds", "--seconds=N        detach, drain: time limit for open transactions (drain: 60; detach: none)\n"
+                "                         restart: time limit for the server to come back (default: startup_grace)"},
+    {"at", "--at=TIME          promote, restart: schedule for this time, such as 2026-12-24T03:00:00+01:00"},
+    {"if-pending", "--if-pending       restart: only if a parameter change is waiting for a restart"},
+    {"if-role", "--if-role=ROLE     restart: only if the node has this role (primary or standby)"},
+    {"if-older-than", "--if-older-than=V  restart: only if the node's PostgreSQL is older than version V"},
+    {"wait",
      "--wait=N           promote, recover, restart, drain: wait up to N seconds (default: 3600; 0: do not wait)"},
-    {kMode, "--mode=MODE        stop: smart, fast or immediate (default: smart)"},
-    {kFollow, "--follow           events: print new events until interrupted"},
-    {kNode, "--node=ID          reconnect: replace only the connections to this node"},
-    {kReset, "--reset            config set: return to the value in the configuration file"},
-    {kRole, "--role=ROLE        apikey create, user add: viewer, operator or admin (default: viewer)"},
+    {"mode", "--mode=MODE        stop: smart, fast or immediate (default: smart)"},
+    {"follow", "--follow           events: print new events until interrupted"},
+    {"node", "--node=ID          reconnect: replace only the connections to this node"},
+    {"reset", "--reset            config set: return to the value in the configuration file"},
+    {"role", "--role=ROLE        apikey create, user add: viewer, operator or admin (default: viewer)"},
 };
 
 constexpr char kCodesHelp[] = R"(
@@ -100,193 +54,149 @@ Exit codes: 0 done, 1 failed, 2 usage, 3 no answer, 4 not allowed, 5 not found, 
 7 unexpected response; health only: 8 degraded, 9 down.
 )";
 
-template <class Number> std::optional<Number> number(std::string_view text, Number max) {
-    const auto value = parse_number<Number>(text);
-    return value && *value <= max ? value : std::nullopt;
-}
-
-std::optional<Format> format(std::string_view text) {
-    if (text == "table") {
-        return Format::table;
-    }
-    if (text == "json") {
-        return Format::json;
-    }
-    return text == "plain" ? std::optional(Format::plain) : std::nullopt;
-}
-
-// Stores one option in `line`. Returns an error message if its value is invalid, otherwise an empty string.
-std::string take_option(CommandLine &line, int which, const char *value) {
-    const auto take_seconds = [&](std::optional<std::chrono::seconds> &into) -> std::string {
-        constexpr uint32_t kMax = 7 * 24 * 3600;
-        const auto given = number<uint32_t>(value, kMax);
-        if (!given) {
-            return "invalid number of seconds: \"" + std::string(value) + "\"";
+// Returns the handler of an option whose value is a number from `min` to `max`.
+template <class Target>
+OptionHandler store_number(std::optional<Target> &target, uint32_t min, uint32_t max, const char *what) {
+    return [&target, min, max, what](const std::string &value) -> Status {
+        const auto number = parse_number<uint32_t>(value);
+        if (!number || *number < min || *number > max) {
+            return make_error("invalid {}: \"{}\"", what, value);
         }
-        into = std::chrono::seconds(*given);
-        return {};
+        target = static_cast<Target>(*number);
+        return Ok{};
     };
-    switch (which) {
-    case 'H': line.host = value; break;
-    case 'p':
-        line.port = number<uint16_t>(value, UINT16_MAX);
-        return line.port.value_or(0) != 0 ? "" : "invalid port: \"" + std::string(value) + "\"";
-    case 'F':
-        line.format = format(value).value_or(Format::automatic);
-        return line.format != Format::automatic ? "" : "unknown format \"" + std::string(value) + "\"";
-    case 'h': line.help = true; break;
-    case 'V': line.version = true; break;
-    case kUrl: line.url = value; break;
-    case kCaFile: line.ca_file = value; break;
-    case kCertificateFile: line.certificate_file = value; break;
-    case kKeyFile: line.key_file = value; break;
-    case kInsecure: line.insecure = true; break;
-    case kForceOption: line.force = true; break;
-    case kFollowOption: line.follow = true; break;
-    case kResetOption: line.reset = true; break;
-    case kWaitOption: return take_seconds(line.wait);
-    case kSecondsOption: return take_seconds(line.seconds);
-    case kNodeOption:
-        line.node = number<uint32_t>(value, INT32_MAX);
-        return line.node ? "" : "invalid node number: \"" + std::string(value) + "\"";
-    case kAtOption: line.at = value; break;
-    case kIfPendingOption: line.if_pending = true; break;
-    case kIfRoleOption: line.if_role = value; break;
-    case kIfOlderThanOption: line.if_older_than = value; break;
-    case kModeOption: line.mode = value; break;
-    default: line.role = value; break;
-    }
-    return {};
+}
+
+Result<ParsedOptions> read_bctl_options(std::span<const char *const> arguments, CommandLine &line) {
+    constexpr uint32_t kMaxSeconds = 7 * 24 * 3600;
+    const auto store_format = [&](const std::string &value) -> Status {
+        line.format = value == "table"   ? Format::table
+                      : value == "json"  ? Format::json
+                      : value == "plain" ? Format::plain
+                                         : Format::automatic;
+        return line.format != Format::automatic ? Status(Ok{}) : make_error("unknown format \"{}\"", value);
+    };
+    const OptionSpec options[] = {
+        {"host", 'H', OptionValue::required, store_value(line.host)},
+        {"port", 'p', OptionValue::required, store_number(line.port, 1, UINT16_MAX, "port")},
+        {"url", 0, OptionValue::required, store_value(line.url)},
+        {"format", 'F', OptionValue::required, store_format},
+        {"cacert", 0, OptionValue::required, store_value(line.ca_file)},
+        {"cert", 0, OptionValue::required, store_value(line.certificate_file)},
+        {"key", 0, OptionValue::required, store_value(line.key_file)},
+        {"insecure", 0, OptionValue::none, store_constant(line.insecure, true)},
+        {"help", 'h', OptionValue::none, store_constant(line.help, true)},
+        {"version", 'V', OptionValue::none, store_constant(line.version, true)},
+        {"force", 0, OptionValue::none, store_constant(line.force, true)},
+        {"wait", 0, OptionValue::required, store_number(line.wait, 0, kMaxSeconds, "number of seconds")},
+        {"seconds", 0, OptionValue::required, store_number(line.seconds, 0, kMaxSeconds, "number of seconds")},
+        {"mode", 0, OptionValue::required, store_value(line.mode)},
+        {"follow", 0, OptionValue::none, store_constant(line.follow, true)},
+        {"role", 0, OptionValue::required, store_value(line.role)},
+        {"reset", 0, OptionValue::none, store_constant(line.reset, true)},
+        {"node", 0, OptionValue::required, store_number(line.node, 0, INT32_MAX, "node number")},
+        {"at", 0, OptionValue::required, store_value(line.at)},
+        {"if-pending", 0, OptionValue::none, store_constant(line.if_pending, true)},
+        {"if-role", 0, OptionValue::required, store_value(line.if_role)},
+        {"if-older-than", 0, OptionValue::required, store_value(line.if_older_than)},
+    };
+    return read_options(arguments, options);
 }
 
 // Returns the command that the first words name, or null, and removes those words.
-const Command *choose(std::vector<std::string> &words, std::span<const Command> commands) {
-    const auto single = std::ranges::find_if(
-        commands, [&](const Command &command) { return command.group.empty() && command.name == words[0]; });
-    if (single != commands.end()) {
-        words.erase(words.begin());
-        return &*single;
+const Command *take_command(std::vector<std::string> &words) {
+    const auto take = [&](ptrdiff_t count, auto matches) -> const Command * {
+        const std::span<const Command> commands = all_commands();
+        const auto found = std::ranges::find_if(commands, matches);
+        words.erase(words.begin(), words.begin() + (found != commands.end() ? count : 0));
+        return found != commands.end() ? &*found : nullptr;
+    };
+    const std::string first = words[0];
+    if (const Command *single = take(1, [&](const Command &c) { return c.group.empty() && c.name == first; })) {
+        return single;
     }
-    const auto group = std::ranges::find(commands, words[0], &Command::group);
-    if (group == commands.end()) {
-        // "nodes" may be omitted before a command that takes a node number, as in "pgbalancer ctl".
-        const auto of_node = std::ranges::find_if(commands, [&](const Command &command) {
-            return command.group == "nodes" && command.min_arguments > 0 && command.name == words[0];
-        });
-        words.erase(words.begin());
-        return of_node != commands.end() ? &*of_node : nullptr;
+    if (const Command *in_group = take(words.size() == 1 ? 1 : 2, [&](const Command &c) {
+            return c.group == first && (words.size() == 1 || c.name == words[1]);
+        })) {
+        return in_group;
     }
-    words.erase(words.begin());
-    if (words.empty()) {
-        return &*group;
-    }
-    const auto found = std::ranges::find_if(
-        commands, [&](const Command &command) { return command.group == group->group && command.name == words[0]; });
-    if (found == commands.end()) {
-        return nullptr;
-    }
-    words.erase(words.begin());
-    return &*found;
+    // "nodes" may be omitted before a command that takes a node number, as in "pgbalancer ctl".
+    return take(1, [&](const Command &c) { return c.group == "nodes" && c.min_arguments > 0 && c.name == first; });
 }
 
-std::string spelled(const Command &command) {
-    std::string text(command.group);
-    return text.append(text.empty() ? "" : " ").append(command.name);
+std::string full_name(const Command &command) {
+    return fmt::format("{}{}{}", command.group, command.group.empty() ? "" : " ", command.name);
 }
 
-// Whether the command begins with these words.
-bool is_about(const Command &command, std::span<const std::string> words) {
+bool begins_with(const Command &command, std::span<const std::string> words) {
     std::string text;
     for (const std::string &word : words) {
         text += word + " ";
     }
-    return (spelled(command) + " ").starts_with(text);
+    return (full_name(command) + " ").starts_with(text);
 }
 
-bool any_about(std::span<const Command> commands, std::span<const std::string> words) {
-    return std::ranges::any_of(commands, [words](const Command &command) { return is_about(command, words); });
+bool is_help_topic(std::span<const std::string> words) {
+    return std::ranges::any_of(all_commands(), [words](const Command &command) { return begins_with(command, words); });
 }
 
 } // namespace
 
-Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, std::span<const Command> commands) {
+CommandResult<CommandLine> parse_command_line(std::span<const char *const> arguments) {
     CommandLine line;
-    uint32_t command_options = 0;
-    // getopt permutes its array and keeps its position in globals, so copy the array and reset the globals.
-    std::vector<char *> argv;
-    for (const char *argument : arguments) {
-        argv.push_back(const_cast<char *>(argument));
+    const auto parsed = read_bctl_options(arguments, line);
+    if (!parsed) {
+        return Failure{ExitCode::usage, parsed.error().message};
     }
-    argv.push_back(nullptr);
-    const int argc = static_cast<int>(arguments.size());
-    optind = 0;
-    opterr = 0;
-    for (int c = 0; (c = getopt_long(argc, argv.data(), ":H:p:F:hV", kOptions, nullptr)) != -1;) {
-        if (c == ':' || c == '?') {
-            const std::string word = argv[static_cast<size_t>(optind) - 1];
-            return usage_failure(c == ':' ? "option " + word + " needs a value" : "unknown option " + word);
-        }
-        if (const std::string problem = take_option(line, c, optarg); !problem.empty()) {
-            return usage_failure(problem);
-        }
-        command_options |= c >= kFirstOfCommands ? 1U << (c - kFirstOfCommands) : 0;
-    }
-    std::vector<std::string> words(argv.begin() + optind, argv.begin() + argc);
+    std::vector<std::string> &words = line.arguments;
+    words = parsed->operands;
     const bool asks_help = !words.empty() && words[0] == "help";
     if (line.help || line.version || asks_help) {
         line.help = !line.version;
         words.erase(words.begin(), words.begin() + (asks_help ? 1 : 0));
         // Drop the command's arguments from the help topic, as in "nodes weight 2 --help".
-        while (!words.empty() && !asks_help && !any_about(commands, words)) {
+        while (!asks_help && !is_help_topic(words)) {
             words.pop_back();
         }
-        if (!words.empty() && !any_about(commands, words)) {
-            return usage_failure("unknown command \"" + words[0] + "\"");
-        }
-        line.arguments = std::move(words);
-        return line;
+        return is_help_topic(words) ? CommandResult<CommandLine>(line)
+                                    : usage_failure("unknown command \"{}\"", words[0]);
     }
     if (words.empty()) {
         return usage_failure("no command given");
     }
-    const std::string asked = words[0] + (words.size() > 1 ? " " + words[1] : "");
-    line.command = choose(words, commands);
+    line.command = take_command(words);
     if (line.command == nullptr) {
-        return usage_failure("unknown command \"" + asked + "\"");
+        return usage_failure("unknown command \"{}{}\"", words[0], words.size() > 1 ? " " + words[1] : "");
     }
     if (words.size() < line.command->min_arguments || words.size() > line.command->max_arguments) {
-        return usage_failure("usage: bctl " + spelled(*line.command) + " " + line.command->arguments);
+        return usage_failure("usage: bctl {} {}", full_name(*line.command), line.command->arguments);
     }
-    if ((command_options & ~line.command->options) != 0) {
-        return usage_failure("one of the given options is not valid for \"" + spelled(*line.command) + "\"");
+    for (const OptionHelp &option : kCommandOptions) {
+        if (std::ranges::count(parsed->given, option.name) > 0 && !lists_option(line.command->options, option.name)) {
+            return usage_failure("one of the given options is not valid for \"{}\"", full_name(*line.command));
+        }
     }
-    line.arguments = std::move(words);
     return line;
 }
 
-std::string help_text(std::span<const Command> commands, std::span<const std::string> topic) {
-    constexpr size_t kColumn = 34;
+std::string help_text(std::span<const std::string> topic) {
     std::string text = "bctl manages pgbalancer through its REST API\n\nUsage: bctl [OPTION...] COMMAND\n\n";
-    uint32_t options = 0;
-    for (const Command &command : commands) {
-        if (!is_about(command, topic)) {
-            continue;
-        }
-        options |= command.options;
-        std::string line = "  " + spelled(command) + " " + command.arguments;
-        line.append(line.size() < kColumn ? kColumn - line.size() : 1, ' ');
-        text += line + command.about + "\n";
-    }
-    text += topic.empty() ? kOptionsHelp : "";
-    if (options != 0) {
-        text += topic.empty() ? "\nCommand options:\n" : "\n";
-    }
-    for (const OptionHelp &help : kCommandOptions) {
-        if ((options & help.option) != 0) {
-            text.append("      ").append(help.text).append("\n");
+    std::string options;
+    for (const Command &command : all_commands()) {
+        if (begins_with(command, topic)) {
+            options += fmt::format("{} ", command.options);
+            text += fmt::format("  {:<31} {}\n", full_name(command) + " " + command.arguments, command.about);
         }
     }
-    return text + (topic.empty() ? kCodesHelp : "\nRun \"bctl --help\" for the options that apply to all commands.\n");
+    std::string options_help;
+    for (const OptionHelp &option : kCommandOptions) {
+        options_help += lists_option(options, option.name) ? fmt::format("      {}\n", option.text) : "";
+    }
+    if (topic.empty()) {
+        return fmt::format("{}{}\nCommand options:\n{}{}", text, kOptionsHelp, options_help, kCodesHelp);
+    }
+    return fmt::format("{}{}{}\nRun \"bctl --help\" for the options that apply to all commands.\n", text,
+                       options_help.empty() ? "" : "\n", options_help);
 }
 
 } // namespace pgbalancer::bctl

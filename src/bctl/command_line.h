@@ -1,11 +1,13 @@
-// command_line.h: the reason why a command failed, and the exit code that reports it to scripts. The codes are a stable
-// interface, listed in doc/bctl.1.
+// command_line.h: bctl's interface to the shell: its arguments and its exit codes. No side effects, no output.
+//
+// The first words choose a row of the command table. The row says which arguments and options the command takes.
 #pragma once
 
 #include "common/result.h"
 
 #include <chrono>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <span>
 #include <string>
@@ -14,6 +16,7 @@
 
 namespace pgbalancer::bctl {
 
+// The codes are a stable interface for scripts, listed in doc/bctl.1.
 enum class ExitCode : uint8_t {
     done = 0,
     failed = 1,         // pgbalancer could not do it, or an operation has failed
@@ -33,35 +36,22 @@ struct Failure {
     bool needs_login = false;
 };
 
-inline Failure usage_failure(const std::string &message) { return {.code = ExitCode::usage, .message = message}; }
+template <class... Args> Failure usage_failure(fmt::format_string<Args...> format, Args &&...args) {
+    return {ExitCode::usage, fmt::format(format, std::forward<Args>(args)...)};
+}
+inline Failure unexpected_response(std::string_view what) {
+    return {ExitCode::not_understood, fmt::format("unexpected response from the REST API: {}", what)};
+}
 
-template <class T> using Attempt = Result<T, Failure>;
-
-// PART
-// parses bctl's command line. No side effects, no output.
-//
-// The first words choose an entry of the command table. The entry says which arguments and options the command takes.
+template <class T> using CommandResult = Result<T, Failure>;
 
 enum class Format : uint8_t { automatic, table, json, plain };
 
-// Options that only some commands take, as bits.
-enum CommandOption : uint32_t {
-    kForce = 1,
-    kWait = 2,
-    kSeconds = 4,
-    kMode = 8,
-    kFollow = 16,
-    kRole = 32,
-    kReset = 64,
-    kNode = 128,
-    kAt = 256,
-    kIfPending = 512,
-    kIfRole = 1024,
-    kIfOlderThan = 2048,
-};
-
 struct CommandLine;
 class Session;
+
+// Calls the API, prints the result, and returns the exit code.
+using Handler = std::function<ExitCode(Session &, const CommandLine &)>;
 
 struct Command {
     std::string_view group; // such as "nodes"; empty for a one-word command
@@ -69,10 +59,13 @@ struct Command {
     const char *arguments; // for the help text
     size_t min_arguments;
     size_t max_arguments;
-    uint32_t options; // bit mask of the CommandOptions that the command accepts
+    const char *options; // the names of the command options that the command accepts
     const char *about;
-    ExitCode (*run)(Session &, const CommandLine &);
+    Handler run;
 };
+
+// Returns the command table of commands.cpp, in the order of the help text.
+std::span<const Command> all_commands();
 
 struct CommandLine {
     const Command *command = nullptr; // null if `help` (with `arguments` as its topic) or `version` is set
@@ -93,9 +86,9 @@ struct CommandLine {
 };
 
 // `arguments` begins with the program's name, as argv does. A group alone means its first command.
-Attempt<CommandLine> parse_command_line(std::span<const char *const> arguments, std::span<const Command> commands);
+CommandResult<CommandLine> parse_command_line(std::span<const char *const> arguments);
 
 // Returns the help for all commands and options, or only for `topic`, such as "nodes" or "nodes promote".
-std::string help_text(std::span<const Command> commands, std::span<const std::string> topic = {});
+std::string help_text(std::span<const std::string> topic = {});
 
 } // namespace pgbalancer::bctl

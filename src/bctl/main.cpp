@@ -1,7 +1,6 @@
 // main.cpp: bctl's entry point: parses the arguments, runs the command, and returns its exit code.
 
 #include "bctl/command_line.h"
-#include "bctl/commands.h"
 #include "bctl/session.h"
 #include "bctl/settings.h"
 #include "config.h"
@@ -21,7 +20,7 @@ ExitCode refuse(const Failure &failure, const char *advice = "") {
 }
 
 ExitCode run(std::span<const char *const> arguments) {
-    const auto line = parse_command_line(arguments, all_commands());
+    const auto line = parse_command_line(arguments);
     if (!line) {
         return refuse(line.error(), "Try \"bctl --help\".\n");
     }
@@ -30,7 +29,7 @@ ExitCode run(std::span<const char *const> arguments) {
         return ExitCode::done;
     }
     if (line->help) {
-        fputs(help_text(all_commands(), line->arguments).c_str(), stdout);
+        fputs(help_text(line->arguments).c_str(), stdout);
         return ExitCode::done;
     }
     const auto settings = load_settings(*line);

@@ -1,4 +1,8 @@
-// output.h: formats one value of a response as text, for people or for programs. Pure.
+// output.h: formats responses as tables for people, or as tab-separated lines for programs. Pure.
+//
+// Each command declares the Fields that it shows. For programs, a row is its values separated by tabs, without a
+// heading, and a record has a line "name<TAB>value" for each field. Values are printed as received;
+// a tab in a value is written \t. The order of fields is stable: new fields are added only at the end.
 #pragma once
 
 #include "bctl/command_line.h"
@@ -24,20 +28,13 @@ enum class Kind : uint8_t {
 };
 
 // The audience of the output. People get units ("16 kB"); programs get the value as received (16384).
-enum class Reader : uint8_t { person, program };
+enum class Audience : uint8_t { person, program };
 
 // Returns "-" for an absent, null or empty value, and nullopt if the value's type does not match `kind`.
-std::optional<std::string> value_text(const Json &value, Kind kind, Reader reader);
+std::optional<std::string> value_text(const Json &value, Kind kind, Audience audience);
 
 std::string bytes_text(double bytes);
 std::string seconds_text(double seconds); // uses the two largest units: "3 d 4 h"
-
-// PART
-// formats responses as tables for people, or as tab-separated lines for programs. Pure.
-//
-// Each command declares the Fields that it shows. For programs, a row is its values separated by tabs, without a
-// heading, and a record has a line "name<TAB>value" for each field. Values are printed as received (see value_text.h);
-// a tab in a value is written \t. The order of fields is stable: new fields are added only at the end.
 
 struct Field {
     const char *title; // the heading shown to people
@@ -45,15 +42,15 @@ struct Field {
     Kind kind = Kind::text;
 };
 
-struct Look {
-    Reader reader = Reader::person;
+struct OutputStyle {
+    Audience audience = Audience::person;
     bool colour = false;
 };
 
 // `rows` must be an array of objects. Fails with not_understood if a value's type does not match its field.
-Attempt<std::string> rows_text(const Json &rows, std::span<const Field> fields, Look look);
+CommandResult<std::string> rows_text(const Json &rows, std::span<const Field> fields, OutputStyle style);
 // Formats one row without a heading, for rows that arrive one at a time.
-Attempt<std::string> line_text(const Json &row, std::span<const Field> fields, Look look);
-Attempt<std::string> record_text(const Json &record, std::span<const Field> fields, Look look);
+CommandResult<std::string> line_text(const Json &row, std::span<const Field> fields, OutputStyle style);
+CommandResult<std::string> record_text(const Json &record, std::span<const Field> fields, OutputStyle style);
 
 } // namespace pgbalancer::bctl

@@ -1,20 +1,23 @@
 #include "bctl/session.h"
 
-#include "bctl/printable.h"
 #include "common/clock.h"
+#include "common/text_table.h"
 
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
-#include <ctime>
+#include <functional>
 #include <string_view>
+#include <thread>
 #include <unistd.h>
 
 namespace pgbalancer::bctl {
 
 namespace {
 
-constexpr const char *kUsualUrl = "http://127.0.0.1:8080";
+constexpr const char *kDefaultUrl = "http://127.0.0.1:8080";
+constexpr std::chrono::seconds kDefaultWait{3600};
+constexpr std::chrono::milliseconds kLongestInterval{1000};
 
 // https://no-color.org
 bool wants_colour() {
@@ -28,13 +31,51 @@ bool wants_colour() {
 std::string login_command(const Settings &settings) {
     std::string command = "bctl";
     const auto add = [&](const char *option, const std::string &value) {
-        command += value.empty() ? "" : option + printable(value);
+        command += value.empty() ? "" : option + terminal_safe(value);
     };
-    add(" --url=", settings.url == kUsualUrl ? "" : settings.url);
+    add(" --url=", settings.url == kDefaultUrl ? "" : settings.url);
     add(" --cacert=", settings.ca_file);
     add(" --cert=", settings.certificate_file);
     add(" --key=", settings.key_file);
     return command + (settings.insecure ? " --insecure" : "") + " login admin";
+}
+
+// Shows progress on standard error: one changing line on a terminal, otherwise one line for each phase.
+class Progress {
+  public:
+    ~Progress() { fputs(terminal_ && !last_.empty() ? "\r\x1b[K" : "", stderr); }
+
+    void show(int64_t percent, const std::string &phase) {
+        const std::string line = percent < 0 ? phase : fmt::format("{} % {}", std::min<int64_t>(percent, 100), phase);
+        if (terminal_ && line != last_) {
+            fprintf(stderr, "\r%s\x1b[K", line.c_str());
+            last_ = line;
+        } else if (!terminal_ && phase != last_ && !phase.empty()) {
+            fprintf(stderr, "%s\n", phase.c_str());
+            last_ = phase;
+        }
+    }
+
+  private:
+    bool terminal_ = isatty(STDERR_FILENO) != 0;
+    std::string last_;
+};
+
+// Gets `path` until its "status" differs from `status`, and returns that response. Passes the responses before it to
+// `show`. `what` names the awaited work in the message about an expired `wait`.
+CommandResult<Json> poll_while(std::string_view status, ApiClient &api, const std::string &path,
+                               std::chrono::seconds wait, std::string_view what,
+                               const std::function<void(Progress &, const Json &)> &show) {
+    Progress progress;
+    PollTimer timer(wait);
+    do {
+        auto response = api.get(path);
+        if (!response || response->member("status").string() != status) {
+            return response;
+        }
+        show(progress, *response);
+    } while (timer.sleep());
+    return Failure{ExitCode::no_answer, fmt::format("{} is still running; the --wait time has expired", what)};
 }
 
 } // namespace
@@ -45,42 +86,42 @@ Session::Session(const Settings &settings, Format format) : api_(settings), form
     }
 }
 
-Look Session::look() const {
-    return {.reader = format_ == Format::table ? Reader::person : Reader::program,
+OutputStyle Session::style() const {
+    return {.audience = format_ == Format::table ? Audience::person : Audience::program,
             .colour = colour_ && format_ == Format::table};
 }
 
-ExitCode Session::show_rows(const Attempt<Json> &answer, const char *member, std::span<const Field> fields) {
-    if (!answer) {
-        return fail(answer.error());
+ExitCode Session::show_rows(const CommandResult<Json> &response, const char *member, std::span<const Field> fields) {
+    if (!response) {
+        return fail(response.error());
     }
     // Validate the rows even for JSON output, so that an unexpected response is never printed.
-    const auto text = rows_text(answer->member(member), fields, look());
-    return text && prints_json() ? print(answer->dump(JsonStyle::indented) + "\n") : print(text);
+    const auto text = rows_text(response->member(member), fields, style());
+    return text && prints_json() ? print(response->dump(JsonStyle::indented) + "\n") : print(text);
 }
 
-ExitCode Session::show_record(const Attempt<Json> &answer, std::span<const Field> fields) {
-    if (!answer) {
-        return fail(answer.error());
+ExitCode Session::show_record(const CommandResult<Json> &response, std::span<const Field> fields) {
+    if (!response) {
+        return fail(response.error());
     }
-    const auto text = record_text(*answer, fields, look());
-    return text && prints_json() ? print(answer->dump(JsonStyle::indented) + "\n") : print(text);
+    const auto text = record_text(*response, fields, style());
+    return text && prints_json() ? print(response->dump(JsonStyle::indented) + "\n") : print(text);
 }
 
-ExitCode Session::show_outcome(const Attempt<Json> &answer) {
-    if (!answer) {
-        return fail(answer.error());
+ExitCode Session::show_outcome(const CommandResult<Json> &response, const char *member) {
+    if (!response) {
+        return fail(response.error());
     }
-    const auto message = answer->member("message").string();
-    if (!message) {
-        return fail({.code = ExitCode::not_understood, .message = "unexpected response from the REST API: no message"});
+    const auto text = response->member(member).string();
+    if (!text) {
+        return fail(unexpected_response(fmt::format("no {}", member)));
     }
-    return print((prints_json() ? answer->dump(JsonStyle::indented) : printable(*message)) + "\n");
+    return print((prints_json() ? response->dump(JsonStyle::indented) : terminal_safe(*text)) + "\n");
 }
 
 ExitCode Session::print(const std::string &text) {
     if (fwrite(text.data(), 1, text.size(), stdout) != text.size() || fflush(stdout) != 0) {
-        return fail({.code = ExitCode::failed, .message = "could not write to standard output"});
+        return fail({ExitCode::failed, "could not write to standard output"});
     }
     return ExitCode::done;
 }
@@ -93,127 +134,59 @@ ExitCode Session::fail(const Failure &failure) {
     return failure.code;
 }
 
-namespace {
+PollTimer::PollTimer(std::chrono::seconds limit) : end_(monotonic_now() + limit) {}
 
-constexpr std::chrono::seconds kDefaultWait{3600};
-constexpr std::chrono::milliseconds kLongestInterval{1000};
-
-Failure unexpected(const char *what) {
-    return {.code = ExitCode::not_understood, .message = std::string("unexpected response from the REST API: ") + what};
-}
-
-Failure still_running(const std::string &what) {
-    return {.code = ExitCode::no_answer, .message = what + " is still running; the --wait time has expired"};
-}
-
-} // namespace
-
-Progress::Progress() : terminal_(isatty(STDERR_FILENO) != 0) {}
-
-void Progress::show(int64_t percent, const std::string &phase) {
-    const std::string line = (percent < 0 ? "" : std::to_string(std::min<int64_t>(percent, 100)) + " % ") + phase;
-    if (terminal_) {
-        if (line != last_) {
-            fprintf(stderr, "\r%s\x1b[K", line.c_str());
-            last_ = line;
-        }
-    } else if (phase != last_ && !phase.empty()) {
-        fprintf(stderr, "%s\n", phase.c_str());
-        last_ = phase;
-    }
-}
-
-void Progress::clear() {
-    if (terminal_ && !last_.empty()) {
-        fputs("\r\x1b[K", stderr);
-    }
-    last_.clear();
-}
-
-Patience::Patience(std::chrono::seconds most) : end_(monotonic_now() + most) {}
-
-bool Patience::pause() {
+bool PollTimer::sleep() {
     const std::chrono::nanoseconds left = end_ - monotonic_now();
     if (left.count() <= 0) {
         return false;
     }
-    const std::chrono::nanoseconds sleep = std::min<std::chrono::nanoseconds>(left, interval_);
-    const timespec time{.tv_sec = sleep.count() / 1000000000, .tv_nsec = sleep.count() % 1000000000};
-    nanosleep(&time, nullptr);
+    std::this_thread::sleep_for(std::min<std::chrono::nanoseconds>(left, interval_));
     interval_ = std::min(interval_ * 3 / 2, kLongestInterval);
     return true;
 }
 
-ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<Json> &begun) {
+ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started) {
     const auto wait = line.wait.value_or(kDefaultWait);
-    if (!begun || wait.count() == 0 || begun->member("schedule_id").integer()) {
-        return session.show_outcome(begun);
+    if (!started || wait.count() == 0 || started->member("schedule_id").integer()) {
+        return session.show_outcome(started);
     }
-    const auto id = begun->member("operation_id").integer();
+    const auto id = started->member("operation_id").integer();
     if (!id) {
-        return session.fail(unexpected("no operation_id"));
+        return session.fail(unexpected_response("no operation_id"));
     }
-    Progress progress;
-    Patience patience(wait);
-    for (;;) {
-        const auto operation = session.api().get("operations/" + std::to_string(*id));
-        if (!operation) {
-            progress.clear();
-            return session.fail(operation.error());
-        }
-        const Json root = *operation;
-        const auto state = root.member("status").string();
-        if (!state) {
-            progress.clear();
-            return session.fail(unexpected("no status"));
-        }
-        if (state == "succeeded") {
-            progress.clear();
-            return session.show_outcome(operation);
-        }
-        if (state != "running") {
-            progress.clear();
-            const auto message = root.member("message").string();
-            return session.fail(
-                {.code = ExitCode::failed, .message = printable(message.value_or("the operation failed"))});
-        }
-        progress.show(root.member("percent").integer().value_or(-1),
-                      printable(root.member("phase").string().value_or("")));
-        if (!patience.pause()) {
-            progress.clear();
-            return session.fail(still_running("operation " + std::to_string(*id)));
-        }
+    const auto show = [](Progress &progress, const Json &operation) {
+        progress.show(operation.member("percent").integer().value_or(-1),
+                      terminal_safe(operation.member("phase").string().value_or("")));
+    };
+    const auto operation = poll_while("running", session.api(), fmt::format("operations/{}", *id), wait,
+                                      fmt::format("operation {}", *id), show);
+    const auto status = operation ? operation->member("status").string() : std::nullopt;
+    if (!operation || status == "succeeded") {
+        return session.show_outcome(operation);
     }
+    const std::string_view message = operation->member("message").string().value_or("the operation failed");
+    return session.fail(status ? Failure{ExitCode::failed, terminal_safe(message)} : unexpected_response("no status"));
 }
 
-ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<Json> &begun, const std::string &node) {
+ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,
+                      const std::string &node) {
     const auto wait = line.wait.value_or(kDefaultWait);
-    if (!begun || wait.count() == 0) {
-        return session.show_outcome(begun);
+    if (!started || wait.count() == 0) {
+        return session.show_outcome(started);
     }
-    Progress progress;
-    Patience patience(wait);
-    for (;;) {
-        const auto answer = session.api().get("nodes/" + node);
-        if (!answer) {
-            progress.clear();
-            return session.fail(answer.error());
-        }
-        const auto status = answer->member("status").string();
-        if (status != "draining") {
-            progress.clear();
-            const std::string now = "node " + node + " is " + printable(status.value_or("in an unknown state"));
-            return status == "detached"
-                       ? session.print(now + "\n")
-                       : session.fail({.code = ExitCode::conflict, .message = now + ": the drain was interrupted"});
-        }
-        const auto active = answer->at("connections.active").integer();
-        progress.show(-1, "draining" + (active ? ": " + std::to_string(*active) + " connections in use" : ""));
-        if (!patience.pause()) {
-            progress.clear();
-            return session.fail(still_running("draining"));
-        }
+    const auto show = [](Progress &progress, const Json &draining) {
+        const auto active = draining.at("connections.active").integer();
+        progress.show(-1, active ? fmt::format("draining: {} connections in use", *active) : "draining");
+    };
+    const auto response = poll_while("draining", session.api(), "nodes/" + node, wait, "draining", show);
+    if (!response) {
+        return session.fail(response.error());
     }
+    const auto status = response->member("status").string();
+    const std::string text = fmt::format("node {} is {}", node, terminal_safe(status.value_or("in an unknown state")));
+    return status == "detached" ? session.print(text + "\n")
+                                : session.fail({ExitCode::conflict, text + ": the drain was interrupted"});
 }
 
 } // namespace pgbalancer::bctl

@@ -1,4 +1,4 @@
-// session.h: one run of bctl: its API client and its output.
+// session.h: one run of bctl: its API client, its output, and its waiting for long operations. Blocks.
 //
 // Standard output gets only the requested data, so that it can be piped; messages go to standard error. A response is
 // printed completely or, if it has an unexpected form, not at all.
@@ -21,16 +21,16 @@ class Session {
 
     ApiClient &api() { return api_; }
     bool prints_json() const { return format_ == Format::json; }
-    Look look() const;
+    OutputStyle style() const;
 
     // Prints the array `member` of a response, one line per element. With the format json, prints the whole response.
-    ExitCode show_rows(const Attempt<Json> &answer, const char *member, std::span<const Field> fields);
-    ExitCode show_record(const Attempt<Json> &answer, std::span<const Field> fields);
-    // Prints the `message` of the response to a change.
-    ExitCode show_outcome(const Attempt<Json> &answer);
+    ExitCode show_rows(const CommandResult<Json> &response, const char *member, std::span<const Field> fields);
+    ExitCode show_record(const CommandResult<Json> &response, std::span<const Field> fields);
+    // Prints the text `member` of the response to a change.
+    ExitCode show_outcome(const CommandResult<Json> &response, const char *member = "message");
 
     ExitCode print(const std::string &text);
-    ExitCode print(const Attempt<std::string> &text) { return text ? print(*text) : fail(text.error()); }
+    ExitCode print(const CommandResult<std::string> &text) { return text ? print(*text) : fail(text.error()); }
     ExitCode fail(const Failure &failure);
 
   private:
@@ -39,43 +39,25 @@ class Session {
     bool colour_;
 };
 
-// PART
-// waits for a long operation to end, and shows its progress. Blocks.
-
-// Shows progress on standard error: one changing line on a terminal, otherwise one line for each phase.
-class Progress {
-  public:
-    Progress();
-    ~Progress() { clear(); }
-    Progress(const Progress &) = delete;
-    Progress &operator=(const Progress &) = delete;
-
-    void show(int64_t percent, const std::string &phase);
-    void clear();
-
-  private:
-    bool terminal_;
-    std::string last_;
-};
-
 // Paces polling. The interval starts short, because a switchover takes a fraction of a second, and then grows.
-class Patience {
+class PollTimer {
   public:
-    explicit Patience(std::chrono::seconds most);
+    explicit PollTimer(std::chrono::seconds limit);
 
     // Sleeps until the next poll. Returns false if the time limit has passed.
-    [[nodiscard]] bool pause();
+    [[nodiscard]] bool sleep();
 
   private:
     std::chrono::nanoseconds end_;
     std::chrono::milliseconds interval_{50};
 };
 
-// Waits for the operation that `begun` started, at most for --wait, and prints its outcome. With --wait=0, or if the
-// operation was only scheduled, prints the message of `begun` at once.
-ExitCode follow_operation(Session &session, const CommandLine &line, const Attempt<Json> &begun);
+// Waits for the operation that `started` started, at most for --wait, and prints its outcome. With --wait=0, or if the
+// operation was only scheduled, prints the message of `started` at once.
+ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started);
 
 // Waits until `node` is no longer draining, and meanwhile shows how many of its connections are in use.
-ExitCode follow_drain(Session &session, const CommandLine &line, const Attempt<Json> &begun, const std::string &node);
+ExitCode follow_drain(Session &session, const CommandLine &line, const CommandResult<Json> &started,
+                      const std::string &node);
 
 } // namespace pgbalancer::bctl

@@ -1,7 +1,5 @@
-// settings.cpp: reads and atomically replaces small files that hold secrets. A reader sees the old or the new text.
 #include "bctl/settings.h"
 
-#include "bctl/command_line.h"
 #include "common/edited_file.h"
 #include "common/host_port.h"
 #include "common/unique_fd.h"
@@ -14,28 +12,23 @@
 #include <cstring>
 #include <fcntl.h>
 #include <filesystem>
-#include <string>
 #include <sys/stat.h>
 #include <unistd.h>
 
 namespace pgbalancer::bctl {
 
-struct PrivateFile {
-    std::string text; // empty if the file is missing or empty
-    bool open_to_others = false;
-};
-
-Attempt<PrivateFile> read_private_file(const std::string &path);
-
-// A new file is accessible only to its owner. An existing file keeps its owner, group and mode.
-Attempt<Ok> replace_private_file(const std::string &path, const std::string &text);
-
 namespace {
 
 constexpr size_t kMaxFileBytes = 1024 * 1024;
+constexpr std::string_view kNames[] = {"url", "token", "cacert", "cert", "key"};
 
-Failure failure(ExitCode code, const std::string &path, int error) {
-    return {.code = code, .message = path + ": " + strerror(error)};
+std::string settings_path() {
+    const char *directory = getenv("XDG_CONFIG_HOME");
+    if (directory != nullptr && directory[0] == '/') {
+        return std::string(directory) + "/bctl/config.yaml";
+    }
+    const char *home = getenv("HOME");
+    return std::string(home != nullptr ? home : "") + "/.config/bctl/config.yaml";
 }
 
 // A file in an inaccessible directory counts as missing: in containers, HOME may belong to another user.
@@ -43,9 +36,12 @@ bool may_enter_directory_of(const std::string &path) {
     return access(path.substr(0, path.rfind('/') + 1).c_str(), X_OK) == 0;
 }
 
-} // namespace
+struct PrivateFile {
+    std::string text; // empty if the file is missing or empty
+    bool open_to_others = false;
+};
 
-Attempt<PrivateFile> read_private_file(const std::string &path) {
+CommandResult<PrivateFile> read_private_file(const std::string &path) {
     PrivateFile file;
     const UniqueFd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
     if (!fd && (errno == ENOENT || errno == ENOTDIR || (errno == EACCES && !may_enter_directory_of(path)))) {
@@ -53,7 +49,7 @@ Attempt<PrivateFile> read_private_file(const std::string &path) {
     }
     struct stat status {};
     if (!fd || fstat(fd.get(), &status) != 0) {
-        return failure(ExitCode::usage, path, errno);
+        return usage_failure("{}: {}", path, strerror(errno));
     }
     file.open_to_others = (status.st_mode & (S_IRWXG | S_IRWXO)) != 0;
     char buffer[4096];
@@ -61,22 +57,12 @@ Attempt<PrivateFile> read_private_file(const std::string &path) {
     while ((n = read(fd.get(), buffer, sizeof(buffer))) > 0) {
         file.text.append(buffer, static_cast<size_t>(n));
         if (file.text.size() > kMaxFileBytes) {
-            return failure(ExitCode::usage, path, EFBIG);
+            return usage_failure("{}: {}", path, strerror(EFBIG));
         }
     }
     file.text = std::string(without_byte_order_mark(file.text));
-    return n == 0 ? Attempt<PrivateFile>(std::move(file)) : failure(ExitCode::usage, path, errno);
+    return n == 0 ? CommandResult<PrivateFile>(std::move(file)) : usage_failure("{}: {}", path, strerror(errno));
 }
-
-Attempt<Ok> replace_private_file(const std::string &path, const std::string &text) {
-    const Status replaced = replace_edited_file(path, text);
-    return replaced ? Attempt<Ok>(Ok{})
-                    : Failure{.code = ExitCode::failed, .message = path + ": " + replaced.error().message};
-}
-
-namespace {
-
-constexpr std::string_view kNames[] = {"url", "token", "cacert", "cert", "key"};
 
 std::string without_slash(std::string url) {
     while (url.ends_with('/')) {
@@ -103,25 +89,25 @@ std::string double_quoted(std::string_view value) {
 
 } // namespace
 
-Attempt<FileSettings> read_settings_text(std::string_view text) {
+CommandResult<FileSettings> read_settings_text(std::string_view text) {
     const auto pairs = read_yaml_mapping(text);
     if (!pairs) {
-        return usage_failure(pairs.error().message);
+        return usage_failure("{}", pairs.error().message);
     }
     FileSettings settings;
     for (const auto &[name, value] : *pairs) {
         if (!name || std::ranges::find(kNames, std::string_view(*name)) == std::end(kNames)) {
-            return usage_failure(fmt::format("unknown setting \"{}\"", name.value_or("?")));
+            return usage_failure("unknown setting \"{}\"", name.value_or("?"));
         }
         if (!value) {
-            return usage_failure(fmt::format("\"{}\" must be a string", *name));
+            return usage_failure("\"{}\" must be a string", *name);
         }
         settings[*name] = *value;
     }
     return settings;
 }
 
-Attempt<Settings> choose_settings(const CommandLine &line, const FileSettings &file, const std::string &token) {
+CommandResult<Settings> choose_settings(const CommandLine &line, const FileSettings &file, const std::string &token) {
     const auto from_file = [&](std::string_view name) {
         const auto found = file.find(name);
         return found != file.end() ? found->second : std::string();
@@ -145,7 +131,7 @@ Attempt<Settings> choose_settings(const CommandLine &line, const FileSettings &f
     }
     if (!settings.url.starts_with("http://") && !settings.url.starts_with("https://") &&
         !settings.url.starts_with("unix:/")) {
-        return usage_failure("the URL must begin with http://, https:// or unix:/, but is \"" + settings.url + "\"");
+        return usage_failure("the URL must begin with http://, https:// or unix:/, but is \"{}\"", settings.url);
     }
     if (settings.token.empty() && settings.url == file_url) {
         settings.token = from_file("token");
@@ -179,16 +165,7 @@ std::string with_settings(std::string_view text, const FileSettings &changes) {
     return result;
 }
 
-std::string settings_path() {
-    const char *directory = getenv("XDG_CONFIG_HOME");
-    if (directory != nullptr && directory[0] == '/') {
-        return std::string(directory) + "/bctl/config.yaml";
-    }
-    const char *home = getenv("HOME");
-    return std::string(home != nullptr ? home : "") + "/.config/bctl/config.yaml";
-}
-
-Attempt<Settings> load_settings(const CommandLine &line) {
+CommandResult<Settings> load_settings(const CommandLine &line) {
     const std::string path = settings_path();
     const auto text = read_private_file(path);
     if (!text) {
@@ -196,7 +173,7 @@ Attempt<Settings> load_settings(const CommandLine &line) {
     }
     auto file = read_settings_text(text->text);
     if (!file) {
-        return usage_failure(path + ": " + file.error().message);
+        return usage_failure("{}: {}", path, file.error().message);
     }
     if (text->open_to_others && file->erase("token") > 0) {
         fprintf(stderr, "bctl: the token in %s is not used: other users can read the file; run chmod 600 on it\n",
@@ -206,7 +183,7 @@ Attempt<Settings> load_settings(const CommandLine &line) {
     return choose_settings(line, *file, token != nullptr ? token : "");
 }
 
-Attempt<Ok> save_login(const Settings &settings, const std::string &token) {
+CommandResult<Ok> save_login(const Settings &settings, const std::string &token) {
     const std::string path = settings_path();
     const auto old_file = read_private_file(path);
     if (!old_file) {
@@ -221,14 +198,17 @@ Attempt<Ok> save_login(const Settings &settings, const std::string &token) {
     }
     const std::string text = with_settings(old_file->text, changes);
     if (auto check = read_settings_text(text); !check || (*check)["token"] != token) {
-        return usage_failure("could not save the token: " + path + " must have one setting per line");
+        return usage_failure("could not save the token: {} must have one setting per line", path);
     }
     if (old_file->open_to_others) {
-        return usage_failure("could not save the token: other users can read " + path + "; run chmod 600 on it");
+        return usage_failure("could not save the token: other users can read {}; run chmod 600 on it", path);
     }
-    std::error_code error; // ignored: replace_private_file() then fails, too
+    std::error_code error; // ignored: replace_edited_file() then fails, too
     std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
-    return replace_private_file(path, text);
+    // A new file is accessible only to its owner. An existing file keeps its owner, group and mode.
+    const Status replaced = replace_edited_file(path, text);
+    return replaced ? CommandResult<Ok>(Ok{})
+                    : Failure{ExitCode::failed, fmt::format("{}: {}", path, replaced.error().message)};
 }
 
 } // namespace pgbalancer::bctl

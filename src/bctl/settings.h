@@ -23,16 +23,15 @@ struct Settings {
 using FileSettings = std::map<std::string, std::string, std::less<>>;
 
 // Parses the text of the settings file. Pure.
-Attempt<FileSettings> read_settings_text(std::string_view text);
+CommandResult<FileSettings> read_settings_text(std::string_view text);
 // Merges the settings; the command line overrides the file. `token` is the value of BCTL_TOKEN. Pure.
-Attempt<Settings> choose_settings(const CommandLine &line, const FileSettings &file, const std::string &token);
+CommandResult<Settings> choose_settings(const CommandLine &line, const FileSettings &file, const std::string &token);
 // Returns the file's text with `changes` applied. All other lines, including comments, are kept. Pure.
 std::string with_settings(std::string_view text, const FileSettings &changes);
 
 // Reads the file and the environment.
-Attempt<Settings> load_settings(const CommandLine &line);
+CommandResult<Settings> load_settings(const CommandLine &line);
 // Saves the token, URL and TLS file names in the settings file. The file is replaced whole; only its owner can read it.
-Attempt<Ok> save_login(const Settings &settings, const std::string &token);
-std::string settings_path();
+CommandResult<Ok> save_login(const Settings &settings, const std::string &token);
 
 } // namespace pgbalancer::bctl

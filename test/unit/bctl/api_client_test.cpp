@@ -1,4 +1,4 @@
-// What bctl makes of what a server sends: answers, refusals, events, rubbish.
+// How bctl handles what a server sends: responses, refusals, events and malformed data.
 #include "bctl/api_client.h"
 
 #include <vector>
@@ -32,8 +32,8 @@ TEST(refusals_keep_their_text_and_have_a_code) {
         {200, "{\"a\": \"\xff\"}", ExitCode::not_understood, nullptr},
     };
     for (const auto &[status, body, code, message] : cases) {
-        const auto answer = read_answer({.status = status, .body = body});
-        if (answer || answer.error().code != code || (message != nullptr && answer.error().message != message)) {
+        const auto response = check_response({.status = status, .body = body});
+        if (response || response.error().code != code || (message != nullptr && response.error().message != message)) {
             fail_msg("%ld %s", status, body);
         }
     }
@@ -54,23 +54,23 @@ TEST(only_pgbalancers_own_sockets_are_followed) {
     for (const auto &[status, socket, instance, followed] : cases) {
         const std::string body =
             std::string(R"({"error": "no", "socket": ")") + socket + R"(", "instance": ")" + instance + "\"}";
-        const auto place = read_place({.status = status, .body = body});
+        const auto place = parse_local_socket({.status = status, .body = body});
         if (place.has_value() != followed || (place && place->socket != socket)) {
             fail_msg("%ld %s", status, body.c_str());
         }
     }
-    const bool none = read_place({.status = 403, .body = R"({"error": "no"})"}).has_value();
+    const bool none = parse_local_socket({.status = 403, .body = R"({"error": "no"})"}).has_value();
     assert_false(none);
 }
 
-TEST(nesting_without_end_is_not_understood) {
-    const auto answer = read_answer({.status = 200, .body = std::string(1000000, '[')});
-    assert_true(!answer && answer.error().code == ExitCode::not_understood);
+TEST(too_deep_nesting_is_not_understood) {
+    const auto response = check_response({.status = 200, .body = std::string(1000000, '[')});
+    assert_true(!response && response.error().code == ExitCode::not_understood);
 }
 
-TEST(a_cluster_that_is_down_is_an_answer) {
-    const HttpAnswer down{.status = 503, .body = R"({"status": "down"})"};
-    const auto health = read_answer(down, 503), other = read_answer(down);
+TEST(health_accepts_status_503) {
+    const HttpResponse down{.status = 503, .body = R"({"status": "down"})"};
+    const auto health = check_response(down, 503), other = check_response(down);
     assert_true(health && health->member("status").string() == "down");
     assert_true(!other);
 }
@@ -95,7 +95,7 @@ TEST(events_are_found_wherever_the_stream_is_cut) {
     }
 }
 
-TEST(a_stream_is_taken_up_behind_the_last_whole_event) {
+TEST(a_stream_resumes_after_the_last_complete_event) {
     EventStream stream;
     const std::string none = stream.last_id();
     (void)stream.push("retry: 1000\nid: 7\n\n");
@@ -107,7 +107,7 @@ TEST(a_stream_is_taken_up_behind_the_last_whole_event) {
     assert_true(none.empty() && beginning == "7" && after == "8" && odd == "9");
 }
 
-TEST(an_event_without_end_takes_no_memory) {
+TEST(an_oversized_event_is_dropped) {
     EventStream stream;
     const std::string line = "data: " + std::string(600000, 'x') + "\n";
     size_t found = 0;
@@ -120,7 +120,7 @@ TEST(an_event_without_end_takes_no_memory) {
     assert_true(next == std::vector<std::string>{"y"});
 }
 
-TEST(names_in_paths) {
+TEST(path_segments_are_percent_encoded) {
     const std::string path = path_segment("a/../b?c=d e\xff");
     assert_string_equal(path.c_str(), "a%2F..%2Fb%3Fc%3Dd%20e%FF");
 }

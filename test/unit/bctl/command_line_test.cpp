@@ -1,8 +1,7 @@
-// What bctl understands of its arguments.
+// How bctl parses its command line.
 #include "bctl/command_line.h"
-#include "bctl/commands.h"
-#include <cstring>
 
+#include <cstring>
 #include <set>
 #include <vector>
 
@@ -11,16 +10,16 @@
 using namespace pgbalancer::bctl;
 using namespace std::chrono_literals;
 
-Attempt<CommandLine> parse(std::vector<const char *> arguments) {
+CommandResult<CommandLine> parse(std::vector<const char *> arguments) {
     arguments.insert(arguments.begin(), "bctl");
-    return parse_command_line(arguments, all_commands());
+    return parse_command_line(arguments);
 }
 
-bool is(const Attempt<CommandLine> &line, std::string_view group, std::string_view name) {
+bool is(const CommandResult<CommandLine> &line, std::string_view group, std::string_view name) {
     return line && line->command != nullptr && line->command->group == group && line->command->name == name;
 }
 
-TEST(every_command_has_its_words) {
+TEST(every_command_is_found_by_its_name) {
     std::set<std::string> seen;
     for (const Command &command : all_commands()) {
         std::vector<const char *> words;
@@ -43,7 +42,7 @@ TEST(a_group_alone_is_its_first_command) {
     assert_true(is(config, "config", "show") && is(keys, "apikey", "list"));
 }
 
-TEST(options_anywhere) {
+TEST(options_may_stand_anywhere) {
     const auto line =
         parse({"-H", "db1", "nodes", "--format=json", "promote", "2", "--force", "-p9090", "--wait", "5"});
     assert_true(is(line, "nodes", "promote"));
@@ -57,10 +56,10 @@ TEST(options_anywhere) {
 
 std::string help_about(const std::vector<const char *> &words) {
     const auto line = parse(words);
-    return line && line->help ? help_text(all_commands(), line->arguments) : "";
+    return line && line->help ? help_text(line->arguments) : "";
 }
 
-TEST(help_is_about_what_it_is_asked_for) {
+TEST(help_is_limited_to_its_topic) {
     const std::string nodes = help_about({"help", "nodes"}), promote = help_about({"help", "nodes", "promote"});
     const std::string option = help_about({"nodes", "promote", "2", "--help"});
     const auto has = [](const std::string &text, const char *part) { return text.find(part) != std::string::npos; };
@@ -72,16 +71,16 @@ TEST(help_is_about_what_it_is_asked_for) {
     assert_true(!unknown && unknown.error().code == ExitCode::usage);
 }
 
-TEST(help_is_always_at_hand) {
+TEST(help_lists_every_command) {
     const auto option = parse({"nodes", "-h"}), word = parse({"help"}), version = parse({"--version"});
-    const std::string help = help_text(all_commands());
+    const std::string help = help_text();
     assert_true(option && option->help && word && word->help && version && version->version);
     for (const Command &command : all_commands()) {
         assert_non_null(strstr(help.c_str(), command.about));
     }
 }
 
-TEST(what_makes_no_sense_is_refused) {
+TEST(invalid_command_lines_are_refused) {
     const std::vector<const char *> cases[] = {
         {},
         {"start"},

@@ -1,6 +1,7 @@
-// Answers as tables and lines, whatever is in them.
+// How bctl formats responses as tables and lines, whatever they contain.
 #include "bctl/output.h"
-#include "bctl/printable.h"
+#include "common/text_table.h"
+
 #include <cstring>
 
 #include "unit/test.h"
@@ -14,57 +15,39 @@ constexpr char kRows[] = R"([
     {"id": 0, "host": "db1.example.com", "status": "up", "lag": {"bytes": 2048}},
     {"id": 10, "host": "db2", "status": "down", "lag": null}])";
 
-std::string rows(const char *json, Look look) {
-    const auto document = pgbalancer::Json::parse(json);
-    const auto text = rows_text(*document, kFields, look);
+// Formats the JSON with rows_text() or record_text().
+std::string text_of(decltype(rows_text) format, const char *json, OutputStyle style) {
+    const auto text = format(*pgbalancer::Json::parse(json), kFields, style);
     return text ? *text : "failed: " + text.error().message;
 }
 
-std::string record(const char *json, Look look) {
-    const auto document = pgbalancer::Json::parse(json);
-    const auto text = record_text(*document, kFields, look);
-    return text ? *text : "failed: " + text.error().message;
-}
-
-TEST(people_get_columns) {
-    const std::string text = rows(kRows, {.reader = Reader::person});
-    assert_string_equal(text.c_str(), "ID  HOST             STATUS     LAG\n"
-                                      " 0  db1.example.com  up      2.0 kB\n"
-                                      "10  db2              down         -\n");
-}
-
-TEST(programs_get_values) {
-    const std::string text = rows(kRows, {.reader = Reader::program});
-    assert_string_equal(text.c_str(), "0\tdb1.example.com\tup\t2048\n10\tdb2\tdown\t-\n");
+TEST(people_get_columns_and_programs_get_values) {
+    const std::string person = text_of(rows_text, kRows, {Audience::person});
+    const std::string program = text_of(rows_text, kRows, {Audience::program});
+    assert_string_equal(person.c_str(), "ID  HOST             STATUS     LAG\n"
+                                        " 0  db1.example.com  up      2.0 kB\n"
+                                        "10  db2              down         -\n");
+    assert_string_equal(program.c_str(), "0\tdb1.example.com\tup\t2048\n10\tdb2\tdown\t-\n");
 }
 
 TEST(a_record_is_a_line_for_each_field) {
     constexpr char json[] = R"({"id": 1, "host": "db1", "status": "up"})";
-    const std::string person = record(json, {.reader = Reader::person});
-    const std::string program = record(json, {.reader = Reader::program});
+    const std::string person = text_of(record_text, json, {Audience::person});
+    const std::string program = text_of(record_text, json, {Audience::program});
     assert_string_equal(person.c_str(), "ID      1\nHOST    db1\nSTATUS  up\nLAG     -\n");
     assert_string_equal(program.c_str(), "id\t1\nhost\tdb1\nstatus\tup\nlag.bytes\t-\n");
 }
 
 TEST(colour_does_not_move_columns) {
-    const std::string text = rows(kRows, {.reader = Reader::person, .colour = true});
+    const std::string text = text_of(rows_text, kRows, {.audience = Audience::person, .colour = true});
     assert_non_null(strstr(text.c_str(), " 0  db1.example.com  \x1b[32mup\x1b[0m      2.0 kB\n"));
     assert_non_null(strstr(text.c_str(), "10  db2              \x1b[31mdown\x1b[0m         -\n"));
 }
 
 TEST(wrong_types_are_not_understood) {
-    const char *const cases[] = {
-        R"({"id": 1})",
-        R"([1])",
-        R"([{"id": "1"}])",
-        R"([{"id": [1]}])",
-        R"([{"host": 1}])",
-        R"([{"status": {}}])",
-        R"([{"lag": {"bytes": true}}])",
-        R"([[]])",
-    };
-    for (const char *json : cases) {
-        const std::string text = rows(json, {});
+    for (const char *json : {R"({"id": 1})", R"([1])", R"([{"id": "1"}])", R"([{"id": [1]}])", R"([{"host": 1}])",
+                             R"([{"status": {}}])", R"([{"lag": {"bytes": true}}])", R"([[]])"}) {
+        const std::string text = text_of(rows_text, json, {});
         if (!text.starts_with("failed: unexpected response from the REST API")) {
             fail_msg("%s: %s", json, text.c_str());
         }
@@ -80,26 +63,21 @@ TEST(nothing_reaches_the_terminal_as_a_command) {
         {"\x1b[2J\x07", "\\x1b[2J\\x07"},
         {"a\tb\nc\\d", "a\\tb\\nc\\\\d"},
         {"caf\xc3\xa9 \xe2\x82\xac \xf0\x9f\x98\x80", "caf\xc3\xa9 \xe2\x82\xac \xf0\x9f\x98\x80"},
-        {"\xc2\x9b"
-         "31m",
-         "\\xc2\\x9b31m"}, // CSI as one character
-        {"\xe2\x80\xae"
-         "abc",
-         "\\xe2\\x80\\xae"
-         "abc"},                                                            // from here on right to left
+        {"\xc2\x9bJ", "\\xc2\\x9bJ"},                                       // CSI as one character
+        {"\xe2\x80\xaexyz", "\\xe2\\x80\\xaexyz"},                          // from here on right to left
         {"\xc0\xaf \xff \xed\xa0\x80", "\\xc0\\xaf \\xff \\xed\\xa0\\x80"}, // not UTF-8
         {"\xe2\x82", "\\xe2\\x82"},
         {std::string_view("\0", 1), "\\x00"},
     };
     for (const auto &[text, expected] : cases) {
-        const std::string got = printable(text);
+        const std::string got = pgbalancer::terminal_safe(text);
         if (got != expected) {
             fail_msg("%s, not %s", got.c_str(), expected);
         }
     }
 }
 
-TEST(units) {
+TEST(values_have_units_only_for_people) {
     const struct {
         const char *json;
         Kind kind;
@@ -124,8 +102,8 @@ TEST(units) {
     };
     for (const auto &[json, kind, person, program] : cases) {
         const auto document = pgbalancer::Json::parse(json);
-        const auto for_person = value_text(document->element(0), kind, Reader::person);
-        const auto for_program = value_text(document->element(0), kind, Reader::program);
+        const auto for_person = value_text(document->element(0), kind, Audience::person);
+        const auto for_program = value_text(document->element(0), kind, Audience::program);
         if ((person != nullptr && for_person != person) || for_program != program) {
             fail_msg("%s: %s, %s", json, for_person->c_str(), for_program->c_str());
         }

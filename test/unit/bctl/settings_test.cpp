@@ -1,4 +1,4 @@
-// Where bctl finds pgbalancer, and to whom it shows a token.
+// Where bctl finds pgbalancer, and to which address it sends a token.
 #include "bctl/settings.h"
 #include <cstring>
 
@@ -8,7 +8,7 @@ using namespace pgbalancer::bctl;
 
 constexpr char kFile[] = "# mine\nurl: https://db:8443/\ntoken: \"a.b.c\"\ncacert: /ca.pem\n";
 
-Attempt<Settings> choose(const CommandLine &line, const char *file = kFile, const char *token = "") {
+CommandResult<Settings> choose(const CommandLine &line, const char *file = kFile, const char *token = "") {
     const auto settings = read_settings_text(file);
     return settings ? choose_settings(line, *settings, token) : settings.error();
 }
@@ -20,13 +20,9 @@ Attempt<Settings> choose(const CommandLine &line, const char *file = kFile, cons
     return line;
 }
 
-TEST(without_anything_it_is_this_host) {
-    const auto settings = choose({}, "");
-    assert_true(settings && settings->url == "http://127.0.0.1:8080" && settings->token.empty());
-}
-
-TEST(the_file_is_taken) {
-    const auto settings = choose({});
+TEST(the_file_overrides_the_defaults) {
+    const auto defaults = choose({}, ""), settings = choose({});
+    assert_true(defaults && defaults->url == "http://127.0.0.1:8080" && defaults->token.empty());
     assert_true(settings && settings->url == "https://db:8443" && settings->token == "a.b.c");
     assert_string_equal(settings->ca_file.c_str(), "/ca.pem");
 }
@@ -50,7 +46,7 @@ TEST(a_token_goes_to_its_own_address_only) {
     assert_true(home && home->token == "a.b.c");
 }
 
-TEST(what_makes_no_sense_is_refused) {
+TEST(invalid_settings_are_refused) {
     const char *const files[] = {"url: [1]\n", "- url\n", "urll: x\n", "url: 'x\n", "url: ftp://x\n", "{a: {b: c}}"};
     for (const char *file : files) {
         const auto settings = choose({}, file);
@@ -58,16 +54,14 @@ TEST(what_makes_no_sense_is_refused) {
             fail_msg("%s", file);
         }
     }
-    CommandLine both;
-    both.url = "http://a";
+    CommandLine both = with(&CommandLine::url, "http://a");
     both.host = "b";
     const auto twice = choose(both), header = choose({}, "", "a\r\nX-Other: b");
-    assert_true(!twice);
-    assert_true(!header);
+    assert_true(!twice && !header);
     assert_null(strstr(header.error().message.c_str(), "Other"));
 }
 
-TEST(a_new_token_leaves_the_rest_alone) {
+TEST(saving_a_token_keeps_the_other_lines) {
     const std::string text = with_settings(kFile, {{"url", "http://new:1"}, {"token", "d.e.f"}});
     const std::string first = with_settings("", {{"token", "d.e.f"}});
     const std::string no_end = with_settings("cert: x", {{"token", "q\"\\"}});

@@ -1,5 +1,6 @@
-// What the program understands of its arguments.
+// How pgbalancer parses its command line, including the requests of `pgbalancer ctl`.
 #include "cli/command_line.h"
+#include "cli/commands.h"
 
 #include <vector>
 
@@ -13,7 +14,7 @@ Result<CommandLine> parse(std::vector<const char *> arguments) {
     return parse_command_line(arguments);
 }
 
-TEST(nothing_said_means_serve_as_a_daemon) {
+TEST(no_arguments_start_a_daemon) {
     const auto line = parse({});
     assert_true(static_cast<bool>(line));
     assert_true(line->command == Command::serve && !line->foreground);
@@ -32,17 +33,19 @@ TEST(options_and_commands_in_any_order) {
     assert_true(third->command == Command::serve && third->foreground);
 }
 
-TEST(every_command_has_its_word) {
-    const std::pair<const char *, Command> words[] = {{"stop", Command::stop},
-                                                      {"reload", Command::reload},
-                                                      {"status", Command::status},
-                                                      {"check", Command::check},
-                                                      {"--version", Command::version},
-                                                      {"--help", Command::help},
-                                                      {"-V", Command::version},
-                                                      {"-h", Command::help},
-                                                      {"--print-sample-config", Command::print_sample},
-                                                      {"--print-config-manual", Command::print_manual}};
+TEST(every_command_is_found_by_its_name) {
+    const std::pair<const char *, Command> words[] = {
+        {"stop", Command::stop},
+        {"reload", Command::reload},
+        {"status", Command::status},
+        {"check", Command::check},
+        {"--version", Command::version},
+        {"--help", Command::help},
+        {"-V", Command::version},
+        {"-h", Command::help},
+        {"--print-sample-config", Command::print_sample},
+        {"--print-config-manual", Command::print_manual},
+    };
     for (const auto &[word, command] : words) {
         const auto line = parse({word});
         if (!line || line->command != command) {
@@ -51,7 +54,7 @@ TEST(every_command_has_its_word) {
     }
 }
 
-TEST(some_commands_have_words_of_their_own) {
+TEST(some_commands_parse_their_own_arguments) {
     for (const auto &[word, command] : {std::pair("ctl", Command::ctl), std::pair("passwd", Command::passwd),
                                         std::pair("hba-test", Command::hba_test)}) {
         const auto line = parse({"-f", "ctl", word, "--md5", "stop", "-f", "x"});
@@ -61,23 +64,94 @@ TEST(some_commands_have_words_of_their_own) {
     }
 }
 
-TEST(what_makes_no_sense_is_refused) {
-    const std::vector<const char *> cases[] = {{"start"},
-                                               {"-x"},
-                                               {"--no-such"},
-                                               {"-f"},
-                                               {"stop", "-m", "slow"},
-                                               {"stop", "reload"},
-                                               {"-m", "fast"},
-                                               {"reload", "-t", "3"},
-                                               {"stop", "-t", "-1"},
-                                               {"stop", "-t", "1x"},
-                                               {"stop", "-t", ""},
-                                               {"status", "-n"}};
+TEST(invalid_command_lines_are_refused) {
+    const std::vector<const char *> cases[] = {
+        {"start"},
+        {"-x"},
+        {"--no-such"},
+        {"-f"},
+        {"stop", "-m", "slow"},
+        {"stop", "reload"},
+        {"-m", "fast"},
+        {"reload", "-t", "3"},
+        {"stop", "-t", "-1"},
+        {"stop", "-t", "1x"},
+        {"stop", "-t", ""},
+        {"status", "-n"},
+    };
     for (const auto &arguments : cases) {
         const auto line = parse(arguments);
         if (line || line.error().message.empty()) {
             fail_msg("%s %s", arguments[0], arguments.size() > 1 ? arguments[1] : "");
+        }
+    }
+}
+
+Result<CtlRequest> parse_ctl(const std::vector<std::string> &words) { return parse_ctl_request(words); }
+
+TEST(ctl_requests_get_their_operands_and_options) {
+    const auto detach = parse_ctl({"detach", "3", "--drain", "20"});
+    const auto forced = parse_ctl({"detach", "--force", "3"});
+    const auto weight = parse_ctl({"weight", "0", "2.5"});
+    const auto any = parse_ctl({"promote"});
+    const auto that_one = parse_ctl({"promote", "7", "--force"});
+    const auto pause = parse_ctl({"pause", "--wait", "9"});
+    const auto stop = parse_ctl({"stop", "fast"});
+    assert_true(detach && forced && weight && any && that_one && pause && stop);
+    assert_true(detach->body.kind == RequestKind::detach && detach->body.node == 3 && detach->body.seconds == 20);
+    assert_true(detach->body.patient && !forced->body.patient);
+    assert_false(detach->body.force);
+    assert_true(forced->body.force && forced->body.node == 3);
+    assert_true(weight->body.kind == RequestKind::set_weight && weight->body.weight == 2.5);
+    assert_true(any->body.node == -1 && that_one->body.node == 7 && that_one->body.force);
+    assert_true(pause->body.seconds == 9);
+    assert_true(stop->body.mode == ShutDownMode::fast);
+    assert_true(parse_ctl({"maintenance"})->body.kind == RequestKind::show_maintenance);
+    assert_true(parse_ctl({"maintenance", "on"})->body.kind == RequestKind::begin_maintenance);
+    assert_true(parse_ctl({"maintenance", "off"})->body.kind == RequestKind::end_maintenance);
+    assert_true(parse_ctl({})->help && parse_ctl({"help"})->help);
+}
+
+TEST(ctl_requests_can_be_scheduled_or_conditional) {
+    const auto switchover = parse_ctl({"promote", "--at", "2026-12-24T03:00:00+01:00"});
+    const auto restart = parse_ctl({"restart", "2", "--if-pending", "--if-role", "standby", "--if-older-than", "16.4",
+                                    "--timeout", "30", "--at", "2026-12-24T02:00Z"});
+    const auto now = parse_ctl({"restart", "0"});
+    const auto unschedule = parse_ctl({"unschedule", "77"});
+    assert_true(switchover && restart && now && unschedule);
+    assert_true(switchover->body.at_us == 1798077600000000 && switchover->body.node == -1 &&
+                switchover->body.leader == -1);
+    assert_true(restart->body.node == 2 && restart->body.seconds == 30 && restart->body.at_us == 1798077600000000);
+    const RestartConditions &conditions = restart->body.conditions;
+    assert_true(conditions.pending == 1 && conditions.role == NodeRole::standby && conditions.older_than == 160004);
+    assert_true(now->body.at_us == 0 && now->body.conditions == RestartConditions());
+    assert_true(unschedule->body.schedule == 77);
+}
+
+TEST(ctl_quotes_parameter_values) {
+    const auto set = parse_ctl({"set", "a=1", "b=it's \\d # = x", "c="});
+    const auto reset = parse_ctl({"reset", "a", "b"});
+    assert_true(set && reset);
+    assert_string_equal(set->text.c_str(), "a = '1'\nb = 'it''s \\d # = x'\nc = ''\n");
+    assert_string_equal(reset->text.c_str(), "a\nb\n");
+}
+
+TEST(invalid_ctl_requests_are_refused) {
+    const std::vector<std::string> cases[] = {
+        // clang-format off
+        {"dance"}, {"nodes", "1"}, {"unschedule"}, {"stop", "now"}, {"maintenance", "ON"}, {"maintenance", "on", "off"},
+        {"attach"}, {"attach", "x"}, {"attach", "-1"}, {"attach", "1", "2"}, {"attach", "99999999999"},
+        {"attach", "1", "--for"}, {"detach", "1", "--drain"}, {"detach", "1", "--drain", "-3"},
+        {"weight", "1"}, {"weight", "1", "nan"}, {"weight", "1", "1", "--force"},
+        {"restart"}, {"restart", "1", "--if-role", "replica"}, {"restart", "1", "--if-older-than"},
+        {"restart", "1", "--at"}, {"restart", "1", "--at", "2026-12-24T03:00:00"},
+        {"promote", "1", "--if-pending"}, {"recover", "1", "--at", "2026-12-24T03:00Z"},
+        {"set"}, {"set", "a"}, {"set", "=1"}, {"set", "a=1\nb=2"}, {"reset", "a=1"},
+        // clang-format on
+    };
+    for (const auto &words : cases) {
+        if (parse_ctl(words)) {
+            fail_msg("accepted: %s …", words.front().c_str());
         }
     }
 }
