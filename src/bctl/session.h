@@ -52,8 +52,8 @@ class PollTimer {
     std::chrono::milliseconds interval_{50};
 };
 
-// Waits for the operation that `started` started, at most for --wait, and prints its outcome. With --wait=0, or if the
-// operation was only scheduled, prints the message of `started` at once.
+// Waits for the operation in the response `started`, at most for --wait, and prints its outcome. With --wait=0, or if
+// the operation was only scheduled, prints the message of `started` at once.
 ExitCode follow_operation(Session &session, const CommandLine &line, const CommandResult<Json> &started);
 
 // Waits until `node` is no longer draining, and meanwhile shows how many of its connections are in use.

@@ -255,7 +255,7 @@ void print_answer(const AnswerBody &answer, FILE *out) {
     fprintf(out, "%.*s\n", static_cast<int>(strnlen(answer.message, sizeof answer.message)), answer.message);
 }
 
-// Polls for an operation's outcome. Returns nullopt if it still runs after `patience`, or the outcome is unavailable.
+// Polls for an operation's outcome. Returns nullopt if it still runs after `timeout`, or the outcome is unavailable.
 std::optional<AnswerBody> wait_for_outcome(ControlChannel &channel, uint64_t operation, std::chrono::seconds timeout) {
     CtlRequest request;
     request.body.kind = RequestKind::show_operations;
