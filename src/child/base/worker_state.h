@@ -1,15 +1,9 @@
-// worker_state.h: what the parts of one worker share: the loop, the clocks, the configuration, views of shared memory,
-// the interning tables, the login rules and the nodes.
+// worker_state.h: when to warn that the certificate which clients are shown is about to expire.
 //
-// One object per worker process, created after the fork and passed to every part by reference. Higher layers add their
-// own state in derived classes: first ServingWorker for the sessions, then WorkerProcess.
+// The first warning comes two weeks before, or a fifth of the lifetime if that is less. It repeats daily. Pure.
 #pragma once
 
-#include "child/base/announcement.h"
-#include "child/base/auth_query.h"
-#include "child/base/certificate_watch.h"
-#include "child/base/client_lookups.h"
-#include "child/base/external_checks.h"
+#include "child/base/login_services.h"
 #include "child/base/write_lease.h"
 #include "child/login/auth_hba.h"
 #include "child/login/auth_key_cache.h"
@@ -19,7 +13,6 @@
 #include "child/protocol/proxied_clients.h"
 #include "child/protocol/tls_acceptor.h"
 #include "child/protocol/tls_connector.h"
-#include "child/routing/redirect_preference.h"
 #include "child/routing/routing_need.h"
 #include "child/routing/topology.h"
 #include "child/state/parameter_set.h"
@@ -31,9 +24,37 @@
 #include "sql/statement_cache.h"
 
 #include <algorithm>
+#include <cstdint>
 #include <memory>
 
 namespace pgbalancer {
+
+class CertificateWatch {
+  public:
+    // Whether a warning is due now. All times are seconds since the Unix epoch. Call this periodically.
+    bool must_warn(int64_t begins_s, int64_t expires_s, int64_t now_s) {
+        const int64_t ahead_s = std::min(kAheadS, (expires_s - begins_s) / 5);
+        if (now_s < expires_s - ahead_s || (expires_s == about_s_ && now_s - warned_s_ < kDayS)) {
+            return false;
+        }
+        about_s_ = expires_s;
+        warned_s_ = now_s;
+        return true;
+    }
+
+  private:
+    static constexpr int64_t kDayS = 86400;
+    static constexpr int64_t kAheadS = 14 * kDayS;
+    int64_t about_s_ = 0;
+    int64_t warned_s_ = 0;
+};
+
+// PART
+// what the parts of one worker share: the loop, the clocks, the configuration, views of shared memory,
+// the interning tables, the login rules and the nodes.
+//
+// One object per worker process, created after the fork and passed to every part by reference. Higher layers add their
+// own state in derived classes: first ServingWorker for the sessions, then WorkerProcess.
 
 class Worker {
   public:

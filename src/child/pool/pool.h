@@ -1,22 +1,13 @@
-// pool.h: the server connections of one worker, and the sessions that wait for one.
+// pool.h: whether an unused server connection is closed for another lane when all of a worker's slots are taken.
 //
-// A Pool is shared by all sessions of one (database, server user). A Lane is a pool's connections to one node. Pools
-// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a lane,
-// waiting sessions are served in arrival order. Between lanes, an idle connection is closed when another lane needs its
-// slot (slot_policy.h), and a busy lane cannot starve a lane without connections. Not every connection fits every
-// session (ServerConnection::fits), so a session whose connection is still being opened can be overtaken by a session
-// that fits an existing one. During a hold, all sessions that need the node wait (pool_hold.cpp). Single-threaded;
-// nothing blocks.
+// Closing a connection and opening another costs far more than a transaction. If a waiting lane (pool.h) could take any
+// briefly idle connection, busy lanes would constantly take slots from each other. So lanes converge to equal shares,
+// and beyond that a slot moves only after its connection has been idle for a while. Pure; runs in a worker.
 #pragma once
 
-#include "child/pool/login_check.h"
-#include "child/pool/slot_policy.h"
-#include "child/server/cancel.h"
-#include "child/server/departures.h"
-#include "child/server/resolver.h"
+#include "child/server/server_closing.h"
 #include "child/server/server_connection.h"
-#include "child/server/survival.h"
-#include "child/server/unannounced.h"
+#include "child/server/server_login.h"
 #include "child/state/database.h"
 #include "child/state/parameter_set.h"
 #include "child/state/write_right_policy.h"
@@ -33,6 +24,119 @@
 #include <vector>
 
 namespace pgbalancer {
+
+// A connection that has been idle this long gives its slot to any lane that needs one.
+inline constexpr int64_t kIdleGivesWayMs = 100;
+
+// Whether an idle connection gives its slot to a lane with waiters. `has` counts the connections of its own lane,
+// itself included, and `needer_has` those of the waiting lane. Both include connections that are being opened.
+constexpr bool gives_way(int has, int needer_has, int64_t idle_ms) {
+    return needer_has == 0 || has > needer_has + 1 || idle_ms >= kIdleGivesWayMs;
+}
+
+// How long a lane's first waiter may be overtaken by the waiters of a lane that keeps its connections busy.
+inline constexpr int64_t kMaxOvertakenMs = 50;
+
+// Between the lanes of one pool, demand moves back and forth with the lag of the standbys. A connection there counts as
+// idle only after this time, or when a session of the other lane has waited for kMaxOvertakenMs.
+inline constexpr int64_t kIdleInPoolMs = 2000;
+constexpr int64_t idle_within_pool(int64_t idle_ms, int64_t needer_waited_ms) {
+    return idle_ms >= kIdleInPoolMs || needer_waited_ms >= kMaxOvertakenMs ? idle_ms : 0;
+}
+
+// How long a busy lane leaves room at a full server to others. A lane that was refused tries again within two ticks.
+inline constexpr int64_t kYieldMs = 300;
+
+// A lane's claim to a slot.
+struct SlotClaim {
+    int connections = 0;    // including connections that are being opened
+    int64_t waited_ms = -1; // how long the lane's first waiter has waited; -1 if no session waits
+};
+
+// Which of two lanes with waiters gets a slot first: the one with fewer connections, then the one that has waited
+// longer.
+constexpr bool comes_before(SlotClaim one, SlotClaim other) {
+    return one.connections != other.connections ? one.connections < other.connections : one.waited_ms > other.waited_ms;
+}
+
+// Whether a connection that `owner` has just released is closed to make room for `needy`. The length of the owner's
+// queue counts only for its last connection: otherwise a pool with many clients would make all pools wait as long.
+constexpr bool is_taken_over(SlotClaim owner, SlotClaim needy) {
+    if (!gives_way(owner.connections, needy.connections, 0)) {
+        return false;
+    }
+    if (owner.waited_ms < 0) {
+        return true;
+    }
+    if (owner.connections == 1) {
+        return needy.waited_ms >= owner.waited_ms + kMaxOvertakenMs;
+    }
+    // A lane that has connections first waits for kMaxOvertakenMs, because one of its own may be free sooner.
+    return needy.connections == 0 || needy.waited_ms >= kMaxOvertakenMs;
+}
+
+// PART
+// whether one node still accepts the logins of one pool.
+//
+// PostgreSQL looks at pg_hba.conf, the password, LOGIN, CONNECT and connection limits only when a connection is opened.
+// A new client that is served by pooled connections would escape all of that. So it is admitted only if the server has
+// accepted a login of its pool in the last seconds. Every connection that the pool opens counts. If there was none, a
+// *login check* opens a connection for this purpose alone and closes it again.
+//
+// A member of each Lane; Pools runs the checks (pool_login_checks.cpp). Times are Worker::now_ms().
+
+// How long an accepted login admits new clients. SECURITY.md promises ten seconds.
+inline constexpr int64_t kLoginHoldsMs = 8000;
+// If the last result is older than this, a new client starts the next check. The client waits for that check only if
+// the result is also older than kLoginHoldsMs.
+inline constexpr int64_t kLoginRecheckMs = 5000;
+
+struct LoginCheck {
+    enum class Result : uint8_t {
+        none,
+        accepted,
+        refused,
+        full, // the server has no free connection, and the lane has no open one
+    };
+    enum class Stage : uint8_t {
+        none,
+        logs_in,
+        // The server is full or does not answer the login, so the check reads the catalog over a pooled connection.
+        awaits_connection,
+        reads_catalog,
+    };
+
+    bool is_newer_than(int64_t ms) const { return result != Result::none && as_of_ms >= ms; }
+    // The result of a login that began earlier than the last one is ignored.
+    void note(Result found, int64_t login_began_ms) {
+        if (login_began_ms >= as_of_ms) {
+            result = found;
+            as_of_ms = login_began_ms;
+        }
+    }
+
+    Result result = Result::none;
+    int64_t as_of_ms = 0; // when the login that gave `result` began
+    std::string refusal;  // with Result::refused: body of the ErrorResponse
+
+    // -- The check in progress, or the last one.
+    Stage stage = Stage::none;
+    bool bars_reads = false; // reads avoid this standby: a client was admitted without a recent result from it
+    int64_t began_ms = 0;
+    std::unique_ptr<ServerConnection> connection; // exists during Stage::logs_in
+    std::string failure;                          // why the check's login failed: body of an ErrorResponse
+};
+
+// PART
+// the server connections of one worker, and the sessions that wait for one.
+//
+// A Pool is shared by all sessions of one (database, server user). A Lane is a pool's connections to one node. Pools
+// owns all pools and the worker's slots: at most max_pool server connections over all pools and nodes. Within a lane,
+// waiting sessions are served in arrival order. Between lanes, an idle connection is closed when another lane needs its
+// slot (slot_policy.h), and a busy lane cannot starve a lane without connections. Not every connection fits every
+// session (ServerConnection::fits), so a session whose connection is still being opened can be overtaken by a session
+// that fits an existing one. During a hold, all sessions that need the node wait (pool_hold.cpp). Single-threaded;
+// nothing blocks.
 
 class ServingWorker;
 class Session;

@@ -8,6 +8,7 @@
 
 #include "child/routing/router.h"
 #include "child/state/parameter_set.h"
+#include "common/pattern.h"
 #include "config/config.h"
 #include "sql/catalog_facts.h"
 #include "sql/statement_cache.h"
@@ -15,6 +16,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace pgbalancer {
 
@@ -63,6 +65,34 @@ class RoutingRules {
     LoadBalancing how_;
     std::unique_ptr<Lists> lists_;
     uint32_t number_;
+};
+
+// PART
+// where the redirect preference lists send a session's reads.
+//
+// The worker builds this from its Config at startup and at each reload, and asks it once per session, at login. Pure;
+// allocates.
+
+class RedirectPreferences {
+  public:
+    explicit RedirectPreferences(const Config &config);
+
+    // The app_name list has priority over the database list, and that over the user list. In each list, the first
+    // pattern that matches the whole name wins. `app_name` is the value from the startup packet.
+    [[nodiscard]] RedirectTarget target_for(std::string_view user, std::string_view database,
+                                            std::string_view app_name) const;
+
+  private:
+    struct Entry {
+        Pattern pattern;
+        RedirectTarget target;
+    };
+    static std::vector<Entry> compiled(const std::vector<RedirectEntry> &list);
+    static const RedirectTarget *find(const std::vector<Entry> &list, std::string_view name);
+
+    std::vector<Entry> by_user_;
+    std::vector<Entry> by_database_;
+    std::vector<Entry> by_app_name_;
 };
 
 } // namespace pgbalancer

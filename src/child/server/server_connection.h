@@ -1,28 +1,17 @@
-// server_connection.h: one connection of a worker to one node, leased to one session at a time.
-//
-// ServerConnection speaks the protocol to the server. It connects, logs in, forwards replies to the session's client
-// without copying them, and keeps the replies to pgbalancer's own queries. Its parts track the pending replies
-// (owed_replies.h) and the settings (established.h). The worker's Pools owns the connection and frees it at the end of
-// the turn, never inside a callback. All input from the server is checked; invalid input closes the connection.
-//
-// The class has many members. State that makes sense alone has its own class; the rest is the life cycle of one socket.
+// server_connection.h: publishes the state of one server connection in shared memory, for SHOW POOL_PROCESSES and the
+// REST API.
 #pragma once
 
 #include "child/protocol/endpoint.h"
 #include "child/protocol/wire.h"
-#include "child/server/drawn_here.h"
-#include "child/server/established.h"
-#include "child/server/input_copy.h"
-#include "child/server/opening.h"
+#include "child/server/connection_state.h"
 #include "child/server/owed_replies.h"
-#include "child/server/own_answer.h"
-#include "child/server/resolver.h"
-#include "child/server/sent_ahead.h"
-#include "child/server/shown_connection.h"
+#include "child/server/server_login.h"
 #include "child/state/changed_tables.h"
 #include "child/state/loss_policy.h"
 #include "child/state/parameter_set.h"
 #include "child/state/read_guard.h"
+#include "common/event_loop.h"
 #include "shm/layout.h"
 
 #include <cstdint>
@@ -34,6 +23,70 @@
 #include <vector>
 
 namespace pgbalancer {
+
+class ServerConnection;
+class Worker;
+
+class ShownConnection {
+  public:
+    ShownConnection(Worker &worker, int slot);
+
+    // Publishes the connection's details and its session. This is slow, so it is called rarely.
+    void show(const ServerConnection &server, std::string_view pinned_reason);
+    // The identity of the session that show() last published, or 0 if there was none.
+    uint64_t session() const { return session_; }
+    // Publishes the lease state. Called whenever that state changes.
+    void show_lease(const ServerConnection &server);
+    void clear() { slot_.clear(); }
+
+    // Counts a new lease, and returns the number of earlier leases.
+    uint64_t count_lease() { return leases_++; }
+    bool was_leased() const { return leases_ > 0; }
+
+  private:
+    Worker &worker_;
+    std::unique_ptr<ConnectionSlotShm> unseen_; // private stand-in for a connection that has no slot
+    ConnectionSlotShm &slot_;
+    const int64_t created_us_;
+    uint64_t session_ = 0;
+    uint64_t leases_ = 0;
+};
+
+// PART
+// Unannounced lists server connections whose replies are held until the other pgbalancers know that this
+// one is writing (announcement.h). One per worker; nothing blocks.
+
+class Pools;
+class ServerConnection;
+
+class Unannounced {
+  public:
+    // `bell` is a descriptor that becomes readable when the announcement is in force, or -1 if there is none.
+    Unannounced(Pools &pools, int bell) : pools_(pools), bell_(bell) {}
+    void start();
+
+    // Calls server.go_on() once the announcement is in force. Holding a connection twice is harmless.
+    void hold(const ServerConnection &server);
+    void go_on();
+
+  private:
+    void on_bell(short what);
+
+    Pools &pools_;
+    const int bell_;
+    IoEvent event_;
+    std::vector<int> held_; // slots of server connections
+};
+
+// PART
+// one connection of a worker to one node, leased to one session at a time.
+//
+// ServerConnection speaks the protocol to the server. It connects, logs in, forwards replies to the session's client
+// without copying them, and keeps the replies to pgbalancer's own queries. Its parts track the pending replies
+// (owed_replies.h) and the settings (established.h). The worker's Pools owns the connection and frees it at the end of
+// the turn, never inside a callback. All input from the server is checked; invalid input closes the connection.
+//
+// The class has many members. State that makes sense alone has its own class; the rest is the life cycle of one socket.
 
 class Pool;
 class Pools;

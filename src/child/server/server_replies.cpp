@@ -5,8 +5,10 @@
 #include "child/server/server_connection.h"
 #include "child/session/session.h"
 #include "common/log.h"
+#include "common/words.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -472,5 +474,201 @@ void ServerConnection::deliver_local_replies() {
 void ServerConnection::send_sync() { send_copy({kSync, sizeof kSync}); }
 
 void ServerConnection::send_flush() { send_copy({kFlush, sizeof kFlush}); }
+
+// PART
+// how a ServerConnection handles the replies to pgbalancer's own statements, which clients
+// never see.
+
+// -- Replies to statements that were sent ahead (sent_ahead.h).
+
+// Returns false if the message is not a reply to a statement sent ahead. The caller then handles it as usual.
+bool ServerConnection::take_reply_ahead(char type, std::string_view body) {
+    const std::string_view replies = ahead_.numbers != nullptr ? "2DCNEZ" : "12DCNE";
+    if (replies.find(type) == std::string_view::npos || (type == 'E' && read_report(body).fatal())) {
+        return false;
+    }
+    if (ahead_.numbers != nullptr) {
+        take_numbers_ahead(type, body);
+    } else if (type == 'C') {
+        ahead_.settings--;
+    } else if (type == 'E') {
+        on_settings_refused(read_report(body), body);
+    }
+    return true;
+}
+
+void ServerConnection::take_numbers_ahead(char type, std::string_view body) {
+    NumbersAhead &question = *ahead_.numbers;
+    if (type == 'D') {
+        append_columns(body, question.answer);
+    } else if (type == 'E') {
+        const ServerReport report = read_report(body);
+        question.failed = true;
+        question.nothing_drawn = report.sqlstate == "55000" && report.routine == "currval_oid";
+        if (report.sqlstate == "26000") {
+            mark_stale(); // a function has deallocated statements
+        }
+    } else if (type == 'Z') {
+        const std::unique_ptr<NumbersAhead> answered = std::move(ahead_.numbers);
+        pools_.on_numbers_ahead(*this, *answered);
+    }
+}
+
+// Handles an error in the settings sent ahead. The server skips the session's messages and is in a failed transaction.
+void ServerConnection::on_settings_refused(const ServerReport &report, std::string_view body) {
+    if (session_ == nullptr || report.sqlstate == "57014") { // a cancel request must not end the session
+        give_up();
+        return;
+    }
+    const Error error{std::string(report.message), std::string(report.sqlstate)};
+    on_own_query_done(*session_, Purpose::settings, &error, body);
+    close();
+}
+
+// -- Replies to queries that a session or the pool waits for.
+
+void ServerConnection::on_own_answer(Purpose purpose) {
+    const bool failed = own_answer_.take_failed();
+    switch (purpose) {
+    case Purpose::cleanup:
+    case Purpose::discard: on_cleaned_up(failed, purpose == Purpose::discard); return;
+    case Purpose::defaults:
+        pool_.take_default_isolation(*this, failed ? std::string() : own_answer_.take_value());
+        return_to_pool();
+        return;
+    case Purpose::rights: // a role that cannot read the catalog still counts as allowed to log in
+        pools_.on_login_rights(*this, own_answer_.take_value() != "f");
+        return_to_pool();
+        return;
+    case Purpose::facts: on_facts(failed); return;
+    case Purpose::inspection: pools_.on_inspected(*this, failed ? &own_answer_.error() : nullptr); return;
+    case Purpose::numbers: on_numbers(failed); return;
+    case Purpose::ticket: {
+        const std::string answer = own_answer_.take_value();
+        if (session_ != nullptr) {
+            session_->options.on_ticket(*session_, failed ? nullptr : &answer, own_answer_.error());
+        }
+        return;
+    }
+    case Purpose::check: {
+        const std::string answer = own_answer_.take_value();
+        if (session_ != nullptr) {
+            on_privilege_check(*session_, failed ? nullptr : &answer, own_answer_.error());
+        }
+        return;
+    }
+    default: {
+        const std::string report = own_answer_.take_report();
+        if (session_ != nullptr) {
+            on_own_query_done(*session_, purpose, failed ? &own_answer_.error() : nullptr, report);
+        }
+        return;
+    }
+    }
+}
+
+void ServerConnection::on_cleaned_up(bool failed, bool discarded) {
+    if (!failed && !expected().empty()) {
+        return; // wait for the DISCARD ALL that follows the ROLLBACK
+    }
+    if (failed || transaction_status() != 'I') {
+        close();
+        return;
+    }
+    if (discarded) {
+        established_.discard_all();
+        drawn_here_.forget();
+        drawn_here_.note_temporary(false);
+        forget_statements();
+    }
+    publish_info({});
+    return_to_pool();
+}
+
+void ServerConnection::on_facts(bool failed) {
+    Database &known = pool_.known();
+    if (failed) {
+        known.abandon_facts();
+        known.retry_ms = worker_.now_ms() + 1000;
+        log_at(LogLevel::warning, "database {}: could not read the system catalogs for routing: {}", pool_.database(),
+               own_answer_.error().message);
+    } else {
+        const std::string before(known.facts.function_of_all());
+        known.finish_facts(worker_.now_ms());
+        if (const std::string_view now = known.facts.function_of_all(); !now.empty() && now != before) {
+            log_at(LogLevel::warning,
+                   "database {}: all statements run on the primary, because a cast or operator for builtin types calls "
+                   "the volatile function {}",
+                   pool_.database(), visible(now));
+        }
+    }
+    return_to_pool();
+}
+
+void ServerConnection::on_numbers(bool failed) {
+    const std::string numbers = own_answer_.take_value();
+    if (!pools_.on_numbers(*this, failed ? nullptr : &numbers)) {
+        return;
+    }
+    if (session_ != nullptr) {
+        on_own_query_done(*session_, Purpose::numbers, nullptr, {});
+    } else {
+        return_to_pool();
+    }
+}
+
+// PART
+// a ServerConnection to a standby. Holds back the replies to a read while it can still be retried on
+// the primary (read_guard.h), and hides from the client that the server is a standby.
+
+ReadGuard &ServerConnection::begin_read(std::string_view batch) {
+    if (guard_ == nullptr) {
+        guard_ = std::make_unique<ReadGuard>();
+    }
+    guard_->begin(batch);
+    return *guard_;
+}
+
+// Forwards a message to the client, or adds it to the replies that are held back. Requires a session.
+void ServerConnection::pass(char type, std::string_view message) {
+    if (holding() && type != 'S') {
+        if (guard_->hold(message)) {
+            return;
+        }
+        release_held();
+    }
+    unanswered_ = false;
+    worker_.to_clients().add(*session_, message);
+}
+
+void ServerConnection::release_held() {
+    if (session_ != nullptr && !guard_->held().empty()) {
+        worker_.to_clients().add_copy(*session_, guard_->held());
+    }
+    guard_->let_go();
+}
+
+// Returns true if the standby's error is withheld, because the read will be retried on the primary. Otherwise releases
+// the held replies ahead of the error. `ours` means that pgbalancer raised the error, which concerns only this client.
+bool ServerConnection::refuse_read(const ServerReport &report, bool ours) {
+    if (!holding()) {
+        return muted();
+    }
+    const Refusal refusal = report.fatal() ? Refusal::passing : refusal_of(report.sqlstate);
+    if (refusal == Refusal::none) {
+        release_held();
+        return false;
+    }
+    log_at(LogLevel::debug, "node {}: retrying a read on the primary after this error: {}", node_number(),
+           report.message);
+    guard_->refuse(ours ? Refusal::passing : refusal);
+    return true;
+}
+
+// Returns the parameter value to show to clients. A standby's in_hot_standby is shown as off, because it describes only
+// the server connection and not the session.
+std::string_view ServerConnection::told_value(std::string_view name, std::string_view value) const {
+    return name == "in_hot_standby" && node_ != pools_.primary() ? std::string_view("off") : value;
+}
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
 // When it is warned of a certificate's end.
-#include "child/base/certificate_watch.h"
+#include "child/base/worker_state.h"
 
 #include "unit/test.h"
 

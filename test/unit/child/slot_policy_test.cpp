@@ -1,4 +1,4 @@
-#include "child/pool/slot_policy.h"
+#include "child/pool/pool.h"
 
 #include "unit/test.h"
 

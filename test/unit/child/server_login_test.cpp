@@ -1,5 +1,5 @@
 // What pgbalancer answers a server that it logs in to, and what it does not believe.
-#include "child/server/login_to_server.h"
+#include "child/server/server_login.h"
 
 #include "child/login/auth_key_cache.h"
 #include "child/login/auth_passwd.h"

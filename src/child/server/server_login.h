@@ -1,18 +1,25 @@
-// login_to_server.h: the login exchange of a new server connection, from the startup packet to the first ReadyForQuery
+// server_login.h: the login exchange of a new server connection, from the startup packet to the first ReadyForQuery
 // (manual: Message Flow, Start-up).
 //
 // Takes messages and returns answers, without a socket or a clock. One object per login. No message is trusted.
 #pragma once
 
 #include "child/login/auth_scram.h"
+#include "child/protocol/tls_opening.h"
 #include "child/state/parameter_set.h"
+#include "common/dns.h"
+#include "common/event_loop.h"
 #include "common/result.h"
+#include "pgclient/asked_password.h"
 
+#include <chrono>
 #include <cstdint>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <unordered_map>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -60,6 +67,60 @@ class LoginToServer {
     uint32_t process_id_ = 0;
     uint32_t cancel_secret_ = 0;
     Error failure_;
+};
+
+// PART
+// resolves a node's host name to an address without blocking the event loop.
+//
+// Numeric addresses and socket directories are answered at once; names go to libevent's resolver, which reads
+// /etc/hosts and /etc/resolv.conf. Answers are kept for kKeep, so a burst of connections asks once or a few times. One
+// per worker.
+
+class ServerConnection;
+
+class Resolver {
+  public:
+    explicit Resolver(EventLoop &loop) : names_(loop) {}
+
+    // Calls asker.on_resolved(address, error), perhaps before it returns.
+    void resolve(const std::string &host, uint16_t port, ServerConnection &asker, ResolverTicket &ticket);
+
+  private:
+    static constexpr std::chrono::seconds kKeep{10};
+    struct Known {
+        ResolvedAddress address;
+        std::chrono::nanoseconds until;
+    };
+
+    DnsClient names_;
+    std::unordered_map<std::string, Known> known_; // keyed by "host:port"; one entry per node
+};
+
+// PART
+// the state that a server connection needs only until it has logged in.
+
+struct Opening {
+    // `user`, `secret` and `keys` are passed to LoginToServer.
+    Opening(const std::string &user, const Secret *secret, KeyCache &keys, std::string packet = {})
+        : startup_packet(std::move(packet)), login(user, secret, keys) {}
+
+    // -- The password, if it comes from password_command.
+    std::string host; // the node's host name, if it has one
+    AskedPassword password;
+    IssuedPassword issued;
+    bool renewed = false; // the server has already refused one password in this login
+    IoEvent asking;       // armed while the connection waits for the password
+
+    ResolverTicket resolving;
+    std::string startup_packet;
+    LoginToServer login;
+
+    // -- Encryption.
+    TlsConnectorRef connector; // null if the configured TLS files cannot be used
+    bool encrypts = false;
+    bool second = false;                    // this is the second attempt, with `encrypts` reversed
+    std::string refusal;                    // ErrorResponse body with which the server refused an earlier attempt
+    std::unique_ptr<TlsOpening> encryption; // set during the TLS negotiation
 };
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-#include "child/server/preparing.h"
+#include "child/server/statement_replay.h"
 
 #include "child/server/server_connection.h"
 #include "sql/parameter_count.h"

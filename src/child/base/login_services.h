@@ -1,18 +1,24 @@
-// auth_query.h: asking the servers for the passwords of users without an entry in pool_passwd.
+// login_services.h: asking the servers for the passwords of users without an entry in pool_passwd.
 //
 // One per worker, with at most one connection, which belongs to auth_user. Nothing from a client reaches it except the
 // user name, and the database name if auth_database is empty. Queries run one at a time, and logins of the same user
 // share a query that is not sent yet. Any node that is up can answer; the primary is tried first. Never blocks.
 #pragma once
 
+#include "authenticator/login_question.h"
 #include "child/login/fetched_secrets.h"
 #include "child/login/lookup_policy.h"
 #include "common/event_loop.h"
+#include "common/host_names.h"
+#include "common/unique_fd.h"
+#include "config/config.h"
 #include "pgclient/node_connection.h"
 
+#include <cstddef>
 #include <cstdint>
 #include <functional>
 #include <list>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -100,6 +106,98 @@ class AuthQuery {
     std::unordered_map<int, int64_t> doubtful_until_ms_; // by node: until when it is avoided after a failure
     TimerEvent next_;
     TimerEvent limit_; // the time limit for the connection's current stage
+};
+
+// PART
+// logins that wait for information which a pool_hba rule needs: the client's host name, or the
+// members of roles.
+//
+// One per worker. The health process reads the role members from the primary, usually before clients connect.
+
+class Worker;
+
+class ClientLookups final : HostNames::Asker {
+  public:
+    explicit ClientLookups(Worker &worker);
+
+    // Returns the name, valid until the next call, or null. After null, a later callback calls Worker::on_looked_up().
+    const std::string *host_name(const PeerAddress &address, uint32_t session, uint64_t identity);
+    // Calls Worker::on_looked_up() later, when the role members are known or the wait has timed out.
+    void await_members(uint32_t session, uint64_t identity);
+
+  private:
+    struct WaitingLogin {
+        uint32_t session;
+        uint64_t identity;
+        std::optional<PeerAddress> address; // the address being looked up; empty if the login waits for role members
+        int64_t since_ms;
+    };
+
+    void on_host_name(const PeerAddress &address, const std::string &name) override;
+    void on_period();
+    template <class Meant> void tell(Meant meant, const std::string *host_name);
+
+    Worker &worker_;
+    std::vector<WaitingLogin> waiting_;
+    HostNames names_;
+    TimerEvent period_;
+};
+
+// PART
+// logins that wait for an external service (LDAP or PAM) to check their password.
+//
+// One per worker. The authenticator (main/authenticator.h) runs each check in a separate process. Only a limited number
+// of checks run at once for the same servers, and the rest wait here. So servers that hang delay only the logins that
+// need them.
+
+class Worker;
+
+class ExternalChecks {
+  public:
+    static constexpr size_t kMostAtOnce = 16;   // running checks of one Check::kind()
+    static constexpr size_t kMostWaiting = 256; // waiting checks of one kind, in addition to the running ones
+
+    ExternalChecks(Worker &worker, int authenticator) : worker_(worker), authenticator_(authenticator) {}
+
+    // Queues a check. A later callback calls Worker::on_checked() for the session, before authentication_timeout.
+    // Returns false if too many checks already wait for the same servers.
+    [[nodiscard]] bool ask(LoginQuestion question, uint32_t session, uint64_t identity);
+    // Cancels the session's check. A process that is running the check stops.
+    void forget(uint32_t session, uint64_t identity);
+
+  private:
+    class Check {
+      public:
+        Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity);
+        // Passes the check to the authenticator. Returns false if that is not possible now.
+        bool begin();
+        bool under_way() const { return static_cast<bool>(socket_); }
+        // Names the LDAP servers or the PAM service. Checks of one kind share the limits.
+        const std::string &kind() const { return kind_; }
+        bool is_for(uint32_t session, uint64_t identity) const { return session_ == session && identity_ == identity; }
+
+      private:
+        void on_answer(short);
+        void on_time_over();
+
+        ExternalChecks &owner_;
+        std::string kind_;
+        uint32_t session_;
+        uint64_t identity_;
+        SecretText question_; // cleared when the question has been sent
+        UniqueFd socket_;
+        IoEvent event_;
+        TimerEvent limit_;
+        friend class ExternalChecks;
+    };
+    void end(const Check &check, const LoginAnswer &answer);
+    void begin_next();
+
+    Worker &worker_;
+    UniqueFd authenticator_;  // each check is passed here as a socket that holds the question
+    std::list<Check> checks_; // in arrival order
+    std::list<Check> ended_;  // keeps the last finished check alive, because it ends inside its own callback
+    TimerEvent again_;
 };
 
 } // namespace pgbalancer

@@ -1,11 +1,20 @@
-#include "child/base/auth_query.h"
+#include "child/base/login_services.h"
 
 #include "child/base/worker_state.h"
 #include "child/login/auth_query_answer.h"
+#include "child/login/lookup_policy.h"
+#include "common/passed_descriptor.h"
 #include "pgclient/logins.h"
 #include "pgclient/server_error.h"
 
 #include <algorithm>
+#include <array>
+#include <cerrno>
+#include <chrono>
+#include <iterator>
+#include <string_view>
+#include <sys/socket.h>
+#include <unordered_map>
 #include <utility>
 
 namespace pgbalancer {
@@ -239,6 +248,171 @@ void AuthQuery::tell(const Questions &answered, const FetchedSecret &answer) {
         for (const auto &[session, identity] : question.askers) {
             worker_.on_fetched(session, identity, answer);
         }
+    }
+}
+
+namespace {
+
+constexpr std::chrono::milliseconds kMembersPeriod{50};
+
+} // namespace
+
+ClientLookups::ClientLookups(Worker &worker) : worker_(worker), names_(worker.loop(), *this) {}
+
+const std::string *ClientLookups::host_name(const PeerAddress &address, uint32_t session, uint64_t identity) {
+    const std::string *known = names_.find(address);
+    if (known == nullptr) {
+        waiting_.push_back({session, identity, address, worker_.now_ms()});
+    }
+    return known;
+}
+
+void ClientLookups::await_members(uint32_t session, uint64_t identity) {
+    waiting_.push_back({session, identity, std::nullopt, worker_.now_ms()});
+    if (!period_.pending()) {
+        period_.arm<&ClientLookups::on_period>(worker_.loop(), kMembersPeriod, this);
+    }
+}
+
+void ClientLookups::on_host_name(const PeerAddress &address, const std::string &name) {
+    const std::string copy = name; // a notified session may start another lookup, which invalidates `name`
+    tell([&](const WaitingLogin &login) { return login.address == address; }, &copy);
+}
+
+void ClientLookups::on_period() {
+    const bool known = worker_.members() != nullptr;
+    const int64_t before_ms = worker_.now_ms() - lookup_patience_ms(worker_.config(), true);
+    tell([&](const WaitingLogin &login) { return !login.address && (known || login.since_ms <= before_ms); }, nullptr);
+    if (!period_.pending() &&
+        std::ranges::any_of(waiting_, [](const WaitingLogin &login) { return !login.address.has_value(); })) {
+        period_.arm<&ClientLookups::on_period>(worker_.loop(), kMembersPeriod, this);
+    }
+}
+
+// Notifies the logins that `meant` selects. They are removed first, because a session may start a new wait at once.
+template <class Meant> void ClientLookups::tell(Meant meant, const std::string *host_name) {
+    const auto told =
+        std::stable_partition(waiting_.begin(), waiting_.end(), [&](const WaitingLogin &l) { return !meant(l); });
+    const std::vector<WaitingLogin> logins(std::make_move_iterator(told), std::make_move_iterator(waiting_.end()));
+    waiting_.erase(told, waiting_.end());
+    for (const WaitingLogin &login : logins) {
+        worker_.on_looked_up(login.session, login.identity, host_name);
+    }
+}
+
+namespace {
+
+constexpr size_t kLongestPacket = 8192;
+constexpr std::chrono::milliseconds kPause{20};
+
+// The time limit of a check. It is shorter than authentication_timeout, so that the log can say why the login failed.
+std::chrono::milliseconds patience(const Config &config) {
+    constexpr std::chrono::milliseconds kMost{60'000};
+    const auto own = config.authentication_timeout;
+    return own.count() == 0 ? kMost : std::min(kMost, own * 8 / 10);
+}
+
+// Names the service that a rule uses. If the service hangs, all checks of this kind hang together.
+std::string kind_of(const ExternalRule &rule) {
+    if (const auto *pam = std::get_if<PamRule>(&rule)) {
+        return "PAM service \"" + pam->service + "\"";
+    }
+    const auto &ldap = std::get<LdapRule>(rule);
+    return "LDAP server \"" + (ldap.servers.empty() ? ldap.base_dn : ldap.servers) + "\", port " +
+           std::to_string(ldap.port);
+}
+
+} // namespace
+
+ExternalChecks::Check::Check(ExternalChecks &owner, const LoginQuestion &question, uint32_t session, uint64_t identity)
+    : owner_(owner), kind_(kind_of(question.rule)), session_(session), identity_(identity),
+      question_(write_question(question)) {
+    // The worker waits a little longer than the checking process, because that process's error names the server.
+    limit_.arm<&Check::on_time_over>(owner.worker_.loop(), question.patience * 9 / 8, this);
+}
+
+// Writes the question into a new socket pair, whose other end only the authenticator gets.
+bool ExternalChecks::Check::begin() {
+    int ends[2];
+    if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) != 0) {
+        return false;
+    }
+    UniqueFd ours(ends[0]);
+    const UniqueFd theirs(ends[1]);
+    const std::string_view question = question_.view();
+    if (send(ours.get(), question.data(), question.size(), MSG_DONTWAIT | MSG_NOSIGNAL) < 0 ||
+        !pass_descriptor(owner_.authenticator_.get(), theirs.get())) {
+        return false;
+    }
+    question_ = {};
+    socket_ = std::move(ours);
+    event_.arm<&Check::on_answer>(owner_.worker_.loop(), socket_.get(), EV_READ, this);
+    return true;
+}
+
+void ExternalChecks::Check::on_answer(short) {
+    std::array<char, kLongestPacket> packet;
+    const ssize_t size = recv(socket_.get(), packet.data(), packet.size(), MSG_DONTWAIT);
+    if (size < 0 && (errno == EAGAIN || errno == EINTR)) {
+        return;
+    }
+    owner_.end(*this,
+               size > 0
+                   ? read_answer({packet.data(), static_cast<size_t>(size)})
+                   : LoginAnswer{.right = false,
+                                 .why_not = "the process that checks LDAP and PAM passwords exited without an answer"});
+}
+
+void ExternalChecks::Check::on_time_over() {
+    owner_.end(*this, {.right = false,
+                       .why_not = under_way() ? "timed out waiting for " + kind_
+                                              : "too many logins were waiting for an answer from " + kind_});
+}
+
+bool ExternalChecks::ask(LoginQuestion question, uint32_t session, uint64_t identity) {
+    question.patience = patience(worker_.config());
+    Check &check = checks_.emplace_back(*this, std::move(question), session, identity);
+    const auto count = std::ranges::count(checks_, check.kind(), &Check::kind);
+    if (static_cast<size_t>(count) > kMostAtOnce + kMostWaiting) {
+        checks_.pop_back();
+        return false;
+    }
+    begin_next();
+    return true;
+}
+
+void ExternalChecks::forget(uint32_t session, uint64_t identity) {
+    if (std::erase_if(checks_, [&](const Check &check) { return check.is_for(session, identity); }) > 0) {
+        begin_next();
+    }
+}
+
+void ExternalChecks::end(const Check &check, const LoginAnswer &answer) {
+    const auto found = std::ranges::find(checks_, &check, [](const Check &one) { return &one; });
+    ended_.clear();
+    ended_.splice(ended_.end(), checks_, found);
+    found->event_.disarm();
+    found->limit_.disarm();
+    found->socket_.reset();
+    begin_next();
+    worker_.on_checked(check.session_, check.identity_, answer);
+}
+
+void ExternalChecks::begin_next() {
+    std::unordered_map<std::string_view, size_t> under_way;
+    for (const Check &check : checks_) {
+        under_way[check.kind()] += check.under_way() ? 1 : 0;
+    }
+    for (Check &check : checks_) {
+        size_t &same = under_way[check.kind()];
+        if (check.under_way() || same >= kMostAtOnce) {
+            continue;
+        }
+        if (!check.begin()) { // the authenticator may be busy, so try again shortly
+            again_.arm<&ExternalChecks::begin_next>(worker_.loop(), kPause, this);
+            return;
+        }
+        same++;
     }
 }
 

@@ -1,0 +1,560 @@
+// pool_queries.cpp: the queries that Pools sends to the primary over an idle connection. They read the catalog facts
+// (CatalogFacts) and a pool's default transaction isolation.
+#include "child/base/worker_state.h"
+#include "child/pool/pool.h"
+#include "child/server/server_connection.h"
+#include "child/session/session.h"
+#include "child/state/restored_numbers.h"
+#include "child/state/saved_numbers.h"
+#include "common/clock.h"
+#include "common/log.h"
+
+#include <algorithm>
+#include <array>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// The minimum time between two catalog queries, even with constant DDL. See also Database::finish_facts().
+constexpr int64_t kFactsIntervalMs = 500;
+constexpr int64_t kBudgetRetryMs = 100;
+
+} // namespace
+
+// Reads a pool's default isolation level once, if needed to route reads to standbys. Returns true if a query was sent.
+bool Pools::ask_for_defaults(ServerConnection &server) {
+    if (!server.pool().wants_default_isolation() || !may_ask(server.node()) ||
+        server.settings()->find("default_transaction_isolation") != nullptr) {
+        return false;
+    }
+    server.pool().ask_default_isolation(server);
+    server.send_internal_query("SHOW default_transaction_isolation", Purpose::defaults);
+    worker_.to_servers().flush();
+    return true;
+}
+
+void Pools::use_idle_for_facts(ServerConnection &server) {
+    Database &known = server.pool().known();
+    if (!known.facts.loaded() && inspect_after_ddl(server)) {
+        return;
+    }
+    // Only the primary is normally asked, because a standby's catalog may lag.
+    if (known.facts_loading || !known.facts_wanted || !may_ask(server.node())) {
+        return;
+    }
+    const uint64_t generation = known.version.facts.load(std::memory_order_acquire);
+    const auto expire = worker_.config().relcache_expire.count();
+    const bool outdated =
+        known.facts_generation != generation || (expire > 0 && worker_.now_ms() - known.facts_ms > expire);
+    if ((known.facts.loaded() && !outdated) || worker_.now_ms() < known.retry_ms) {
+        return;
+    }
+    if (inspect_after_ddl(server)) {
+        return; // the function check comes first, so loaded facts imply checked functions
+    }
+    if (save_numbers(server, nullptr)) {
+        return; // save sequence values first: the query is slow, and their owner may use sequences elsewhere meanwhile
+    }
+    // Facts that have only expired stay in use, and many databases expire together, so their query is charged double.
+    const int64_t cost_ms = known.cost_ms * (known.facts.loaded() && known.facts_generation == generation ? 2 : 1);
+    if (known.facts_wait_for_budget() && !worker_.shared().take_catalog_time(worker_.now_ms(), cost_ms)) {
+        known.retry_ms = worker_.now_ms() + kBudgetRetryMs;
+        return;
+    }
+    if (known.facts_generation != generation) {
+        known.facts.forget(); // sessions must not rely on the old facts while the new ones are read
+        known.sequence_sources.forget();
+    }
+    known.facts_loading = true;
+    known.facts_wanted = false;
+    known.used = false;
+    known.facts_generation = generation;
+    known.asked_ms = worker_.now_ms();
+    known.retry_ms = known.asked_ms + kFactsIntervalMs;
+    server.send_internal_query(catalog_facts_query(), Purpose::facts);
+    worker_.to_servers().flush();
+}
+
+void Pools::outdate_facts() {
+    for (const auto &[name, known] : databases_) {
+        known->facts_generation = UINT64_MAX;
+        known->facts_wanted = true;
+    }
+}
+
+// Rereads facts after relcache_expire, even if only reads are running, and after DDL if the query was postponed.
+void Pools::want_outdated_facts() {
+    const auto expire = worker_.config().relcache_expire.count();
+    if (primary_ < 0 || bars(primary_)) {
+        return;
+    }
+    for (const auto &[key, pool] : pools_) {
+        Database &known = pool->known();
+        Lane &lane = pool->lane(primary_);
+        const bool expired = expire > 0 && known.used && worker_.now_ms() - known.facts_ms > expire;
+        if (known.facts.loaded() ? !expired : !known.facts_wanted) {
+            continue;
+        }
+        known.facts_wanted = true;
+        if (!lane.idle.empty() && !known.facts_loading) {
+            ServerConnection &server = *lane.idle.back();
+            use_idle_for_facts(server);
+            if (server.state() != ServerConnection::State::idle) {
+                lane.idle.pop_back();
+            }
+        }
+    }
+    worker_.to_servers().flush();
+}
+
+// PART
+// Pools inspecting a server connection between two leases. An inspection is a function check
+// (function_watch.h), or the probe that finds what a login trigger has left on a new connection.
+
+namespace {
+
+// A login trigger may look its values up in a table. New sessions get a changed value within ten seconds.
+constexpr int64_t kLoginSettingsHoldMs = 8000;
+constexpr int64_t kCheckLateMs = 1000;
+
+// Returns the key under which workers share this result of a function check; see FunctionChecksShm.
+uint64_t finding_of(const ServerConnection &server, const std::string &digest) {
+    return SharedState::name_key(server.pool().database() + '\0' + std::to_string(server.node()) + ' ' + digest);
+}
+
+} // namespace
+
+// Starts any due inspection of a free connection that is in no idle list. Returns true if it cannot be lent now.
+bool Pools::inspect(ServerConnection &server) {
+    Database &known = server.pool().known();
+    Inspection &inspection = server.inspection();
+    if (inspection.discard_due) {
+        if (!save_numbers(server, nullptr)) { // otherwise inspect() runs again after the values are saved
+            inspection.discard_due = false;
+            server.send_internal_query("DISCARD ALL", Purpose::discard);
+            worker_.to_servers().flush();
+        }
+        return true;
+    }
+    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
+    const uint64_t finding = finding_of(server, known.functions.digest(server.node()));
+    known.functions.confirm(server.node(), worker_.shared().function_checks().time_of(finding), generation);
+    inspection.question =
+        known.functions.question_before_lease(server.node(), server.node() == primary_, worker_.now_ms(), generation);
+    if (inspection.question) {
+        begin_inspection(server, inspection.question.sql());
+        return true;
+    }
+    if (known.functions.details().login_trigger && !std::exchange(inspection.login_probed, true)) {
+        if (server.was_leased()) { // a probe could not tell the trigger's state from a session's
+            server.mark_stale();
+            give_back(server);
+        } else {
+            begin_inspection(server, probe_query({.custom_settings = known.custom_settings}));
+        }
+        return true;
+    }
+    inspection.next_ms = known.functions.due_ms(server.node());
+    return false;
+}
+
+// The check that comes with the probe is too late for a function that is replaced again while its caller's transaction
+// is open. So after DDL for a function there is a check before the next lease, too. Returns true if a check is running.
+bool Pools::inspect_after_ddl(ServerConnection &server) {
+    Inspection &inspection = server.inspection();
+    if (server.node() != primary_ || inspection.just_checked) {
+        return false;
+    }
+    Database &known = server.pool().known();
+    const uint64_t generation = known.version.functions.load(std::memory_order_acquire);
+    inspection.question = known.functions.question_after_ddl(primary_, worker_.now_ms(), generation);
+    if (inspection.question) {
+        begin_inspection(server, inspection.question.sql());
+    }
+    return inspection.under_way;
+}
+
+void Pools::begin_inspection(ServerConnection &server, const std::string &sql) {
+    server.inspection().under_way = true;
+    lane_of(server).inspecting++;
+    saving_++; // makes a session wait for this connection if its sequence values are there
+    server.send_internal_query(sql, Purpose::inspection);
+    worker_.to_servers().flush();
+}
+
+void Pools::end_inspection(ServerConnection &server) {
+    if (std::exchange(server.inspection().under_way, false)) {
+        lane_of(server).inspecting--;
+        saving_--;
+    }
+}
+
+// Runs the function checks in idle databases too, because a client may connect at any time.
+void Pools::inspect_idle(int64_t now_ms) {
+    for_each_lane([&](Lane &lane) {
+        if (lane.idle.empty() || lane.inspecting > 0 || bars(lane.node) ||
+            now_ms < lane.pool->known().functions.due_ms(lane.node)) {
+            return;
+        }
+        ServerConnection &server = *lane.idle.back();
+        lane.idle.pop_back();
+        if (!inspect(server)) {
+            lane.idle.push_back(&server);
+        }
+    });
+}
+
+void Pools::on_inspected(ServerConnection &server, const Error *error) {
+    Inspection &inspection = server.inspection();
+    ProbeResult found = server.take_probe();
+    const bool complete = inspection.question.asks == FunctionQuestion::Asks::details ||
+                          found.functions.digest == inspection.question.known_digest;
+    if (error != nullptr) {
+        log_at(LogLevel::warning, "node {}, database {}: could not check {}: {}", server.node_number(),
+               server.pool().database(),
+               inspection.question ? "whether functions have changed" : "the state of a new server connection",
+               error->message);
+    }
+    if (!inspection.question) {
+        inspection.login_left_state = error != nullptr || (found.reasons & ~kPinnedBySetting) != 0 ||
+                                      server.pool().known().functions.details().login_trigger_keeps_state;
+        if (!found.settings.empty()) {
+            inspection.replace_ms = server.opened_ms() + kLoginSettingsHoldMs;
+        }
+        server.established().note_login_settings(std::move(found.settings));
+    } else if (error != nullptr) {
+        server.pool().known().functions.take_failure(server.node(), inspection.question);
+    } else {
+        take_function_answer(server, std::move(found.functions));
+    }
+    Lane &lane = lane_of(server);
+    end_inspection(server);
+    server.end_inspection();
+    if (!std::exchange(inspection.numbers_wanted, false) || !save_numbers(server, nullptr)) {
+        inspection.just_checked = complete;
+        give_back(server);
+        inspection.just_checked = false;
+    }
+    open_for(lane);
+}
+
+void Pools::take_function_answer(ServerConnection &server, FunctionAnswer answer) {
+    Database &known = server.pool().known();
+    const bool primary = server.node() == primary_;
+    const bool facts_differ = known.facts.loaded() && known.facts.function_digest() != answer.digest;
+    worker_.shared().function_checks().note(finding_of(server, answer.digest), server.inspection().question.sent_ms);
+    const std::vector<std::string> names = std::move(answer.custom_settings);
+    const FunctionWatch::Change change =
+        known.functions.take_answer(server.node(), primary, server.inspection().question, std::move(answer));
+    // A standby's digest also differs while it lags, so it counts only if the primary is not being checked.
+    const bool decides = primary || primary_ < 0 || worker_.now_ms() > known.functions.due_ms(primary_) + kCheckLateMs;
+    if (facts_differ && !known.facts_loading && decides) {
+        if (known.facts_generation == known.version.facts.load(std::memory_order_acquire)) {
+            // The DDL has bypassed pgbalancer. Writes since then may have changed tables that were not marked.
+            mark_whole_database(worker_.table_marks(), known.facts, monotonic_now_us());
+        }
+        known.facts_generation = UINT64_MAX;
+        known.facts_wanted = true;
+    }
+    if (change.any) {
+        renew_after_change(server, change);
+    }
+    const bool had_too_many = known.too_many_settings;
+    known.add_settings_of_functions(names);
+    if (known.too_many_settings && !had_too_many) {
+        log_at(LogLevel::warning,
+               "database {}: functions set more than {} custom settings; sessions that call a function are pinned",
+               server.pool().database(), known.custom_settings.size());
+    }
+}
+
+// Renews the connections to one database and node, on which changed functions may have run without a probe. Each
+// connection gets DISCARD ALL before its next lease, and is closed once a login check succeeds. It is not closed
+// sooner: after a password change no new connection could be opened, and open sessions would be disconnected.
+void Pools::renew_after_change(const ServerConnection &checked, const FunctionWatch::Change &change) {
+    const Database &known = checked.pool().known();
+    log_at(LogLevel::debug, "node {}, database {}: functions have changed; renewing server connections",
+           checked.node_number(), checked.pool().database());
+    for (const auto &server : slots_) {
+        if (server == nullptr || &server->pool().known() != &known || server->node() != checked.node() ||
+            server->state() < ServerConnection::State::idle) {
+            continue;
+        }
+        Inspection &inspection = server->inspection();
+        inspection.discard_due = true;
+        inspection.next_ms = 0;
+        inspection.replace_ms = std::min(inspection.replace_ms, worker_.now_ms());
+        if (server->established().has_login_settings()) {
+            server->mark_stale(); // DISCARD ALL would remove the login trigger's settings
+        }
+        if (change.bypassed && server->idle_since_ms() >= change.after_ms) {
+            server->established().distrust_settings_after(known.custom_settings.size());
+        }
+        if (server->state() == ServerConnection::State::idle && !server->cancel_in_flight()) {
+            std::erase(lane_of(*server).idle, server.get());
+            give_back(*server);
+        }
+    }
+}
+
+// PART
+// saving and restoring sessions' sequence values. PostgreSQL keeps the values for currval() and
+// lastval() on the server connection that drew them. Before another session gets that connection, Pools reads the
+// values, and the session that owns them keeps them (session_sequences.cpp).
+
+namespace {
+
+std::array<PreparedStatementRef, 2> sure_statements(Worker &worker, const std::vector<uint32_t> &sequences) {
+    return {worker.own_statement(sure_numbers_query(sequences)), worker.own_statement("DISCARD SEQUENCES")};
+}
+
+} // namespace
+
+// Returns the session that owns the sequence values on this connection, or null if no session can ask for them.
+Session *Pools::owner_of(const ServerConnection &server) const {
+    Session *owner = session_at(server.drawn_here().owner_index());
+    return owner != nullptr && server.has_numbers_of(*owner) ? owner : nullptr;
+}
+
+// Saves the sequence values before `next` (may be null) gets the connection. Returns true if it is busy with that now.
+bool Pools::ask_owner_for_numbers(ServerConnection &server, const Session *next) {
+    Session *owner = owner_of(server);
+    if (owner == nullptr || owner == next || !owner->sequences.need_saving(*owner) ||
+        (next != nullptr && ask_ahead_of(*next, server, *owner))) {
+        return false;
+    }
+    ask_for_numbers(server, *owner, owner->sequences.values()->from);
+    return true;
+}
+
+// Sends the query for the values in front of the next session's statement (sent_ahead.h). It cannot be repeated then,
+// so this is only for one sequence: an error loses no other value. Not used if `next` asks for values itself.
+bool Pools::ask_ahead_of(const Session &next, ServerConnection &server, const Session &owner) {
+    const DrawnNumbers &drawn = *owner.sequences.values();
+    const auto *known = drawn.hidden ? nullptr : server.pool().known().sequence_sources.find(drawn.from);
+    if (known == nullptr || !known->sure || known->missing || known->sequences.size() != 1 ||
+        next.sequences.will_be_read(next) || next.blocked() ||
+        !server.ask_numbers_ahead(
+            sure_statements(worker_, known->sequences),
+            {.owner = owner.sequences.user(owner), .sources = drawn.from, .sequences = known->sequences})) {
+        return false;
+    }
+    server.drawn_here().forget();
+    return true;
+}
+
+// Returns the session whose values were requested, or null if it has ended or has discarded its values.
+Session *Pools::owner_of(const NumbersAhead &question) const {
+    Session *owner = session_at(question.owner.index);
+    const bool same = owner != nullptr && owner->identity() == question.owner.identity &&
+                      owner->sequences.user(*owner).draws == question.owner.draws;
+    return same && owner->sequences.need_saving(*owner) ? owner : nullptr;
+}
+
+void Pools::on_numbers_ahead(ServerConnection &server, const NumbersAhead &answered) {
+    const auto saved = answered.failed ? std::nullopt : read_sure_numbers(answered.answer, answered.sequences);
+    if (!saved) {
+        server.pool().known().sequence_sources.doubt(answered.sources);
+    }
+    if (!saved && !answered.nothing_drawn) {
+        server.drawn_here().disown(); // DISCARD SEQUENCES was skipped
+    }
+    Session *owner = owner_of(answered);
+    if (owner != nullptr && (saved || answered.nothing_drawn)) {
+        owner->sequences.on_saved(*owner, saved ? saved->drawn : SequenceNumbers());
+    } else if (owner != nullptr) {
+        owner->sequences.on_lost(*owner);
+    }
+}
+
+void Pools::ask_for_numbers(ServerConnection &server, const Session &owner, std::string sources) {
+    const auto *known = server.pool().known().sequence_sources.find(sources);
+    const bool hidden = owner.sequences.values()->hidden || sources.empty();
+    const bool search = !hidden && (known == nullptr || known->missing);
+    NumbersAsked asked{.sources = std::move(sources), .sequences = {}, .searched = search, .sure = false};
+    std::string question;
+    if (hidden || search || !known->complete) {
+        asked.partly = server.transaction_status() != 'I';
+        question = search_numbers_query(search ? asked.sources : std::string_view(), asked.partly);
+    } else if (known->sure && server.transaction_status() == 'I') {
+        asked.sequences = known->sequences;
+        asked.sure = true;
+    } else {
+        question = careful_numbers_query(known->sequences);
+    }
+    saving_++;
+    if (asked.sure) {
+        server.send_internal_batch(sure_statements(worker_, asked.sequences), Purpose::numbers);
+    } else {
+        server.send_internal_query(question, Purpose::numbers);
+    }
+    server.drawn_here().note_asked(std::move(asked));
+    worker_.to_servers().flush();
+}
+
+// Restores the session's saved sequence values on its leased server connection, which has none.
+void Pools::restore_numbers(ServerConnection &server, const Session &owner, Asked asked) {
+    const bool in_transaction = server.transaction_status() != 'I';
+    saving_++;
+    server.drawn_here().note_asked({.sources = {}, .sequences = {}, .partly = in_transaction, .restored = asked});
+    server.send_internal_query(restore_numbers_query(owner.sequences.values()->told, asked, in_transaction),
+                               Purpose::numbers);
+    worker_.to_servers().flush();
+}
+
+void Pools::on_restored(ServerConnection &server, const NumbersAsked &asked, const std::string *text) {
+    const auto restored = text != nullptr ? read_restored_numbers(*text) : std::nullopt;
+    DrawnHere &there = server.drawn_here();
+    if (server.session() == nullptr) {
+        there.disown();
+        return;
+    }
+    const SequenceUser user = server.session()->sequences.user(*server.session());
+    if (!restored) {
+        there.disown(); // some of the values may have been restored
+        there.note_attempt(user);
+        return;
+    }
+    if (restored->temporary) {
+        server.note_temp_schema();
+        there.note_temporary(there.has_temporary() || !asked.partly);
+    }
+    const bool may_vanish = restored->temporary && !there.has_temporary();
+    if (!restored->last) {
+        there.forget();
+    } else {
+        const Asked lasting = may_vanish ? Asked::nothing : restored->failed ? Asked::last : asked.restored;
+        there.note_restored(user, lasting, !restored->failed && !restored->denied);
+    }
+    if (!restored->last || restored->failed || may_vanish) {
+        there.note_attempt(user);
+    }
+    Pool &pool = *lane_of(server).pool;
+    if (restored->denied || pool.restores_numbers_ == Pool::Restores::unknown) {
+        pool.restores_numbers_ = restored->denied ? Pool::Restores::no : Pool::Restores::yes;
+    }
+}
+
+// Fetches the session's sequence values from another connection that still has them. Returns true if they are coming.
+bool Pools::fetch_numbers(const Session &waiter) {
+    for (const auto &server : slots_) {
+        if (server != nullptr && server->numbers_ahead() != nullptr && owner_of(*server->numbers_ahead()) == &waiter) {
+            worker_.to_servers().flush(); // the query may have been sent ahead of this session's own statement
+            return true;
+        }
+        if (server == nullptr || !server->has_numbers_of(waiter) || server->session() != nullptr) {
+            continue;
+        }
+        if (server->state() == ServerConnection::State::idle) {
+            std::erase(lane_of(*server).idle, server.get());
+            ask_for_numbers(*server, waiter, waiter.sequences.values()->from);
+        }
+        server->inspection().numbers_wanted = server->inspection().under_way;
+        return server->state() == ServerConnection::State::internal;
+    }
+    return false;
+}
+
+// Closes an idle connection, after its sequence values have been saved for their owner.
+void Pools::retire(ServerConnection &idle) {
+    if (!save_numbers(idle, nullptr)) {
+        idle.close();
+        return;
+    }
+    idle.mark_stale();
+    std::erase(lane_of(idle).idle, &idle);
+}
+
+// Whether a connection is about to be closed, and so will free its slot in a moment.
+bool Pools::is_retiring() const {
+    return saving_ > 0 && std::ranges::any_of(slots_, [](const auto &server) {
+               return server != nullptr && server->stale() && server->session() == nullptr &&
+                      server->state() == ServerConnection::State::internal;
+           });
+}
+
+bool Pools::on_numbers(ServerConnection &server, const std::string *text) {
+    saving_--;
+    const NumbersAsked asked = server.drawn_here().take_asked();
+    if (asked.restored != Asked::nothing) {
+        on_restored(server, asked, text);
+        return true;
+    }
+    SequenceSources &sources = server.pool().known().sequence_sources;
+    std::optional<SavedNumbers> saved;
+    if (text != nullptr) {
+        saved = asked.sure ? read_sure_numbers(*text, asked.sequences) : read_saved_numbers(*text);
+    }
+    Session *owner = server.session() != nullptr ? server.session() : owner_of(server);
+    if (!saved && asked.sure) {
+        sources.doubt(asked.sources);
+        if (owner != nullptr) {
+            ask_for_numbers(server, *owner, asked.sources);
+            return false;
+        }
+    }
+    if (asked.searched) {
+        sources.learn(asked.sources, saved.value_or(SavedNumbers()));
+    } else if (saved && !asked.sure) {
+        sources.confirm(asked.sources, saved->drawn);
+    }
+    if (!saved) {
+        log_at(LogLevel::info, "node {}: could not read the sequence values of server process {}", server.node_number(),
+               server.server_pid());
+    }
+    if (saved) {
+        server.drawn_here().forget();
+    } else {
+        server.drawn_here().disown();
+    }
+    if (owner != nullptr && saved) {
+        if (asked.partly && !saved->complete && owner->sequences.values() != nullptr &&
+            owner->sequences.values()->earlier) {
+            owner->sequences.forget(); // the answer is incomplete, so drop the saved values, which may be outdated
+        }
+        owner->sequences.on_saved(*owner, saved->drawn);
+    } else if (owner != nullptr) {
+        owner->sequences.on_lost(*owner);
+    }
+    return true;
+}
+
+// The values remain on those connections, but no session will ask for them.
+void Pools::disown(const Session &waiter, const ServerConnection *own) {
+    for (const auto &server : slots_) {
+        if (server != nullptr && server.get() != own && server->drawn_here().owner() == waiter.identity()) {
+            server->drawn_here().disown();
+        }
+    }
+}
+
+// If all slots are taken, asks sessions to release connections that they keep only for currval() and do not use now.
+// One connection is released for each waiter for which none is being opened.
+void Pools::part_from_sequences(const Lane &needy) {
+    if (free_slot() >= 0 || !serves(needy.node) || away_since_ms(needy.node) != 0) {
+        return;
+    }
+    constexpr int64_t kLongWaitMs = 1000;
+    const bool urgent =
+        !needy.waiters.empty() && worker_.now_ms() - needy.waiters.front()->waiting_since_ms() >= kLongWaitMs;
+    std::vector<ServerConnection *> kept;
+    for (const auto &server : slots_) {
+        if (server != nullptr && server->session() == nullptr && server->state() == ServerConnection::State::internal) {
+            return; // that connection will be free in a moment
+        }
+        if (server != nullptr && server->session() != nullptr &&
+            server->session()->sequences.can_unpin(*server->session(), urgent)) {
+            kept.push_back(server.get());
+        }
+    }
+    std::ranges::sort(kept, {}, [](const auto *server) { return server->session()->activity_ms(); });
+    const auto opening = std::min(static_cast<size_t>(needy.opening), needy.waiters.size());
+    kept.resize(std::min(kept.size(), needy.waiters.size() - opening));
+    for (ServerConnection *server : kept) {
+        server->session()->sequences.unpin(*server->session());
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,303 @@
+// connection_state.h: Established holds the settings of one server connection, and decides which sessions it can serve.
+//
+// A custom setting (a name with a dot) stays visible as an empty string once it was set on a connection. A session that
+// has not set it must not see it. A connection that logged in with startup settings serves only sessions with the same
+// startup settings, and a session that needs such a connection gets no other.
+// A server process creates its temporary schema once, and PostgreSQL treats the creating transaction as having used
+// temporary objects. So a session with pg_temp in its search_path gets a process without a temporary schema.
+#pragma once
+
+#include "child/protocol/expectation.h"
+#include "child/protocol/wire.h"
+#include "child/state/parameter_set.h"
+#include "child/state/probe.h"
+#include "child/state/virtual_transaction.h"
+#include "common/result.h"
+#include "sql/sequence_questions.h"
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+class Established {
+  public:
+    explicit Established(const ParameterSetRef &none) : now_(none), born_with_(none) {}
+
+    const ParameterSetRef &now() const { return now_; }
+    // The settings in the connection's own startup packet, which RESET restores. Empty for a general connection.
+    const ParameterSetRef &born_with() const { return born_with_; }
+    void be_born_with(const ParameterSetRef &birth) { born_with_ = birth; }
+    // Both functions return true if they record a new setting that makes this connection differ from others.
+    bool set(ParameterSetRef settings);
+    bool note_custom(const std::string &name);
+    void note_temp_schema() { has_temp_schema_ = true; }
+    bool has_temp_schema() const { return has_temp_schema_; }
+    void discard_all() {
+        now_ = born_with_;
+        trusted_settings_ = SIZE_MAX;
+    }
+
+    // -- Settings made by a login trigger (PostgreSQL 17). Every session starts with these values, so now() omits them.
+    // If a session changes or resets such a setting, it becomes one of the session's own settings, and the connection
+    // then fits only sessions that have it too.
+    void note_login_settings(ParameterSet::Entries found) { login_settings_ = std::move(found); }
+    const ParameterSet::Entries &login_settings() const { return login_settings_; }
+    bool has_login_settings() const { return !login_settings_.empty(); }
+
+    // Called when a function was changed without pgbalancer seeing it, and an earlier session may have called it here.
+    // Only the first `count` of the database's custom settings were probed then, so later ones may be that session's.
+    void distrust_settings_after(size_t count) { trusted_settings_ = std::min(trusted_settings_, count); }
+    bool distrusts_settings() const { return trusted_settings_ != SIZE_MAX; }
+
+    // Returns the session's own settings, given the settings that a probe has found. `asked` lists the database's
+    // custom settings.
+    ParameterSet::Entries settings_of_session(ParameterSet::Entries found, const ParameterSet &at_start,
+                                              const std::vector<std::string> &asked) const;
+
+    struct Needs {
+        const ParameterSetRef &birth; // required startup settings of the connection; empty if there is no requirement
+        const ParameterSetRef &at_start; // the client's startup settings
+        const ParameterSetRef &now;
+        bool no_temp_schema; // the connection must not have a temporary schema yet
+    };
+    bool fits(const Needs &needs) const;
+
+    // The server's ParameterStatus values: the current ones, and those at login.
+    const ParameterSetRef &reported() const { return reported_; }
+    const ParameterSetRef &reported_first() const { return reported_first_; }
+    void log_in(const ParameterSetRef &reported) { reported_ = reported_first_ = reported; }
+    void report(ParameterSetRef reported) { reported_ = std::move(reported); }
+
+    // Returns the digest of the server's settings from the last full probe with the current now(), or null if there is
+    // none. If the server returns the same digest again, no setting has changed.
+    const std::string *digest() const;
+    void note_digest(std::string digest);
+
+  private:
+    static constexpr size_t kMostDigests = 8;
+
+    ParameterSetRef now_;
+    ParameterSetRef born_with_;
+    ParameterSetRef reported_;
+    ParameterSetRef reported_first_;
+    std::vector<std::string> custom_;
+    std::vector<std::pair<ParameterSetRef, std::string>> digests_; // oldest first
+    ParameterSet::Entries login_settings_;
+    size_t trusted_settings_ = SIZE_MAX;
+    bool has_temp_schema_ = false;
+};
+
+// PART
+// DrawnHere records which session owns the sequence values of a server connection.
+//
+// currval() and lastval() return the values last drawn on their connection, whichever session asks. So the session that
+// drew them is recorded as the owner. If several sessions drew values, none may see the others' values. Pure.
+
+// A session that draws sequence values. `identity` is never reused; 0 means no session.
+struct SequenceUser {
+    uint64_t identity;
+    uint32_t index; // the session's index in the worker
+    uint32_t draws; // how many of the session's transactions may have advanced a sequence, on any connection
+};
+
+// A pending query for the sequence values of a server process: see Pools::ask_for_numbers().
+struct NumbersAsked {
+    std::string sources;
+    std::vector<uint32_t> sequences; // the sequences to read, if `sure` is set
+    bool searched = false;
+    bool sure = false;
+    bool partly = false;             // runs in a transaction; a read omits sequences advanced only before it began
+    Asked restored = Asked::nothing; // if set, the query restores values instead: see Pools::restore_numbers()
+};
+
+class DrawnHere {
+  public:
+    void note_draw(const SequenceUser &by) {
+        if (owner_ != by.identity) {
+            forget_restored();
+        }
+        // Values left by another session may remain, so the connection then has no single owner.
+        owner_ = owner_ == 0 || owner_ == by.identity ? by.identity : kSeveral;
+        index_ = by.index;
+        draws_ = by.draws;
+    }
+    // Records that the connection no longer holds sequence values.
+    void forget() {
+        owner_ = 0;
+        forget_restored();
+    }
+    // Records that the connection holds sequence values that no session may see.
+    void disown() {
+        owner_ = kSeveral;
+        forget_restored();
+    }
+
+    bool any() const { return owner_ != 0; }
+    // Returns the owner's identity, or 0 if there is no owner or there are several.
+    uint64_t owner() const { return owner_ == kSeveral ? 0 : owner_; }
+    uint32_t owner_index() const { return index_; }
+    // Returns true if the session owns the values here and has drawn none on another connection since.
+    bool are_last_of(const SequenceUser &session) const {
+        return owner_ == session.identity && draws_ == session.draws;
+    }
+
+    // Records that the values which the owner drew elsewhere were restored here, as far as the calls in `asked` need.
+    void note_restored(const SequenceUser &by, Asked asked, bool all) {
+        note_draw(by);
+        restored_ = asked;
+        knows_all_ = all && asked == Asked::any;
+    }
+    void forget_restored() {
+        restored_ = Asked::nothing;
+        knows_all_ = false;
+    }
+    bool has_restored(Asked asked) const { return restored_ >= asked; }
+    // True if the server itself can answer every currval() and lastval() call of the owner.
+    bool knows_all() const { return knows_all_; }
+    // Records whether the temporary sequence used to restore values exists and would survive a rollback.
+    void note_temporary(bool stays) { has_temporary_ = stays; }
+    bool has_temporary() const { return has_temporary_; }
+    // Records an incomplete restore. One statement runs without the missing values, and the next statement retries.
+    void note_attempt(const SequenceUser &by) { attempted_for_ = by.identity; }
+    bool take_attempt(const SequenceUser &by) { return std::exchange(attempted_for_, 0) == by.identity; }
+
+    // Records the session that last changed rows here; 0 clears the record. A table that was created elsewhere may use
+    // a sequence that the cached catalog facts do not list yet.
+    void note_writer(uint64_t identity) { writer_ = identity; }
+    bool written_by_another(uint64_t identity) const { return writer_ != 0 && writer_ != identity; }
+
+    // Remembers a query for sequence values until its answer arrives.
+    void note_asked(NumbersAsked asked) { asked_ = std::move(asked); }
+    NumbersAsked take_asked() { return std::exchange(asked_, {}); }
+
+  private:
+    static constexpr uint64_t kSeveral = UINT64_MAX;
+
+    uint64_t owner_ = 0;
+    uint32_t index_ = 0;
+    uint32_t draws_ = 0;
+    Asked restored_ = Asked::nothing;
+    bool knows_all_ = false;
+    bool has_temporary_ = false;
+    uint64_t attempted_for_ = 0;
+    uint64_t writer_ = 0;
+    NumbersAsked asked_;
+};
+
+// PART
+// statements of pgbalancer's that go to the server in front of a session's first message.
+//
+// They cost no round trip: the session does not wait for their replies, and these are not among the OwedReplies. They
+// arrive first, and the connection takes them out of the stream (server_own_replies.cpp). There are two kinds, in this
+// order:
+//   - The question for the sequence value that the previous session has drawn. It is a batch with its own Sync, so its
+//     failure does not concern the session.
+//   - The session's settings, between BEGIN and COMMIT and without a Sync. If one fails, the server skips the session's
+//     statement, which therefore never runs with wrong settings.
+
+struct NumbersAhead {
+    SequenceUser owner;
+    std::string sources;
+    std::vector<uint32_t> sequences;
+    std::string answer = {}; // each column ends with kNextColumn
+    bool failed = false;
+    bool nothing_drawn = false; // the query failed because no value had been drawn
+};
+
+struct SentAhead {
+    std::unique_ptr<NumbersAhead> numbers; // set until that query's ReadyForQuery arrives
+    uint32_t settings = 0;                 // number of statements of the settings batch that have not completed
+
+    bool any() const { return numbers != nullptr || settings != 0; }
+};
+
+// PART
+// a copy of what a client has sent since its lease began, kept until the server answers.
+//
+// With idle_session_timeout, PostgreSQL may end a pooled connection while a statement is on its way there. It checks
+// the timeout before it acts on a message, so nothing has run, and the session handles the same bytes again on another
+// connection. Copying costs time, so it is done only on a connection that has been idle for a while.
+//
+// One per server connection; its memory is used again by the next lease. Single-threaded, no I/O.
+
+class InputCopy {
+  public:
+    // Called when a lease begins, to say whether its input should be copied.
+    void want(bool wanted) { state_ = wanted ? State::wanted : State::off; }
+    bool is_wanted() const { return state_ == State::wanted; }
+    bool is_on() const { return state_ == State::on; }
+    void give_up() { state_ = State::off; }
+
+    // Starts copying. `first` points to the lease's first message, inside the bytes that the next add() receives.
+    void begin(const char *first, const VirtualTransaction &transaction) {
+        state_ = State::on;
+        first_ = first;
+        bytes_.clear();
+        transaction_ = transaction;
+    }
+    // Appends client bytes that the session has handled. Gives up copying beyond kMostBytes.
+    void add(std::string_view handled) {
+        if (const char *first = std::exchange(first_, nullptr)) {
+            handled.remove_prefix(static_cast<size_t>(first - handled.data()));
+        }
+        if (bytes_.size() + handled.size() > kMostBytes) {
+            give_up();
+        } else {
+            bytes_.append(handled);
+        }
+    }
+
+    const std::string &bytes() const { return bytes_; }
+    // The transaction state before the first message. A retry needs it to send a deferred BEGIN again.
+    const VirtualTransaction &transaction() const { return transaction_; }
+
+  private:
+    enum class State : uint8_t { off, wanted, on };
+    static constexpr size_t kMostBytes = 65536;
+
+    State state_ = State::off;
+    const char *first_ = nullptr;
+    std::string bytes_;
+    VirtualTransaction transaction_;
+};
+
+// PART
+// collects a server's answer to one of pgbalancer's own queries.
+
+struct Database;
+
+// Appends the columns of a DataRow, with kNextColumn behind each.
+void append_columns(std::string_view body, std::string &text);
+
+class OwnAnswer {
+  public:
+    // Called when a query is sent. The previous answer must have been taken.
+    void begin(Purpose purpose);
+    // Adds the body of a DataRow. Rows of catalog facts are stored directly in `known`.
+    void add_row(Purpose purpose, std::string_view body, Database &known);
+    // Records that the query failed. `body` is the body of the ErrorResponse.
+    void note_error(const ServerReport &report, std::string_view body);
+
+    // Called at the end of the answer. Returns true if the query failed or its answer is malformed.
+    bool take_failed() { return std::exchange(failed_, false); }
+    const Error &error() const { return error_; }
+    std::string take_report() { return std::exchange(report_, {}); } // body of the ErrorResponse
+    std::string take_value() { return std::exchange(value_, {}); }   // numbers, ticket, check: as from append_columns()
+    ProbeResult take_probe() { return std::move(probe_); }
+
+  private:
+    bool failed_ = false;
+    Error error_;
+    std::string report_;
+    std::string value_;
+    ProbeResult probe_;
+};
+
+} // namespace pgbalancer
