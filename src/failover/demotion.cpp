@@ -1,18 +1,131 @@
-#include "failover/demotion.h"
-
 #include "common/log.h"
 #include "common/number_text.h"
-#include "failover/following.h"
-#include "failover/promotion.h"
-#include "failover/recovery_targets.h"
-#include "failover/replication_login.h"
-#include "failover/replication_slots.h"
+#include "failover/running_operation.h"
+#include "failover/steps.h"
 #include "pgclient/lsn_text.h"
 
 #include <algorithm>
 #include <cstdio>
+#include <cstring>
+#include <vector>
 
 namespace pgbalancer {
+
+namespace {
+
+// From PostgreSQL's access/xlog_internal.h, access/xlogrecord.h and catalog/pg_control.h; unchanged since 9.5.
+constexpr uint64_t kPageHeader = 24;
+constexpr uint64_t kFirstPageHeader = 40; // header size of a segment's first page
+constexpr size_t kAlignment = 8;
+constexpr size_t kTypeAt = 16; // offset of xl_info; its upper four bits belong to the resource manager
+constexpr size_t kManagerAt = 17;
+constexpr size_t kDataKindAt = 24;
+constexpr size_t kRedoAt = 26; // offset of a checkpoint's first field, the redo position
+constexpr size_t kLeastBytes = kRedoAt + sizeof(uint64_t);
+constexpr unsigned char kTypeMask = 0xF0;
+constexpr unsigned char kShutdownCheckpoint = 0;
+constexpr unsigned char kLogManager = 0;
+constexpr unsigned char kShortData = 255;
+
+template <class T> T value_at(const unsigned char *place) {
+    T value{};
+    memcpy(&value, place, sizeof value);
+    return value;
+}
+
+// Only a shutdown checkpoint begins at its own redo position, because no other WAL is written during it.
+bool is_shutdown(std::span<const unsigned char> record, uint64_t begin) {
+    const auto length = value_at<uint32_t>(record.data());
+    return length <= record.size() && record.size() - length < kAlignment &&
+           (record[kTypeAt] & kTypeMask) == kShutdownCheckpoint && record[kManagerAt] == kLogManager &&
+           record[kDataKindAt] == kShortData && value_at<uint64_t>(record.data() + kRedoAt) == begin;
+}
+
+} // namespace
+
+std::string wal_file_before(uint64_t end, const WalLayout &layout) {
+    const uint64_t segment = (end - 1) / layout.segment_bytes;
+    const uint64_t per_number = (uint64_t{1} << 32) / layout.segment_bytes;
+    char name[25];
+    snprintf(name, sizeof name, "%08X%08X%08X", layout.timeline, static_cast<unsigned>(segment / per_number),
+             static_cast<unsigned>(segment % per_number));
+    return name;
+}
+
+bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, const WalLayout &layout) {
+    // Remove the page headers, which may interrupt a record.
+    std::vector<unsigned char> text;
+    std::vector<uint64_t> positions;
+    for (uint64_t at = end - bytes.size(); const unsigned char byte : bytes) {
+        const uint64_t header = at % layout.segment_bytes < layout.page_bytes ? kFirstPageHeader : kPageHeader;
+        if (at % layout.page_bytes >= header) {
+            text.push_back(byte);
+            positions.push_back(at);
+        }
+        at++;
+    }
+    // Try every aligned start, because the record's length depends on the PostgreSQL version.
+    for (size_t begin = text.size() % kAlignment; begin + kLeastBytes <= text.size(); begin += kAlignment) {
+        if (is_shutdown(std::span(text).subspan(begin), positions[begin])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// PART
+// clears the recovery target settings that a restore has left on a primary. A primary ignores them,
+// but as a standby the server would promote itself, pause, shut down, or stay on its old timeline.
+
+// Overrides the targets with ALTER SYSTEM for the server's next start, and logs each one. Fails if that is impossible.
+Status clear_recovery_targets(Workbench &bench, int node);
+
+namespace {
+
+// recovery_target_action and recovery_target_inclusive are omitted: they have no effect without one of these targets.
+constexpr const char *kIsTarget =
+    "(name IN ('recovery_target', 'recovery_target_lsn', 'recovery_target_name', 'recovery_target_time', "
+    "'recovery_target_xid') AND setting <> '' OR name = 'recovery_target_timeline' AND setting <> 'latest')";
+
+// SQL for the targets that the next start would read. Before PostgreSQL 16, an existing trigger file also promotes.
+std::string targets_in_files() {
+    return "SELECT name, setting FROM (SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting FROM "
+           "pg_file_settings ORDER BY lower(name), seqno DESC) last WHERE " +
+           std::string(kIsTarget) +
+           " OR CASE WHEN name = 'promote_trigger_file' AND setting <> '' THEN (pg_stat_file(setting, true)).size IS "
+           "NOT NULL END";
+}
+
+} // namespace
+
+// Only the targets that are set are overridden. Once one target is set, PostgreSQL refuses a later target of another
+// kind, even an empty one.
+Status clear_recovery_targets(Workbench &bench, int node) {
+    const auto in_force = bench.server(node).ask(
+        "SELECT name, setting, source FROM pg_settings WHERE " + std::string(kIsTarget), kStatementTime);
+    if (!in_force) {
+        return Error{bench.name(node) + ": " + in_force.error().message};
+    }
+    for (const auto &target : *in_force) {
+        if (target.back() == "command line") {
+            return Error{bench.name(node) + " would not stay a standby: " + target.front() +
+                         " is set on its command line; restart it without that option"};
+        }
+    }
+    // Only a superuser may read pg_file_settings. For other users, the active settings are used instead.
+    const auto in_files = bench.server(node).ask(targets_in_files(), kStatementTime);
+    for (const auto &target : in_files ? *in_files : *in_force) {
+        const std::string &name = target.front();
+        const std::string harmless = name == "recovery_target_timeline" ? "latest" : "";
+        if (Status cleared = alter_setting(bench, node, name, harmless); !cleared) {
+            return cleared;
+        }
+        log_at(LogLevel::notice,
+               "{}: {} = '{}' would stop the server from following the primary; changed the setting to '{}'",
+               bench.name(node), name, target.at(1), harmless);
+    }
+    return Ok{};
+}
 
 namespace {
 

@@ -1,6 +1,6 @@
 #include "failover/failover_policy.h"
 
-#include "failover/succession_policy.h"
+#include "failover/successor.h"
 
 #include <algorithm>
 #include <utility>
@@ -105,6 +105,11 @@ std::optional<std::chrono::nanoseconds> PrimaryWatch::look(const PrimaryView &vi
 void PrimaryWatch::failed(std::chrono::nanoseconds now) {
     retry_delay_ = std::clamp(2 * retry_delay_, kFirstRetry, kLongestRetry);
     retry_at_ = now + retry_delay_;
+}
+
+bool is_lost_to_all(std::span<const PeerVote> others, bool consensus) {
+    const auto agreeing = std::ranges::count_if(others, [](const PeerVote &vote) { return vote.said && vote.lost; });
+    return !consensus || 2 * (agreeing + 1) > std::ssize(others) + 1;
 }
 
 } // namespace pgbalancer

@@ -3,8 +3,8 @@
 #include "common/clock.h"
 #include "common/system_error.h"
 #include "config/discovery_source.h"
-#include "failover/cluster_facts.h"
 #include "failover/failover_policy.h"
+#include "failover/successor.h"
 #include "shm/names.h"
 
 #include <algorithm>

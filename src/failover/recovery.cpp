@@ -1,9 +1,6 @@
-#include "failover/recovery.h"
+#include "failover/steps.h"
 
-#include "failover/command_environment.h"
-#include "failover/condition_survey.h"
-#include "failover/following.h"
-#include "failover/replication_slots.h"
+#include "failover/commands.h"
 
 #include <optional>
 

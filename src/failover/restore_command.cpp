@@ -1,8 +1,8 @@
-#include "failover/restore_command.h"
+#include "failover/steps.h"
 
 #include "common/log.h"
 #include "common/number_text.h"
-#include "failover/altered_setting.h"
+#include "failover/running_operation.h"
 
 namespace pgbalancer {
 

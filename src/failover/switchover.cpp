@@ -1,14 +1,6 @@
-#include "failover/switchover.h"
+#include "failover/steps.h"
 
 #include "common/log.h"
-#include "failover/archiver.h"
-#include "failover/demotion.h"
-#include "failover/failover_slots.h"
-#include "failover/following.h"
-#include "failover/promotion.h"
-#include "failover/replication_slots.h"
-#include "failover/standby_survey.h"
-#include "failover/wal_senders.h"
 
 #include <optional>
 

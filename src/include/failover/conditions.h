@@ -71,6 +71,9 @@ NodeRole role_in(const Answers &answers);
 // Returns true if the server is a standby without primary_conninfo, which therefore reads only the archive.
 bool has_no_source(const Answers &answers);
 
+// Returns true if `command` uses backend_data_directoryN, and the server has found another server's data there.
+bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers);
+
 // The answers that the health process has stored.
 AskedCluster last_answers(const SharedState &shared, const Config &config);
 Answers last_answers(const SharedState &shared, int node);

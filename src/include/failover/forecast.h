@@ -5,7 +5,7 @@
 #pragma once
 
 #include "config/config.h"
-#include "failover/succession_policy.h"
+#include "failover/successor.h"
 #include "shm/shared_state.h"
 
 #include <chrono>

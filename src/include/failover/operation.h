@@ -1,21 +1,38 @@
-// operation.h: the process of an operation: failover, switchover, recovery or restart, from its first step to its last.
+// operation.h: decides whether a server meets the conditions of a restart request. Pure.
+#pragma once
+
+#include "common/shell_command.h"
+#include "common/unique_fd.h"
+#include "config/config.h"
+#include "shm/restart_conditions.h"
+#include "shm/shared_state.h"
+
+#include <chrono>
+#include <cstdint>
+#include <string>
+
+namespace pgbalancer {
+
+// The server's state, as the server reports it.
+struct RestartFacts {
+    bool pending = false; // pg_settings.pending_restart of any parameter
+    NodeRole role = NodeRole::unknown;
+    int32_t version = 0; // server_version_num
+};
+
+// Describes the first condition that is not met. Returns an empty text if the server may be restarted.
+std::string unmet_condition(const RestartConditions &conditions, const RestartFacts &server);
+
+// Describes all conditions in a few words. Returns "-" if there are none.
+std::string conditions_text(const RestartConditions &conditions);
+
+// PART
+// the process of an operation: failover, switchover, recovery or restart, from its first step to its last.
 //
 // The supervisor forks one process for each operation. Only this process changes servers, with SQL or the operator's
 // commands, and it may block. It reports each step over the control channel, and the supervisor updates nodes and
 // sessions accordingly. If the supervisor dies, the operation continues to the nearest defined state: back to the old
 // primary if no standby has been promoted yet, else to the end.
-#pragma once
-
-#include "common/unique_fd.h"
-#include "config/config.h"
-#include "failover/command_runner.h"
-#include "shm/restart_conditions.h"
-#include "shm/shared_state.h"
-
-#include <chrono>
-#include <string>
-
-namespace pgbalancer {
 
 // The options of a restart request.
 struct RestartTerms {

@@ -1,26 +1,110 @@
-// workbench.h: Workbench gives the steps of an operation access to the servers, the commands and the supervisor.
+// running_operation.h: a blocking connection to a server as cluster_admin_user. It runs one statement at a time, with a
+// deadline. Several servers can be queried in parallel. Only an operation's process uses it.
 #pragma once
 
 #include "common/clock.h"
 #include "common/heartbeat.h"
-#include "failover/command_runner.h"
-#include "failover/command_text.h"
+#include "common/result.h"
+#include "common/shell_command.h"
+#include "config/config.h"
+#include "failover/commands.h"
 #include "failover/operation.h"
-#include "failover/reporter.h"
-#include "failover/server_session.h"
+#include "ipc/control_channel.h"
+#include "pgclient/connection.h"
 #include "pgclient/conninfo.h"
 #include "pgclient/environment.h"
 #include "pgclient/sql_text.h"
 
 #include <algorithm>
 #include <chrono>
+#include <cstdint>
 #include <functional>
+#include <optional>
+#include <poll.h>
+#include <span>
 #include <string>
 #include <string_view>
 #include <thread>
 #include <vector>
 
 namespace pgbalancer {
+
+class ServerSession {
+  public:
+    // `address` is the resolved address of the server's host name, which saves a lookup; empty if unknown.
+    // `server_version` is the version seen last, which saves a second login; 0 if unknown.
+    ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login, int server_version = 0);
+
+    // Runs the statement, and connects first if necessary. A timeout or a connection failure closes the connection.
+    Result<Rows> ask(const std::string &statement, std::chrono::milliseconds timeout);
+
+    struct Question {
+        ServerSession *server;
+        std::string statement;
+        Result<Rows> answer = Error{};
+    };
+    // Runs all statements in parallel. A statement that is not answered within `timeout` gets an error as its answer.
+    static void ask_all(std::span<Question> questions, std::chrono::milliseconds timeout);
+
+    void close() { connection_.close(); }
+
+  private:
+    enum class Stage { idle, awaiting_password, connecting, asking };
+
+    void begin(Question &question);
+    void read_password();
+    void log_in(std::string_view password);
+    void advance();
+    // Returns what to wait for. The descriptor is -1 if there is none.
+    pollfd awaited() const;
+    void continue_login();
+    void log_in_again();
+    void send();
+    void read_answer();
+    void finish();
+    void fail();
+
+    NodeTarget target_;
+    AskedPassword password_;
+    SessionOptions options_;
+    PgConnection connection_;
+    Stage stage_ = Stage::idle;
+    Question *question_ = nullptr;
+};
+
+// PART
+// reports an operation's progress and outcome to the supervisor, and detects when the supervisor is gone.
+
+class Reporter {
+  public:
+    Reporter(UniqueFd control, uint64_t operation) : control_(std::move(control)), operation_(operation) {}
+
+    void progress(int percent, std::string_view phase);
+    void progress(std::string_view phase) { progress(percent_, phase); }
+    void progress(int percent) { report(OperationStep::progress, percent, -1, {}); } // the phase stays the same
+    void hold(int percent, std::string_view phase);
+    void promoted(int node) { report(OperationStep::promoted, percent_, node, {}); }
+    // Asks the other pgbalancers for permission to promote `node`, and blocks. Returns true when they have agreed, and
+    // false if the supervisor has exited or canceled the operation, for example after losing the leadership.
+    bool await_leave(int node);
+    void release() { report(OperationStep::release, percent_, -1, {}); }
+    // These report the operation's outcome, which also appears in the log. They return the process's exit code.
+    int succeed(std::string_view outcome);
+    int fail(std::string_view why);
+
+    bool supervisor_lives();
+
+  private:
+    void report(OperationStep step, int percent, int node, std::string_view text);
+
+    ControlChannel control_;
+    uint64_t operation_;
+    int percent_ = 0;
+    bool alone_ = false;
+};
+
+// PART
+// Workbench gives the steps of an operation access to the servers, the commands and the supervisor.
 
 // Timeout for a single statement on a server that is expected to answer.
 inline constexpr std::chrono::milliseconds kStatementTime{5000};
@@ -102,5 +186,17 @@ bool await(Condition done, std::chrono::milliseconds timeout, std::chrono::milli
     }
     return true;
 }
+
+// PART
+// a server's entry for one setting in postgresql.auto.conf, which ALTER SYSTEM writes.
+
+using AlteredValue = std::optional<std::string>; // nullopt if the file has no entry for the setting
+
+Result<AlteredValue> altered_value(Workbench &bench, int node, const std::string &name);
+
+// Writes the entry, or removes it if `value` is nullopt. Does not reload the server.
+Status alter_setting(Workbench &bench, int node, const std::string &name, const AlteredValue &value);
+
+Status reload_server(Workbench &bench, int node);
 
 } // namespace pgbalancer

@@ -1,5 +1,5 @@
 // The last words of a server that was stopped in order.
-#include "failover/wal_end.h"
+#include "failover/steps.h"
 
 #include <cstring>
 #include <string>

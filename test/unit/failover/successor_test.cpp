@@ -1,5 +1,5 @@
 // Which standby is promoted, and why none is.
-#include "failover/succession_policy.h"
+#include "failover/successor.h"
 
 #include <string>
 #include <vector>

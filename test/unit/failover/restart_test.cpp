@@ -1,5 +1,5 @@
 // Under which conditions a server is restarted.
-#include "failover/restart_policy.h"
+#include "failover/operation.h"
 
 #include "unit/test.h"
 

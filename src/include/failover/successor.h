@@ -1,4 +1,4 @@
-// succession_policy.h: chooses the standby to promote, and explains why other standbys, or all, are rejected. Pure.
+// successor.h: chooses the standby to promote, and explains why other standbys, or all, are rejected. Pure.
 //
 // A failover passes in the servers' present answers, a forecast their last ones. Standbys are compared by, in this
 // order: timeline; received WAL; whether clients could write there; a large replay backlog; weight; any replay backlog;
@@ -6,7 +6,9 @@
 #pragma once
 
 #include "config/config.h"
+#include "failover/conditions.h"
 #include "shm/layout.h"
+#include "shm/shared_state.h"
 
 #include <cstdint>
 #include <span>
@@ -90,5 +92,18 @@ struct Succession {
 };
 
 Succession decide_succession(std::span<const NodeFacts> nodes, const SuccessionRules &rules);
+
+// PART
+// collects the input of succession_policy.h from shared memory and the configuration. The caller adds
+// the servers' own answers.
+
+// Returns the node's state and configuration. The fields for the server's own answer stay unset.
+NodeFacts facts_of(const SharedState &shared, const Config &config, int node);
+
+// Copies into `facts` the node's problems that hinder its promotion. `orderly` is true for a switchover.
+void note_problems(NodeFacts &facts, std::span<const Problem> problems, bool orderly);
+
+// Returns the rules for choosing a new primary. The caller adds system_identifier, timeline and the operator's options.
+SuccessionRules rules_of(const SharedState &shared, const Config &config, int old_primary);
 
 } // namespace pgbalancer

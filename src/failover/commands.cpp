@@ -1,0 +1,203 @@
+#include "failover/commands.h"
+
+#include "common/words.h"
+#include "pgclient/conninfo.h"
+
+#include <algorithm>
+#include <charconv>
+#include <vector>
+
+namespace pgbalancer {
+
+namespace {
+
+std::string number_of(const BackendConfig *node) { return std::to_string(node == nullptr ? -1 : node->id); }
+std::string host_of(const BackendConfig *node) { return node == nullptr ? "" : node->hostname; }
+std::string port_of(const BackendConfig *node) { return node == nullptr ? "" : std::to_string(node->port); }
+std::string directory_of(const BackendConfig *node) { return node == nullptr ? "" : node->data_directory; }
+
+// Prefix of the environment variable that carries a placeholder's value. The placeholder's letter is appended.
+constexpr std::string_view kValueVariable = "PGBALANCER_VALUE_";
+
+bool is_digit(char c) { return c >= '0' && c <= '9'; }
+
+} // namespace
+
+ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action) {
+    const std::pair<char, std::string> values[] = {
+        {'d', number_of(nodes.node)},
+        {'h', host_of(nodes.node)},
+        {'p', port_of(nodes.node)},
+        {'D', directory_of(nodes.node)},
+        {'A', nodes.node == nullptr ? "" : nodes.node->application_name},
+        {'m', number_of(nodes.new_primary)},
+        {'H', host_of(nodes.new_primary)},
+        {'r', port_of(nodes.new_primary)},
+        {'R', directory_of(nodes.new_primary)},
+        {'M', number_of(nodes.old_primary)},
+        {'P', number_of(nodes.old_primary)},
+        {'N', host_of(nodes.old_primary)},
+        {'S', port_of(nodes.old_primary)},
+        {'a', std::string(action)},
+    };
+    std::vector<Placeholder> placeholders;
+    for (const auto &[letter, value] : values) {
+        placeholders.push_back(
+            {.text = {'%', letter}, .variable = std::string(kValueVariable) + letter, .value = value});
+    }
+    return expand_placeholders(command, placeholders);
+}
+
+std::string values_for_log(const ShellCommand &command) {
+    std::string text;
+    for (const auto &[variable, value] : command.environment) {
+        text += (text.empty() ? " with %" : ", %") + variable.substr(kValueVariable.size()) + " = \"" + visible(value) +
+                "\"";
+    }
+    return text;
+}
+
+int percent_in(std::string_view line) {
+    for (size_t end = line.rfind('%'); end != std::string_view::npos && end > 0; end = line.rfind('%', end - 1)) {
+        size_t begin = end;
+        while (begin > 0 && is_digit(line[begin - 1])) {
+            begin--;
+        }
+        int value = 0;
+        const auto parsed = std::from_chars(line.data() + begin, line.data() + end, value);
+        if (begin < end && parsed.ec == std::errc{} && value <= 100) {
+            return value;
+        }
+    }
+    return -1;
+}
+
+namespace {
+
+std::string text_unless_zero(uint64_t number) { return number == 0 ? "" : std::to_string(number); }
+
+// The port by which the other servers reach the server.
+int port_for_servers(const BackendConfig &server) {
+    return server.replication_port != 0 ? server.replication_port : server.port;
+}
+
+void add_node_variables(Environment &variables, const CommandSubject &subject) {
+    const BackendConfig *node = subject.node;
+    const bool known = node != nullptr;
+    const int listen_port = known && subject.listen_port == 0 ? port_for_servers(*node) : subject.listen_port;
+    variables.insert(variables.end(), {{"PGBALANCER_NODE_NUMBER", known ? std::to_string(node->id) : ""},
+                                       {"PGBALANCER_NODE_NAME", known ? node->application_name : ""},
+                                       {"PGBALANCER_NODE_HOST", known ? node->hostname : ""},
+                                       {"PGBALANCER_NODE_PORT", known ? std::to_string(node->port) : ""},
+                                       {"PGBALANCER_NODE_LISTEN_PORT", known ? std::to_string(listen_port) : ""},
+                                       {"PGBALANCER_NODE_DIRECTORY", known ? node->data_directory : ""}});
+}
+
+void add_primary_variables(Environment &variables, const BackendConfig *primary) {
+    const bool known = primary != nullptr;
+    std::string host;
+    if (known) {
+        host = primary->replication_hostname.empty() ? primary->hostname : primary->replication_hostname;
+    }
+    variables.insert(variables.end(),
+                     {{"PGBALANCER_PRIMARY_NUMBER", known ? std::to_string(primary->id) : ""},
+                      {"PGBALANCER_PRIMARY_HOST", host},
+                      {"PGBALANCER_PRIMARY_PORT", known ? std::to_string(port_for_servers(*primary)) : ""},
+                      {"PGBALANCER_PRIMARY_DIRECTORY", known ? primary->data_directory : ""}});
+}
+
+} // namespace
+
+Environment command_environment(const Config &config, const CommandSubject &subject) {
+    const ServerLogin admin = admin_login(config);
+    Environment variables = {{"PGUSER", admin.user},
+                             {"PGPASSWORD", admin.password},
+                             {"PGDATABASE", admin.database},
+                             {"PGBALANCER_SYSTEM_IDENTIFIER", text_unless_zero(subject.system_identifier)},
+                             {"PGBALANCER_REPLICATION_USER", config.replication_user},
+                             {"PGBALANCER_REPLICATION_PASSWORD", config.replication_password},
+                             {"PGBALANCER_STANDBY_CONNINFO", subject.standby_conninfo}};
+    add_node_variables(variables, subject);
+    add_primary_variables(variables, subject.primary);
+    variables.emplace_back("PGBALANCER_NODE_DIVERGED", subject.diverged ? "on" : "");
+    variables.emplace_back("PGBALANCER_FORCE", subject.force ? "on" : "");
+    return variables;
+}
+
+bool names_server_command(const std::string &command) { return command.find("pgbalancer-server") != std::string::npos; }
+
+bool may_lend_login(const Config &config, const std::string &conninfo) {
+    const auto options = options_in(conninfo);
+    if (!options || options->empty()) {
+        return false;
+    }
+    const auto value_of_option = [&](const char *keyword) {
+        const auto option = std::ranges::find(*options, keyword, &ConninfoOption::keyword);
+        return option == options->end() ? std::string() : option->value;
+    };
+    return value_of_option("password").empty() || value_of_option("user") != admin_login(config).user;
+}
+
+namespace {
+
+constexpr std::string_view kNameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_";
+
+struct CommandWord {
+    size_t begin = 0;
+    std::string text; // without its quotes
+};
+
+// Splits a shell command into words. Returns no words if it has several commands, a redirection, a command
+// substitution, a comment or a backslash escape.
+std::vector<CommandWord> words_of_command(std::string_view command) {
+    std::vector<CommandWord> words;
+    bool in_word = false;
+    char quote = ' '; // the open quote character, or ' ' outside quotes
+    for (size_t i = 0; i < command.size(); i++) {
+        const char c = command[i];
+        const std::string_view forbidden = quote == ' ' ? ";&|<>()`\\#\n" : quote == '"' ? "(`\\" : "";
+        if (forbidden.find(c) != std::string_view::npos) {
+            return {};
+        }
+        const bool separates = quote == ' ' && is_space(c);
+        if (!separates && !in_word) {
+            words.push_back({.begin = i, .text = {}});
+        }
+        in_word = !separates;
+        if (quote == ' ' ? c == '\'' || c == '"' : c == quote) {
+            quote = quote == ' ' ? c : ' ';
+        } else if (in_word) {
+            words.back().text += c;
+        }
+    }
+    return words;
+}
+
+bool is_assignment(const CommandWord &word) {
+    const size_t end = word.text.find_first_not_of(kNameCharacters);
+    return end != 0 && end != std::string::npos && word.text[end] == '=';
+}
+
+} // namespace
+
+std::string server_command(std::string_view program, std::string_view action) {
+    const bool plain = program.find_first_not_of(std::string(kNameCharacters) + "/.+-") == std::string_view::npos;
+    std::string word;
+    for (const char c : program) {
+        word += c == '\'' ? "'\"'\"'" : c == '%' ? "%%" : std::string{c};
+    }
+    return (plain ? word : "'" + word + "'") + " " + std::string(action);
+}
+
+std::string checking_command(std::string_view command) {
+    command = command.substr(0, command.find_last_not_of(" \t\n") + 1); // a YAML block value ends with a newline
+    const std::vector<CommandWord> words = words_of_command(command);
+    if (words.size() < 2 || !std::all_of(words.begin(), words.end() - 2, is_assignment)) {
+        return {};
+    }
+    const CommandWord &program = words[words.size() - 2];
+    const bool is_ours = !is_assignment(program) && program.text.substr(program.text.rfind('/') + 1) == kServerProgram;
+    return is_ours ? std::string(command.substr(0, words.back().begin)) + "check" : "";
+}
+
+} // namespace pgbalancer

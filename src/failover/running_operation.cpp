@@ -1,0 +1,515 @@
+#include "failover/running_operation.h"
+
+#include "common/clock.h"
+#include "common/heartbeat.h"
+#include "common/log.h"
+#include "common/number_text.h"
+#include "common/own_machine.h"
+#include "common/words.h"
+#include "failover/commands.h"
+#include "failover/operation.h"
+#include "failover/steps.h"
+#include "failover/successor.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <poll.h>
+#include <sys/socket.h>
+
+namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+// Returns only the first line of a libpq message. Further lines hold hints and the source location.
+std::string first_line(std::string_view message) { return std::string(message.substr(0, message.find('\n'))); }
+
+} // namespace
+
+ServerSession::ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login,
+                             int server_version)
+    : target_(node_target(server, login)), options_(server_version) {
+    target_.addresses = std::move(address);
+}
+
+Result<Rows> ServerSession::ask(const std::string &statement, std::chrono::milliseconds timeout) {
+    Question question{.server = this, .statement = statement};
+    ask_all(std::span(&question, 1), timeout);
+    return std::move(question.answer);
+}
+
+void ServerSession::ask_all(std::span<Question> questions, std::chrono::milliseconds timeout) {
+    const auto deadline = monotonic_now() + timeout;
+    for (Question &question : questions) {
+        question.server->begin(question);
+    }
+    std::vector<pollfd> watched;
+    for (;;) {
+        watched.clear();
+        for (const Question &question : questions) {
+            const ServerSession &server = *question.server;
+            if (server.question_ != nullptr) {
+                watched.push_back(server.awaited());
+            }
+        }
+        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
+        if (watched.empty() || left <= 0ms) {
+            break;
+        }
+        // Do not block if a descriptor is -1. libpq has then closed its socket without reporting it yet, or the
+        // password request has failed.
+        const bool closed = std::ranges::any_of(watched, [](const pollfd &one) { return one.fd < 0; });
+        heartbeat();
+        poll(watched.data(), watched.size(), closed ? 0 : static_cast<int>(std::min(left, kHeartbeatPeriod).count()));
+        size_t at = 0;
+        for (Question &question : questions) {
+            if (question.server->question_ == nullptr) {
+                continue;
+            }
+            const pollfd &one = watched[at++];
+            if (one.fd < 0 || one.revents != 0) {
+                question.server->advance();
+            }
+        }
+    }
+    for (Question &question : questions) {
+        if (question.server->question_ != nullptr) {
+            question.server->close();
+            question.answer = Error{"the server did not answer in time"};
+            question.server->finish();
+        }
+    }
+}
+
+pollfd ServerSession::awaited() const {
+    if (stage_ == Stage::awaiting_password) {
+        return {.fd = password_.fd(), .events = POLLIN, .revents = 0};
+    }
+    const short events = connection_.state() == PgConnection::State::wants_write ? POLLOUT : POLLIN;
+    return {.fd = connection_.socket(), .events = events, .revents = 0};
+}
+
+void ServerSession::begin(Question &question) {
+    question.answer = Error{"no answer"};
+    question_ = &question;
+    if (connection_.state() == PgConnection::State::open) {
+        send();
+        return;
+    }
+    if (target_.password_socket.empty()) {
+        log_in(target_.password);
+        return;
+    }
+    // PasswordQuestion::refused stays 0. If the server refused the cached password, LoginChecker has already had
+    // password_command run again.
+    password_.ask(target_.password_socket, target_.password_request());
+    stage_ = Stage::awaiting_password;
+}
+
+void ServerSession::read_password() {
+    const auto answer = password_.read();
+    if (!answer) {
+        return;
+    }
+    if (!*answer) {
+        question_->answer = answer->error();
+        finish();
+        return;
+    }
+    log_in((*answer)->password.view());
+}
+
+void ServerSession::log_in(std::string_view password) {
+    const BlockingCall lookup; // without an address, libpq looks the name up
+    connection_.start(connect_options(target_, password, "pgbalancer operation", options_.text()), {},
+                      PQERRORS_DEFAULT);
+    stage_ = Stage::connecting;
+    if (!connection_.is_connecting()) {
+        fail();
+    }
+}
+
+void ServerSession::advance() {
+    if (stage_ == Stage::awaiting_password) {
+        read_password();
+    } else if (stage_ == Stage::connecting) {
+        continue_login();
+    } else {
+        read_answer();
+    }
+}
+
+void ServerSession::continue_login() {
+    connection_.continue_login();
+    if (connection_.is_connecting()) {
+        return;
+    }
+    const bool is_open = connection_.state() == PgConnection::State::open;
+    if (is_open ? options_.note_login(PQserverVersion(connection_.get()))
+                : options_.note_refusal(connection_.error())) {
+        log_in_again();
+    } else if (is_open) {
+        send();
+    } else {
+        fail();
+    }
+}
+
+// Reconnects with the session options that suit this server.
+void ServerSession::log_in_again() {
+    close();
+    begin(*question_);
+}
+
+// Sending does not block, because the statements are short enough for the socket's buffer.
+void ServerSession::send() {
+    stage_ = Stage::asking;
+    if (PQsendQuery(connection_.get(), question_->statement.c_str()) == 0) {
+        fail();
+    }
+}
+
+void ServerSession::read_answer() {
+    PGconn *connection = connection_.get();
+    if (PQconsumeInput(connection) == 0) {
+        fail();
+        return;
+    }
+    // The end of the response may arrive later than its result, so the result is stored until then.
+    Result<Rows> &result = question_->answer;
+    while (PQisBusy(connection) == 0) {
+        const LibpqAnswer answer(PQgetResult(connection));
+        if (!answer) {
+            finish();
+            return;
+        }
+        switch (PQresultStatus(answer.get())) {
+        case PGRES_TUPLES_OK: result = result_rows(*answer); break;
+        case PGRES_COMMAND_OK: result = Rows{}; break;
+        default:
+            result = Error{.message = first_line(PQresultErrorMessage(answer.get())),
+                           .sqlstate = std::string(result_sqlstate(*answer))};
+            break;
+        }
+        // Finish now after a FATAL: no more data follows, and libpq may already have closed the socket that is polled.
+        const char *severity = PQresultErrorField(answer.get(), PG_DIAG_SEVERITY_NONLOCALIZED);
+        if (PQstatus(connection) == CONNECTION_BAD || (severity != nullptr && std::string_view(severity) == "FATAL")) {
+            close();
+            finish();
+            return;
+        }
+    }
+    if (PQstatus(connection) == CONNECTION_BAD) {
+        fail();
+    }
+}
+
+void ServerSession::finish() {
+    stage_ = Stage::idle;
+    question_ = nullptr;
+}
+
+void ServerSession::fail() {
+    question_->answer = Error{first_line(connection_.error())};
+    close();
+    finish();
+}
+
+namespace {
+
+// The supervisor never blocks. So if the control channel stays full this long, the supervisor no longer reads it.
+constexpr int kPatienceMs = 5000;
+
+} // namespace
+
+void Reporter::progress(int percent, std::string_view phase) {
+    log_at(LogLevel::info, "{}", phase);
+    report(OperationStep::progress, percent, -1, phase);
+}
+
+void Reporter::hold(int percent, std::string_view phase) {
+    log_at(LogLevel::info, "{}", phase);
+    report(OperationStep::hold, percent, -1, phase);
+}
+
+int Reporter::succeed(std::string_view outcome) {
+    report(OperationStep::succeeded, 100, -1, outcome);
+    return 0;
+}
+
+int Reporter::fail(std::string_view why) {
+    report(OperationStep::failed, percent_, -1, why);
+    return 1;
+}
+
+bool Reporter::await_leave(int node) {
+    report(OperationStep::promoting, percent_, node, {});
+    while (supervisor_lives()) {
+        pollfd readable{.fd = control_.fd(), .events = POLLIN, .revents = 0};
+        heartbeat();
+        poll(&readable, 1, static_cast<int>(kHeartbeatPeriod.count()));
+        const auto received = control_.receive();
+        if (received && *received && (*received)->type == ControlType::proceed) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void Reporter::report(OperationStep step, int percent, int node, std::string_view text) {
+    percent_ = percent;
+    OperationReportBody body{
+        .id = operation_, .step = step, .percent = static_cast<uint8_t>(percent), .node = node, .text = {}};
+    shortened(text, sizeof body.text - 1).copy(body.text, sizeof body.text - 1);
+    while (!control_.send_body(ControlType::operation_report, body)) {
+        const BlockingCall waiting;
+        pollfd writable{.fd = control_.fd(), .events = POLLOUT, .revents = 0};
+        if (!supervisor_lives() || poll(&writable, 1, kPatienceMs) <= 0) {
+            alone_ = true;
+            return;
+        }
+    }
+}
+
+bool Reporter::supervisor_lives() {
+    char byte = 0;
+    const ssize_t n = recv(control_.fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);
+    if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR)) {
+        if (!alone_) {
+            log_at(
+                LogLevel::warning,
+                "the supervisor has canceled the operation or has exited; the operation stops at the next safe point");
+        }
+        alone_ = true;
+    }
+    return !alone_;
+}
+
+namespace {
+
+constexpr size_t kKeptLines = 100;
+constexpr size_t kShortLine = 120; // a longer last line is also logged, because the operation's outcome may truncate it
+constexpr int64_t kLostUs = 1000000;
+
+class CommandLog {
+  public:
+    CommandLog(const Workbench::Command &command, Reporter &reporter) : command_(command), reporter_(reporter) {}
+
+    void on_line(std::string_view line) {
+        if (lines_.size() == kKeptLines) {
+            lines_.erase(lines_.begin());
+        }
+        lines_.emplace_back(line);
+        if (logs_at(LogLevel::notice, "notice: ", line) || logs_at(LogLevel::warning, "warning: ", line)) {
+            return;
+        }
+        const int percent = percent_in(line);
+        if (percent >= 0) {
+            reporter_.progress(percent);
+        } else {
+            reporter_.progress(std::string(command_.parameter) + ": " + std::string(line));
+        }
+    }
+    bool keep_running() {
+        if (command_.meanwhile) {
+            command_.meanwhile();
+        }
+        return command_.worth_ending || reporter_.supervisor_lives();
+    }
+
+    std::vector<std::string> lines() { return std::move(lines_); }
+
+  private:
+    // A command selects the log level with a line's first word. Other lines are progress, which the log usually omits.
+    bool logs_at(LogLevel level, std::string_view prefix, std::string_view line) const {
+        if (!line.starts_with(prefix)) {
+            return false;
+        }
+        log_at(level, "{}: {}", command_.parameter, line.substr(prefix.size()));
+        return true;
+    }
+
+    const Workbench::Command &command_;
+    Reporter &reporter_;
+    std::vector<std::string> lines_;
+};
+
+// The last answers of `server`, which may be null.
+Answers answers_of(const Workbench &bench, const BackendConfig *server) {
+    for (int node = 0; node < bench.node_count() && server != nullptr; node++) {
+        if (&bench.backend(node) == server) {
+            return last_answers(bench.shared, node);
+        }
+    }
+    return {};
+}
+
+} // namespace
+
+Workbench::Workbench(OperationContext &context)
+    : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
+      operation(context.operation), force(context.force), system_identifier(context.system_identifier),
+      timeline(context.timeline), restart(context.restart), asks_leave(context.asks_leave), resumes(context.resumes),
+      environment_(forget_libpq_environment()), commands_(context.commands) {
+    for (int node = 0; node < static_cast<int>(config.backends.size()); node++) {
+        NodeObservation seen;
+        const int version = shared.read_observation(node, seen) ? seen.server_version : 0;
+        servers_.emplace_back(backend(node), std::string(snapshot(node).address.view()), admin_login(config), version);
+    }
+}
+
+std::chrono::microseconds Workbench::lease_left() const {
+    return std::chrono::microseconds(asks_leave ? shared.watchdog().promotes_until_us() - monotonic_now_us()
+                                                : kForEver);
+}
+
+std::string Workbench::name(int node) const { return node_label(backend(node)); }
+
+ServerAddress Workbench::address(int node) const {
+    const BackendConfig &server = backend(node);
+    const int port = server.replication_port != 0 ? server.replication_port : server.port;
+    return {.host = server.replication_hostname.empty() ? server.hostname : server.replication_hostname,
+            .port = static_cast<uint16_t>(port)};
+}
+
+Result<ServerAddress> Workbench::address_for(int node, int source) const {
+    const std::string &host = backend(node).hostname;
+    const bool here = names_own_machine(host) || is_own_address(std::string(snapshot(node).where()));
+    const BackendConfig &server = backend(source);
+    if (!here && server.replication_hostname.empty() && names_own_machine(server.hostname)) {
+        return Error{name(node) + " cannot reach node " + std::to_string(server.id) + " at \"" + server.hostname +
+                     "\", because that address is local to each machine: set backend_replication_hostname" +
+                     std::to_string(server.id)};
+    }
+    return address(source);
+}
+
+BackendConfig Workbench::as_source(int node) const {
+    BackendConfig server = backend(node);
+    const auto [host, port] = address(node);
+    server.hostname = host;
+    server.port = port;
+    return server;
+}
+
+NodeSnapshot Workbench::snapshot(int node) const {
+    NodeSnapshot snapshot;
+    while (!shared.read_node(node, snapshot)) {
+        std::this_thread::yield(); // the supervisor is updating the node's entry
+    }
+    return snapshot;
+}
+
+bool Workbench::is_in_use(int node) const {
+    switch (snapshot(node).status) {
+    case NodeStatus::draining:
+    case NodeStatus::detached:
+    case NodeStatus::quarantined: return false;
+    default: return true;
+    }
+}
+
+bool Workbench::is_lost(int node) {
+    const NodeSnapshot seen = snapshot(node);
+    return seen.status == NodeStatus::down && wall_now_us() - seen.last_status_change_us >= kLostUs &&
+           !ask_row(node, "SELECT 1", 1);
+}
+
+Result<std::vector<std::string>> Workbench::ask_row(int node, const std::string &statement, size_t columns,
+                                                    std::chrono::milliseconds timeout) {
+    auto answer = server(node).ask(statement, timeout);
+    if (!answer) {
+        return Error{.message = name(node) + ": " + answer.error().message, .sqlstate = answer.error().sqlstate};
+    }
+    if (answer->size() != 1 || answer->front().size() != columns) {
+        return Error{name(node) + ": the server sent an unexpected query result"};
+    }
+    return std::move(answer->front());
+}
+
+Status Workbench::execute(int node, const std::string &statement) {
+    const auto answer = server(node).ask(statement, kStatementTime);
+    if (!answer) {
+        return Error{.message = name(node) + ": " + answer.error().message, .sqlstate = answer.error().sqlstate};
+    }
+    return Ok{};
+}
+
+Result<std::vector<std::string>> Workbench::run(const Command &command) {
+    const ShellCommand filled = fill_in(command.text, command.nodes, command.action);
+    const std::string name(command.parameter);
+    Answers answers = answers_of(*this, command.nodes.node);
+    // The directory is checked here too, because a forced switchover and a failover continue despite a node's problems.
+    if (!command.action.empty() && command.nodes.node != nullptr &&
+        would_touch_other_directory(command.text, *command.nodes.node, answers)) {
+        return Error{name + " was not run: \"" + command.nodes.node->data_directory +
+                     "\" is another server's data directory"};
+    }
+    // The command's text is not logged, because it may hold a password.
+    log_at(LogLevel::notice, "{}: started{}", name, values_for_log(filled));
+    CommandLog log(command, reporter);
+    Environment environment = environment_;
+    // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
+    const bool stops_anyway =
+        operation.kind == OperationKind::failover || (force && operation.kind != OperationKind::recovery);
+    const bool diverged =
+        operation.kind == OperationKind::recovery && snapshot(operation.node).fault == NodeFault::diverged;
+    const Environment variables = command_environment(config, {.node = command.nodes.node,
+                                                               .primary = command.nodes.new_primary,
+                                                               .system_identifier = system_identifier,
+                                                               .standby_conninfo = command.standby_conninfo,
+                                                               .listen_port = number_or_zero<int>(answers["port"]),
+                                                               .diverged = diverged,
+                                                               .force = stops_anyway});
+    environment.insert(environment.end(), variables.begin(), variables.end()); // the last value of a variable wins
+    environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
+    const Status ended = commands_({.text = filled.text,
+                                    .environment = std::move(environment),
+                                    .timeout = command.timeout,
+                                    .on_line = [&log](std::string_view line) { log.on_line(line); },
+                                    .keep_running = [&log] { return log.keep_running(); }});
+    std::vector<std::string> lines = log.lines();
+    if (!ended) {
+        if (!lines.empty() && lines.back().size() > kShortLine) {
+            log_at(LogLevel::warning, "{}: {}", name, lines.back());
+        }
+        return Error{name + " " + ended.error().message + (lines.empty() ? "" : ": " + lines.back())};
+    }
+    return lines;
+}
+
+Result<AlteredValue> altered_value(Workbench &bench, int node, const std::string &name) {
+    const auto row = bench.ask_row(node,
+                                   "SELECT count(*), (array_agg(setting ORDER BY seqno DESC))[1] FROM pg_file_settings "
+                                   "WHERE sourcefile LIKE '%/postgresql.auto.conf' AND lower(name) = " +
+                                       sql_literal(name),
+                                   2);
+    if (!row) {
+        return row.error();
+    }
+    return row->front() == "0" ? AlteredValue() : AlteredValue(row->back());
+}
+
+Status alter_setting(Workbench &bench, int node, const std::string &name, const AlteredValue &value) {
+    return bench.execute(node, value ? "ALTER SYSTEM SET " + name + " = " + sql_literal(*value)
+                                     : "ALTER SYSTEM RESET " + name);
+}
+
+Status reload_server(Workbench &bench, int node) { return bench.execute(node, "SELECT pg_reload_conf()"); }
+
+int run_operation(OperationContext context) {
+    Workbench bench(context);
+    if (!context.obstacle.empty()) {
+        return bench.reporter.fail(context.obstacle);
+    }
+    switch (context.operation.kind) {
+    case OperationKind::failover: return run_failover(bench);
+    case OperationKind::switchover: return run_switchover(bench);
+    case OperationKind::recovery: return run_recovery(bench);
+    case OperationKind::restart: return run_restart(bench);
+    }
+    return bench.reporter.fail("unknown kind of operation");
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,304 @@
+// steps.h: replaces a lost primary: promotes a standby, and makes the other standbys follow it.
+#pragma once
+
+#include "failover/conditions.h"
+#include "failover/running_operation.h"
+#include "failover/successor.h"
+
+#include <chrono>
+#include <cstdint>
+#include <functional>
+#include <span>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+// Returns the process's exit code.
+int run_failover(Workbench &bench);
+
+// PART
+// promotes a standby in place of a healthy primary, which then becomes a standby.
+//
+// After any failure before the promotion, the old primary is put back into use, unless another pgbalancer has become
+// the leader.
+
+// Returns the process's exit code.
+int run_switchover(Workbench &bench);
+
+// PART
+// makes a server a standby of the current primary again, with recovery_command if necessary.
+
+// Returns the process's exit code.
+int run_recovery(Workbench &bench);
+
+// PART
+// restarts one server with restart_command, while new transactions are kept away from that server.
+
+int run_restart(Workbench &bench);
+
+// PART
+// checks the conditions (failover/conditions.h) on the servers before an operation acts.
+
+// Returns the problems of all nodes. Queries `nodes` now, in parallel. For other nodes, and nodes that do not answer,
+// it uses the health process's last answers. A failover skips the costly queries.
+std::vector<Problem> survey_conditions(Workbench &bench, std::span<const int> nodes);
+
+// Logs the node's problems that affect `hindrances`, for an operation that continues despite them. Returns their
+// messages, each preceded by "; ", for the operation's outcome.
+std::string warn_of(Workbench &bench, std::span<const Problem> problems, int node, unsigned hindrances);
+
+// PART
+// queries the standbys' current WAL positions during an operation, and chooses the successor.
+
+// Queries the standbys that may be promoted, and all synchronous standbys. Repeats until their positions stop changing,
+// because WAL from a primary that has just died may still be in transit. A restarted standby gets 3 s to replay its
+// WAL, since it cannot report the end position before that. Then chooses the standby to promote. `orderly` is true for
+// a switchover.
+Succession survey_standbys(Workbench &bench, bool orderly = false);
+
+// PART
+// promotes a standby, and waits until it is a primary.
+
+// The SQLSTATE of an error that means the promotion request was withdrawn: the standby is known to stay in recovery.
+inline constexpr std::string_view kPromotionWithdrawn = "57014";
+
+// Promotes with failover_command if it is set, else with SQL. Waits until the server has left recovery. For a standby
+// that hangs in its restore_command, see restore_command.h.
+Status promote(Workbench &bench, int node);
+// Promotes with pg_promote(), even if failover_command is set.
+Status promote_over_sql(Workbench &bench, int node, std::chrono::milliseconds timeout);
+
+// PART
+// recognises a shutdown checkpoint at the end of a server's WAL. Pure.
+//
+// The last record that a primary writes in a clean shutdown is a checkpoint. A standby that has received this record
+// has all WAL, and can be promoted without asking the old primary.
+
+struct WalLayout {
+    uint32_t timeline = 0;
+    uint64_t segment_bytes = 0; // size of a WAL file
+    uint64_t page_bytes = 0;
+};
+
+// The name, in pg_wal, of the file that holds the byte before the position `end`.
+std::string wal_file_before(uint64_t end, const WalLayout &layout);
+
+// Returns true if the record that ends at position `end` is a shutdown checkpoint. `bytes` is the WAL just before
+// `end`. Also returns false if the server uses an unknown WAL format.
+bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, const WalLayout &layout);
+
+// PART
+// the old primary's part of a switchover. The server is stopped, so that it writes nothing more and all its
+// WAL reaches the successor. Then it is started again as a standby.
+//
+// This uses demote_command, or else SQL (switchover_via_sql). With SQL the server restarts itself at once and follows
+// the successor even before the promotion, which does not wait for that restart. With neither, the server keeps
+// running, and only pgbalancer's hold on its clients prevents writes.
+
+class Demotion {
+  public:
+    Demotion(Workbench &bench, int primary, int successor);
+
+    // Points the old primary's primary_conninfo to the successor, and clears its recovery targets. Neither change has
+    // an effect until the server is a standby.
+    Status prepare();
+    // Starts the restart script in advance (with SQL), so that clients need not wait for that. Call it after a
+    // checkpoint that the successor has received. Then call either stop() or call_off().
+    Status get_ready();
+    void call_off();
+    // Stops the old primary and waits until it writes no more WAL. Returns the LSN, as text, that the successor must
+    // receive past. The text is empty if the successor already has all WAL, or if the LSN is unknown. demote_command
+    // may run long after the server's last WAL, mostly because of the archiver. If the command has run for a second and
+    // the successor has all WAL, `successor_is_ready` is called once, while the command still runs.
+    Result<std::string> stop(const std::function<void()> &successor_is_ready);
+    // Starts the old primary as a standby, after the promotion. Waits until it receives WAL from the successor.
+    Status start();
+    // Returns true if start() failed because the server came back as a primary.
+    bool came_back_as_primary() const { return came_back_as_primary_; }
+    // Makes the old primary the primary again, from any state. For use before the promotion, or after it has failed.
+    Status resume();
+
+    bool leaves_it_running() const { return means_ == Means::none; }
+
+  private:
+    enum class Means { none, command, sql };
+    enum class Role { unknown, primary, standby };
+
+    Result<std::vector<std::string>> run(std::string_view action, std::function<void()> meanwhile = {});
+    Status ask_wal_layout();
+    Result<std::string> flushed_position();
+    Result<std::string> stop_by_command(const std::function<void()> &successor_is_ready);
+    Error stop_second_primary();
+    Result<Rows> give_order(const std::string &text);
+    Result<std::string> restart_as_standby();
+    bool successor_has_all();
+    Role ask_role();
+
+    Workbench &bench_;
+    int primary_;
+    int successor_;
+    Means means_;
+
+    std::string order_; // with SQL: path of the file in which the restart script expects "stop" or "stay"
+    WalLayout wal_;
+    uint64_t looked_up_to_ = 0; // the successor's receive position that successor_has_all() examined last
+
+    std::string checkpoint_; // LSN of the last checkpoint, as the old primary reported it
+    std::chrono::nanoseconds asked_since_{0};
+    bool came_back_as_primary_ = false;
+};
+
+// PART
+// makes standbys receive WAL from a new primary.
+
+// Returns the nodes that may have to follow a new primary: all nodes that answer, except the old and the new primary.
+// This includes nodes that an operator has taken out of use, and quarantined standbys of this cluster.
+std::vector<int> followers(const Workbench &bench, int new_primary);
+
+// Whether a standby that receives from another standby keeps that source. Not used with follow_primary_command.
+enum class Cascading : bool { ends, goes_on };
+
+// Points `nodes` to the new primary, with follow_primary_command if it is set, else with SQL. With SQL, it waits a
+// limited time until they receive on the primary's timeline. Returns a message that names the nodes that neither follow
+// nor catch up, with the reasons. The message is empty if there is no such node.
+std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary, Cascading cascading);
+
+// Sets primary_conninfo and primary_slot_name, and reloads the server. The slot must already exist.
+Status set_primary(Workbench &bench, int node, const std::string &conninfo, const std::string &slot);
+
+// State of a standby's WAL receiver. A receiver that the primary rejects also appears to work for a moment.
+struct Feed {
+    bool works = false;    // the receiver streams from the given primary and has received a message
+    uint32_t timeline = 0; // the timeline being received
+    uint64_t received_lsn = 0;
+};
+Feed feed_of(Workbench &bench, int node, int primary);
+
+// Returns the timeline that the primary writes, or 0 if the query fails.
+uint32_t timeline_of(Workbench &bench, int primary);
+
+// Returns true if the node now receives WAL from `primary`, and has reached the primary's timeline.
+bool receives_from(Workbench &bench, int node, int primary);
+
+// PART
+// the login with which a server receives WAL.
+
+// Returns the connection string for `node` as a standby of `source`; the caller sets the address. It is the first of:
+//   - the node's own primary_conninfo,
+//   - the source's, with replication_user and replication_password,
+//   - the source's as it is, with a warning if it holds the password of cluster_admin_user.
+Result<std::string> replication_login(Workbench &bench, int node, int source);
+
+// PART
+// detects and bypasses a hanging restore_command, for example when the archive's machine is lost.
+//
+// While the command runs, the standby neither leaves recovery nor connects to a primary, and it reads no configuration.
+// Killing the command does not help, because PostgreSQL then shuts down. So the command is *set aside* (replaced by a
+// command that finds nothing), and the standby is restarted. The restart also cancels a promotion request. The standby
+// keeps all WAL that it has received.
+
+class RestoreWatch {
+  public:
+    RestoreWatch(Workbench &bench, int node) : bench_(&bench), node_(node) {}
+
+    // Call this in a loop that waits for the standby. Queries it at most every 100 ms, and not in the first 100 ms.
+    void look();
+    // Returns how long the current run of restore_command has been observed, or 0 if the command is not running.
+    std::chrono::nanoseconds running_for() const { return looked_at_ - running_since_; }
+    bool hangs() const;
+    // Returns a message such as "node 1 (db2:5432) hangs in its restore_command".
+    std::string cause() const;
+
+    // Returns true if set_aside() and restart() can make the standby run without its restore_command.
+    bool can_bypass() const;
+    Status set_aside();
+    // Restarts the standby with restart_command, else through restart_after_crash. Waits until it answers again.
+    Status restart();
+
+  private:
+    Status begin_restart();
+
+    Workbench *bench_;
+    int node_;
+    std::chrono::nanoseconds looked_at_ = monotonic_now();
+    std::chrono::nanoseconds running_since_ = looked_at_;
+    std::string run_;         // identifies the current run of restore_command; empty if it is not running
+    std::string startup_pid_; // process ID of the standby's startup process
+    int server_version_ = 0;
+    bool restarts_after_crash_ = false;
+};
+
+// Re-enables a restore_command that this operation or an earlier one has set aside. Otherwise does nothing.
+void put_back_restore_command(Workbench &bench, int node);
+
+// PART
+// manages the standbys' physical replication slots. A slot is on the server that the standby
+// receives from, so it must move when that server changes.
+//
+// A standby that uses a slot keeps the slot's name (primary_slot_name). A standby without a slot gets none. For logical
+// slots see failover_slots.h.
+
+// Returns the server's primary_slot_name: the slot that it uses, or would use as a standby.
+Result<std::string> slot_name(Workbench &bench, int node);
+// Returns the slot name for a primary that becomes a standby of `successor`. This is its own primary_slot_name, if that
+// is set and the primary has no slot of that name. Otherwise it is the successor's primary_slot_name, which the
+// successor no longer needs.
+Result<std::string> slot_after_demotion(Workbench &bench, int primary, int successor);
+
+enum class HoldWal : bool { when_used, now };
+
+// Creates the slot on `source` unless it exists, and returns the name that `node` must use. The name differs from
+// `name` if another standby uses that slot. It is empty, with a logged warning, if the slot cannot be created.
+std::string provide_slot(Workbench &bench, int node, int source, const std::string &name, HoldWal hold);
+
+// Sets primary_slot_name with ALTER SYSTEM. The value takes effect at the server's next reload.
+Status set_slot(Workbench &bench, int node, const std::string &name);
+
+// Drops a slot that was created with HoldWal::when_used, if no standby has ever used it.
+void drop_unused_slot(Workbench &bench, int source, const std::string &name);
+
+// Cleans up inactive slots on standbys, which only retain WAL. Drops the slots of servers that now receive from the
+// primary, and logs a warning about the others. Also drops a former primary's failover slots.
+void tidy_slots(Workbench &bench, int primary);
+
+// PART
+// logical replication slots that standbys keep copies of (failover = true, from PostgreSQL 17 on).
+// On older servers these functions find no slot.
+
+// Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
+// slot is ignored if the successor has no copy and sync_replication_slots is off there.
+Status await_failover_slots(Workbench &bench, int primary, int successor, std::chrono::milliseconds timeout);
+
+// Drops a former primary's own failover slots, because they keep it from copying the new primary's slots of that name.
+void drop_stale_failover_slots(Workbench &bench, int standby, int primary);
+
+// PART
+// keeps a primary's WAL archiver from delaying its shutdown while clients wait.
+//
+// A primary's shutdown ends only when its archiver has tried every finished segment, the last one included. These
+// functions are called before clients are held. A running archive_command is never killed: it could leave half a file
+// in the archive. The functions do nothing if cluster_admin_user may not see the archiver's state.
+
+// For a switchover: waits until the segments written so far are archived. Fails if the archiver fails, or finishes no
+// segment within failover_command_timeout. The archive would then keep a gap, because a standby does not archive. With
+// archive_mode = always it does, so the function does not wait.
+Status await_archiver(Workbench &bench, int primary);
+
+// For a restart: disables a slow or failing archive_command until the server is restarted or reloaded. Returns an error
+// if the command that is already running does not end within failover_command_timeout.
+Status pause_slow_archiver(Workbench &bench, int primary);
+
+// PART
+// keeps the receivers of a primary's WAL from delaying its shutdown while clients wait.
+//
+// A primary's shutdown ends only when every receiver has confirmed all WAL. A logical consumer may confirm minutes
+// later, and a hanging receiver never does. Ending the WAL senders beforehand does not help, because receivers
+// reconnect at once. No statement can run during the shutdown. So a small shell process on the server ends the senders.
+
+// Call this after a checkpoint, before clients are held. Waits a limited time for the receivers to catch up. If the
+// server is then stopped while this operation is connected, its WAL senders are ended after one second. Senders are
+// spared if their physical receiver has confirmed the checkpoint, as standbys do at once.
+void limit_senders_at_shutdown(Workbench &bench, int primary);
+
+} // namespace pgbalancer

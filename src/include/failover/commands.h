@@ -1,0 +1,74 @@
+// commands.h: replaces the placeholders in an operator's command with the values of the nodes concerned. Pure.
+//
+// The placeholders are pgpool's: %d %h %p %D = number, host name, port and data directory of the command's node; %m %H
+// %r %R = the same for the new primary; %P %N %S = number, host name and port of the old primary; %M = number of the
+// old main node, here the old primary; %% = %. pgbalancer adds %a = the action (demote_command) and %A = the node's
+// backend_application_name. The shell does not interpret the values: see common/shell_command.h.
+#pragma once
+
+#include "common/shell_command.h"
+#include "config/config.h"
+#include "pgclient/environment.h"
+#include "pgclient/logins.h"
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+// Any pointer may be null. The placeholder for that node's number is then -1, and its other placeholders are empty.
+struct CommandNodes {
+    const BackendConfig *node = nullptr;
+    const BackendConfig *new_primary = nullptr;
+    const BackendConfig *old_primary = nullptr;
+};
+
+// Replaces the placeholders in `command`. A % before an unknown letter is left unchanged.
+ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action = {});
+
+// Formats the values of a fill_in() result, as in ` with %h = "db1", %p = "5432"`. Empty if there is no placeholder.
+std::string values_for_log(const ShellCommand &command);
+
+// Returns the last percentage ("NN%") in a program's progress line, or -1 if the line has none.
+int percent_in(std::string_view line);
+
+// PART
+// the variables that every operator's command gets. pgbalancer-server (scripts/server_command)
+// takes all that it needs from them, and doc/pgbalancer-server.8 lists them. Pure.
+
+struct CommandSubject {
+    const BackendConfig *node = nullptr;    // the server that the command works on; may be null
+    const BackendConfig *primary = nullptr; // the server that `node` is to receive from; may be null
+    uint64_t system_identifier = 0;         // the cluster's system identifier; 0 if unknown
+    // The primary_conninfo of another server, for a node without a replication login. See may_lend_login().
+    std::string standby_conninfo = {};
+    int listen_port = 0;   // the server's own port setting, which may differ from backend_portN; 0 if unknown
+    bool diverged = false; // the node is known to have WAL that the primary lacks
+    bool force = false;    // stop the server even if it could not start again
+};
+
+// Every variable is set, if only to an empty text, so that none is inherited from pgbalancer's own environment.
+Environment command_environment(const Config &config, const CommandSubject &subject);
+
+// Returns true if the command runs pgbalancer-server, which learns the node from variables instead of placeholders.
+bool names_server_command(const std::string &command);
+
+// Returns true if `conninfo` may be copied to another server. Returns false if it is empty or malformed, or holds the
+// password of cluster_admin_user.
+bool may_lend_login(const Config &config, const std::string &conninfo);
+
+// PART
+// the values of recovery_command, demote_command and restart_command that run pgbalancer-server.
+// Pure.
+
+inline constexpr std::string_view kServerProgram = "pgbalancer-server";
+
+// `program`: the path of pgbalancer-server. `action` may be a placeholder.
+std::string server_command(std::string_view program, std::string_view action);
+
+// Returns the command with the action `check`, or "" unless the command is only pgbalancer-server with an action,
+// perhaps after assignments of variables: any other command might change something.
+std::string checking_command(std::string_view command);
+
+} // namespace pgbalancer
