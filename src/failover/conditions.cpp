@@ -1,4 +1,5 @@
-// conditions.cpp: the rows of the table of conditions (failover/conditions.h), and what a row may look at.
+// conditions.cpp: the table of conditions, kConditions, with the functions that its rows call, and the code that
+// evaluates it.
 #include "failover/conditions.h"
 
 #include "common/number_text.h"
@@ -15,7 +16,9 @@
 
 namespace pgbalancer {
 
-// Subject is the node whose conditions are checked, with access to its answers and to the other nodes.
+namespace {
+
+// The node whose conditions are checked, with access to its answers and to the other nodes.
 class Subject {
   public:
     Subject(const AskedCluster &asked, int index) : cluster(asked), node(index) {}
@@ -26,18 +29,37 @@ class Subject {
     const BackendConfig &backend() const { return cluster.config.backends[static_cast<size_t>(node)]; }
     bool has_answer(std::string_view condition) const { return asked().answers.contains(condition); }
     // Returns the server's answer for the condition, or an empty text if there is no answer.
-    std::string_view answer(std::string_view condition) const;
+    std::string_view answer(std::string_view condition) const {
+        const auto found = asked().answers.find(condition);
+        return found == asked().answers.end() ? std::string_view() : found->second;
+    }
     // These return true if the node is present, has this role, and did not report the other role in its answers.
-    bool is_standby() const;
-    bool is_primary() const;
+    bool is_standby() const {
+        return asked().present && asked().role == NodeRole::standby && role_in(asked().answers) != NodeRole::primary;
+    }
+    bool is_primary() const {
+        return asked().present && node == cluster.primary && asked().role == NodeRole::primary &&
+               role_in(asked().answers) != NodeRole::standby;
+    }
     // Returns the current or the lost primary, with its last answers. If no primary is known, the result has no
     // answers.
     Subject primary() const { return {cluster, cluster.primary}; }
     // The other nodes that are present as standbys.
-    std::vector<Subject> other_standbys() const;
+    std::vector<Subject> other_standbys() const {
+        std::vector<Subject> others;
+        for (int other = 0; other < static_cast<int>(cluster.nodes.size()); other++) {
+            if (other != node && Subject(cluster, other).is_standby()) {
+                others.emplace_back(cluster, other);
+            }
+        }
+        return others;
+    }
 
   private:
-    const AskedNode &asked() const;
+    const AskedNode &asked() const {
+        static const AskedNode unknown;
+        return node < 0 ? unknown : cluster.nodes[static_cast<size_t>(node)];
+    }
 };
 
 struct Condition {
@@ -55,13 +77,20 @@ struct Condition {
     std::string_view hint = {}; // if empty, the message may end with a tab and its own hint
 };
 
-std::span<const Condition> condition_table();
+std::vector<std::string> lines_of_answer(std::string_view answer) {
+    std::vector<std::string> lines;
+    while (!answer.empty()) {
+        lines.emplace_back(take_until(answer, '\n'));
+    }
+    return lines;
+}
 
-// PART
-// the rows of the table of conditions that protect a server from the command that stops it: the
-// data directory must be the server's own, and the server must be able to start again.
-//
-// pgbalancer-server checks both itself, and more closely. These rows protect the users of other commands, too.
+std::string numbered(const Subject &subject) { return fmt::format("node {}", subject.backend().id); }
+
+// ---- Commands that stop a server ----
+
+// The data directory must be the server's own, and the server must be able to start again. pgbalancer-server checks
+// both itself, and more closely. These rows protect the users of other commands, too.
 
 // SQL for what the server finds at backend_data_directoryN: "own", "other" (another data directory) or "none", then a
 // line break and that path. Comparing postmaster.pid also works through symbolic links. The query fails if the server
@@ -101,15 +130,6 @@ inline constexpr std::string_view kStartMistakeQuestion =
     "library ~ '^[[:alnum:]_-]+$' AND (SELECT value FROM coming WHERE name = 'dynamic_library_path') = '$libdir' "
     "THEN pg_stat_file(folder.setting || '/' || library || '.so', true)::text IS NULL END))";
 
-// Each returns a message if its command needs the node's data directory and that is unset or wrong; else an empty text.
-std::string wrong_directory_for_recovery(const Subject &subject);
-std::string wrong_directory_for_demotion(const Subject &subject);
-std::string wrong_directory_for_restart(const Subject &subject);
-
-std::string would_not_start(const Subject &subject);
-
-namespace {
-
 bool needs_directory(const std::string &command) {
     return command.find("%D") != std::string::npos || command.find("PGBALANCER_NODE_DIRECTORY") != std::string::npos ||
            names_server_command(command);
@@ -122,16 +142,17 @@ bool has_found(std::string_view answer, const std::string &finding, const Backen
     return answer == finding + "\n" + server.data_directory;
 }
 
+// Returns a message if `command` needs the node's data directory and that is unset or wrong; else an empty text.
 std::string wrong_directory_for(const Subject &subject, const std::string &parameter, const std::string &command) {
     if (!needs_directory(command)) {
         return {};
     }
     const BackendConfig &server = subject.backend();
-    const std::string name = "backend_data_directory" + std::to_string(server.id);
+    const std::string name = fmt::format("backend_data_directory{}", server.id);
     const std::string own(subject.answer("data_directory"));
-    const std::string correction = own.empty() ? "" : ": the server's data directory is \"" + own + "\"";
+    const std::string correction = own.empty() ? "" : fmt::format(": the server's data directory is \"{}\"", own);
     if (server.data_directory.empty()) {
-        return parameter + " needs " + name + ", which is not set" + correction;
+        return fmt::format("{} needs {}, which is not set{}", parameter, name, correction);
     }
     const std::string_view answer = subject.answer("configured_directory");
     if (own.empty() || own == without_last_slashes(server.data_directory) || has_found(answer, "own", server)) {
@@ -141,12 +162,10 @@ std::string wrong_directory_for(const Subject &subject, const std::string &param
     // path that the server could not be asked about is accepted only for pgbalancer-server, which checks it itself.
     const bool finds_none = has_found(answer, "none", server);
     const bool wrong = has_found(answer, "other", server) || finds_none == names_server_command(command);
-    return wrong ? parameter + " would use the wrong directory \"" + server.data_directory + "\" (set in " + name +
-                       ")" + correction
+    return wrong ? fmt::format("{} would use the wrong directory \"{}\" (set in {}){}", parameter,
+                               server.data_directory, name, correction)
                  : "";
 }
-
-} // namespace
 
 std::string wrong_directory_for_recovery(const Subject &subject) {
     return wrong_directory_for(subject, "recovery_command", subject.cluster.config.recovery_command);
@@ -160,29 +179,12 @@ std::string wrong_directory_for_restart(const Subject &subject) {
     return wrong_directory_for(subject, "restart_command", subject.cluster.config.restart_command);
 }
 
-bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers) {
-    const auto answer = answers.find("configured_directory");
-    return needs_directory(command) && answer != answers.end() && has_found(answer->second, "other", server);
-}
-
 // The files of a server that is down may have been corrected since its last answer.
 std::string would_not_start(const Subject &subject) {
     const std::string mistake(subject.answer("start_mistake"));
     const bool present = subject.cluster.nodes[static_cast<size_t>(subject.node)].present;
     return mistake.empty() || !present ? "" : "the server would not start again: " + mistake;
 }
-
-namespace {
-
-std::vector<std::string> lines_of_answer(std::string_view answer) {
-    std::vector<std::string> lines;
-    while (!answer.empty()) {
-        lines.emplace_back(take_until(answer, '\n'));
-    }
-    return lines;
-}
-
-std::string numbered(const Subject &subject) { return "node " + std::to_string(subject.backend().id); }
 
 // ---- pgbalancer itself ----
 
@@ -201,7 +203,7 @@ std::string too_few_can_store(const Subject &subject) {
         const bool no_disk = own_error || (peer.alive() && peer.view.no_disk);
         voters += peer.view.voter ? 1 : 0;
         able += peer.view.voter && peer.alive() && !no_disk ? 1 : 0;
-        unable += no_disk ? "pgbalancer " + std::to_string(peer.number) + " cannot write to its work_dir, " : "";
+        unable += no_disk ? fmt::format("pgbalancer {} cannot write to its work_dir, ", peer.number) : "";
     }
     return unable.empty() || 2 * able > voters
                ? ""
@@ -233,7 +235,7 @@ std::string stays_on_timeline(const Subject &subject) {
     const std::string timeline(subject.answer("recovery_target_timeline"));
     return timeline.empty() || timeline == "latest"
                ? ""
-               : "recovery_target_timeline is " + timeline + ", so the standby would not follow a new primary";
+               : fmt::format("recovery_target_timeline is {}, so the standby would not follow a new primary", timeline);
 }
 
 // ---- Synchronous replication ----
@@ -245,7 +247,7 @@ std::string_view synchronous_names_of(const Subject &subject) {
 }
 
 std::string quoted_names(const Subject &subject) {
-    return "synchronous_standby_names = '" + std::string(synchronous_names_of(subject)) + "'";
+    return fmt::format("synchronous_standby_names = '{}'", synchronous_names_of(subject));
 }
 
 bool commits_go_on(const Subject &subject, std::span<const std::string> standbys) {
@@ -280,8 +282,8 @@ std::string commits_would_wait(const Subject &subject, const std::string &operat
     for (const std::string &name : standbys) {
         names += (names.empty() ? "" : ", ") + name;
     }
-    return "after a " + operation + " to this node, commits would wait forever: the node has " + quoted_names(subject) +
-           ", and " + (names.empty() ? "no standby" : "only " + names) + " would follow it";
+    return fmt::format("after a {} to this node, commits would wait forever: the node has {}, and {} would follow it",
+                       operation, quoted_names(subject), names.empty() ? "no standby" : "only " + names);
 }
 
 std::string commits_wait_after_failover(const Subject &subject) {
@@ -312,8 +314,8 @@ std::string lower_limit(const Subject &standby, const Subject &primary, std::str
     const std::vector<std::string> needed = lines_of_answer(primary.answer(limits));
     for (size_t i = 0; i + 1 < std::min(own.size(), needed.size()); i += 2) { // a name, then its value
         if (number_or_zero<int64_t>(own[i + 1]) < number_or_zero<int64_t>(needed[i + 1])) {
-            return own[i] + " is " + own[i + 1] + " on " + numbered(standby) + " and " + needed[i + 1] + " on " +
-                   numbered(primary);
+            return fmt::format("{} is {} on {} and {} on {}", own[i], own[i + 1], numbered(standby), needed[i + 1],
+                               numbered(primary));
         }
     }
     return {};
@@ -334,7 +336,8 @@ std::string others_would_stop_replaying(const Subject &subject) {
     for (const Subject &other : others) {
         const std::string cause = lower_limit(other, subject);
         if (!cause.empty() && lower_limit(other, subject.primary()).empty()) {
-            return "after a promotion of this node, " + numbered(other) + " could not replay the new WAL: " + cause;
+            return fmt::format("after a promotion of this node, {} could not replay the new WAL: {}", numbered(other),
+                               cause);
         }
     }
     return {};
@@ -344,8 +347,8 @@ std::string restart_would_stop_standbys(const Subject &subject) {
     for (const Subject &standby : subject.other_standbys()) {
         const std::string cause = subject.is_primary() ? lower_limit(standby, subject, "limits_in_files") : "";
         if (!cause.empty() && lower_limit(standby, subject).empty()) {
-            return "after the primary's restart, " + numbered(standby) +
-                   " cannot replay its WAL: with the new settings, " + cause;
+            return fmt::format("after the primary's restart, {} cannot replay its WAL: with the new settings, {}",
+                               numbered(standby), cause);
         }
     }
     return {};
@@ -385,14 +388,17 @@ std::string has_unlogged_tables(const Subject &subject) {
                              : "a switchover or failover empties the unlogged tables in these databases: " + databases;
 }
 
-constexpr unsigned kHindersNewStandby = kHindersRecovery | kHindersSwitchoverFrom;
-constexpr unsigned kHindersServerCommand = kHindersNewStandby | kHindersRestart;
-
 std::string archiver_fails(const Subject &subject) {
     const std::string segment(subject.answer("failing_archiver"));
-    return segment.empty() ? "" : "archiving of " + segment + " fails; a switchover is refused until archiving works";
+    return segment.empty()
+               ? ""
+               : fmt::format("archiving of {} fails; a switchover is refused until archiving works", segment);
 }
 
+// ---- The table ----
+
+constexpr unsigned kHindersNewStandby = kHindersRecovery | kHindersSwitchoverFrom;
+constexpr unsigned kHindersServerCommand = kHindersNewStandby | kHindersRestart;
 constexpr unsigned kHindersPromotion = kHindersFailoverTo | kHindersSwitchoverTo;
 constexpr std::string_view kSynchronousHint =
     "set synchronous_standby_names on every server to list all servers, as in ANY 1 (server0, server1, server2)";
@@ -568,11 +574,7 @@ constexpr Condition kConditions[] = {
      .problem = [](const Subject &subject) { return std::string(subject.answer("rewind")); }},
 };
 
-} // namespace
-
-std::span<const Condition> condition_table() { return kConditions; }
-
-namespace {
+// ---- Evaluating the table ----
 
 constexpr std::string_view kInRecoveryAnswer = "in_recovery";
 
@@ -599,45 +601,16 @@ unsigned possible_hindrances(const Subject &subject) {
 
 } // namespace
 
-const AskedNode &Subject::asked() const {
-    static const AskedNode unknown;
-    return node < 0 ? unknown : cluster.nodes[static_cast<size_t>(node)];
-}
-
-std::string_view Subject::answer(std::string_view condition) const {
-    const auto found = asked().answers.find(condition);
-    return found == asked().answers.end() ? std::string_view() : found->second;
-}
-
-bool Subject::is_standby() const {
-    return asked().present && asked().role == NodeRole::standby && role_in(asked().answers) != NodeRole::primary;
-}
-
-bool Subject::is_primary() const {
-    return asked().present && node == cluster.primary && asked().role == NodeRole::primary &&
-           role_in(asked().answers) != NodeRole::standby;
-}
-
-std::vector<Subject> Subject::other_standbys() const {
-    std::vector<Subject> others;
-    for (int other = 0; other < static_cast<int>(cluster.nodes.size()); other++) {
-        if (other != node && Subject(cluster, other).is_standby()) {
-            others.emplace_back(cluster, other);
-        }
-    }
-    return others;
-}
-
 std::string conditions_question(const BackendConfig &server, QuestionScope scope) {
-    std::string rows = "(" + sql_literal(kInRecoveryAnswer) + ", pg_is_in_recovery()::text)";
-    for (const Condition &condition : condition_table()) {
+    std::string rows = fmt::format("({}, pg_is_in_recovery()::text)", sql_literal(kInRecoveryAnswer));
+    for (const Condition &condition : kConditions) {
         if (!condition.question.empty() && (scope.superuser || !condition.needs_superuser) &&
             (scope.costly || !condition.costly)) {
-            rows += ", (" + sql_literal(condition.name) + ", (" + std::string(condition.question) + ")::text)";
+            rows += fmt::format(", ({}, ({})::text)", sql_literal(condition.name), condition.question);
         }
     }
-    return "SELECT answers.* FROM (SELECT " + sql_literal(server.data_directory) +
-           "::text) configured (directory), LATERAL (VALUES " + rows + ") answers";
+    return fmt::format("SELECT answers.* FROM (SELECT {}::text) configured (directory), LATERAL (VALUES {}) answers",
+                       sql_literal(server.data_directory), rows);
 }
 
 Answers read_answers(std::span<const std::vector<std::string>> rows) {
@@ -661,6 +634,11 @@ NodeRole role_in(const Answers &answers) {
 bool has_no_source(const Answers &answers) {
     const auto found = answers.find("standby_name");
     return role_in(answers) == NodeRole::standby && found != answers.end() && found->second.empty();
+}
+
+bool would_touch_other_directory(const std::string &command, const BackendConfig &server, const Answers &answers) {
+    const auto answer = answers.find("configured_directory");
+    return needs_directory(command) && answer != answers.end() && has_found(answer->second, "other", server);
 }
 
 void store_answers(SharedState &shared, int node, const Answers &answers) {
@@ -711,7 +689,7 @@ std::vector<Problem> find_problems(const AskedCluster &cluster) {
     for (int node = 0; node < static_cast<int>(cluster.nodes.size()); node++) {
         const Subject subject(cluster, node);
         const unsigned possible = subject.backend().removed ? 0 : possible_hindrances(subject);
-        for (const Condition &condition : condition_table()) {
+        for (const Condition &condition : kConditions) {
             const unsigned hinders = condition.hinders & possible;
             if (const std::string message = hinders == 0 ? std::string() : condition.problem(subject);
                 !message.empty()) {

@@ -1,3 +1,4 @@
+// demotion.cpp: the old primary's part of a switchover. See Demotion in steps.h.
 #include "common/log.h"
 #include "common/number_text.h"
 #include "failover/running_operation.h"
@@ -5,11 +6,12 @@
 #include "pgclient/lsn_text.h"
 
 #include <algorithm>
-#include <cstdio>
 #include <cstring>
 #include <vector>
 
 namespace pgbalancer {
+
+// ---- Recognising a shutdown checkpoint at the end of the WAL (pure) ----
 
 namespace {
 
@@ -46,10 +48,7 @@ bool is_shutdown(std::span<const unsigned char> record, uint64_t begin) {
 std::string wal_file_before(uint64_t end, const WalLayout &layout) {
     const uint64_t segment = (end - 1) / layout.segment_bytes;
     const uint64_t per_number = (uint64_t{1} << 32) / layout.segment_bytes;
-    char name[25];
-    snprintf(name, sizeof name, "%08X%08X%08X", layout.timeline, static_cast<unsigned>(segment / per_number),
-             static_cast<unsigned>(segment % per_number));
-    return name;
+    return fmt::format("{:08X}{:08X}{:08X}", layout.timeline, segment / per_number, segment % per_number);
 }
 
 bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, const WalLayout &layout) {
@@ -73,12 +72,10 @@ bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, cons
     return false;
 }
 
-// PART
-// clears the recovery target settings that a restore has left on a primary. A primary ignores them,
-// but as a standby the server would promote itself, pause, shut down, or stay on its old timeline.
+// ---- Recovery targets ----
 
-// Overrides the targets with ALTER SYSTEM for the server's next start, and logs each one. Fails if that is impossible.
-Status clear_recovery_targets(Workbench &bench, int node);
+// A restore may have left recovery targets on a primary. A primary ignores them, but as a standby the server would
+// promote itself, pause, shut down, or stay on its old timeline.
 
 namespace {
 
@@ -89,31 +86,31 @@ constexpr const char *kIsTarget =
 
 // SQL for the targets that the next start would read. Before PostgreSQL 16, an existing trigger file also promotes.
 std::string targets_in_files() {
-    return "SELECT name, setting FROM (SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting FROM "
-           "pg_file_settings ORDER BY lower(name), seqno DESC) last WHERE " +
-           std::string(kIsTarget) +
-           " OR CASE WHEN name = 'promote_trigger_file' AND setting <> '' THEN (pg_stat_file(setting, true)).size IS "
-           "NOT NULL END";
+    return fmt::format(
+        "SELECT name, setting FROM (SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting FROM "
+        "pg_file_settings ORDER BY lower(name), seqno DESC) last WHERE {} OR CASE WHEN name = 'promote_trigger_file' "
+        "AND setting <> '' THEN (pg_stat_file(setting, true)).size IS NOT NULL END",
+        kIsTarget);
 }
 
-} // namespace
-
+// Overrides the targets with ALTER SYSTEM for the server's next start, and logs each one. Fails if that is impossible.
 // Only the targets that are set are overridden. Once one target is set, PostgreSQL refuses a later target of another
 // kind, even an empty one.
 Status clear_recovery_targets(Workbench &bench, int node) {
-    const auto in_force = bench.server(node).ask(
-        "SELECT name, setting, source FROM pg_settings WHERE " + std::string(kIsTarget), kStatementTime);
+    const auto in_force =
+        bench.query(node, fmt::format("SELECT name, setting, source FROM pg_settings WHERE {}", kIsTarget));
     if (!in_force) {
-        return Error{bench.name(node) + ": " + in_force.error().message};
+        return in_force.error();
     }
     for (const auto &target : *in_force) {
         if (target.back() == "command line") {
-            return Error{bench.name(node) + " would not stay a standby: " + target.front() +
-                         " is set on its command line; restart it without that option"};
+            return make_error(
+                "{} would not stay a standby: {} is set on its command line; restart it without that option",
+                bench.name(node), target.front());
         }
     }
     // Only a superuser may read pg_file_settings. For other users, the active settings are used instead.
-    const auto in_files = bench.server(node).ask(targets_in_files(), kStatementTime);
+    const auto in_files = bench.query(node, targets_in_files());
     for (const auto &target : in_files ? *in_files : *in_force) {
         const std::string &name = target.front();
         const std::string harmless = name == "recovery_target_timeline" ? "latest" : "";
@@ -127,7 +124,7 @@ Status clear_recovery_targets(Workbench &bench, int node) {
     return Ok{};
 }
 
-namespace {
+// ---- The demotion ----
 
 using namespace std::chrono_literals;
 
@@ -161,16 +158,12 @@ std::string checkpoint_in(const std::vector<std::string> &lines) {
 // outlive the server. With logging_collector its output is discarded, because the inherited pipe ends with the server.
 std::string restart_script(const std::string &order, std::chrono::milliseconds patience,
                            const std::string &bin_directory, bool collects_log) {
-    return "(setsid sh -c 'n=" + std::to_string(patience / kOrderLook) + "; while [ ! -s " + order +
-           " ]; do [ $n -gt 0 ] || exit; n=$((n - 1)); sleep 0.01; done; "
-           "read -r order <" +
-           order +
-           "; if [ $order = stop ]; then : >standby.signal; read -r pid <postmaster.pid; kill -INT $pid; fi; rm " +
-           order +
-           "; [ $order = stop ] || exit; while [ -e postmaster.pid ]; do sleep 0.01; done; "
-           "exec \"" +
-           bin_directory + "/pg_ctl\" -D \"$PWD\" -W restart' </dev/null " +
-           (collects_log ? ">/dev/null 2>&1" : ">&2") + " &)";
+    return fmt::format(
+        "(setsid sh -c 'n={}; while [ ! -s {} ]; do [ $n -gt 0 ] || exit; n=$((n - 1)); sleep 0.01; done; read -r "
+        "order <{}; if [ $order = stop ]; then : >standby.signal; read -r pid <postmaster.pid; kill -INT $pid; fi; rm "
+        "{}; [ $order = stop ] || exit; while [ -e postmaster.pid ]; do sleep 0.01; done; exec \"{}/pg_ctl\" -D "
+        "\"$PWD\" -W restart' </dev/null {} &)",
+        patience / kOrderLook, order, order, order, bin_directory, collects_log ? ">/dev/null 2>&1" : ">&2");
 }
 
 std::vector<unsigned char> from_hex(const std::string &text) {
@@ -243,37 +236,25 @@ Status Demotion::get_ready() {
     if (!row) {
         return row.error();
     }
-    const std::string order = "pgbalancer.order." + std::to_string(bench_.operation.started_us);
+    const std::string order = fmt::format("pgbalancer.order.{}", bench_.operation.started_us);
     const auto patience = bench_.config.failover_command_timeout + bench_.config.switchover_drain_timeout;
     const std::string script = restart_script(order, patience, (*row)[0], (*row)[1] == "on");
     if (Status begun = bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(script));
         !begun) {
         return begun;
     }
-    order_ = (*row)[2] + "/" + order;
+    order_ = fmt::format("{}/{}", (*row)[2], order);
     return Ok{};
 }
 
-Result<Rows> Demotion::give_order(const std::string &text) {
-    return bench_.server(primary_).ask("COPY (SELECT " + sql_literal(text) + ") TO " + sql_literal(order_),
-                                       kStatementTime);
+Status Demotion::give_order(const std::string &text) {
+    return bench_.execute(primary_, fmt::format("COPY (SELECT {}) TO {}", sql_literal(text), sql_literal(order_)));
 }
 
 void Demotion::call_off() {
     if (!order_.empty()) {
         (void)give_order("stay");
     }
-}
-
-Result<std::vector<std::string>> Demotion::run(std::string_view action, std::function<void()> meanwhile) {
-    return bench_.run({.parameter = "demote_command",
-                       .text = bench_.config.demote_command,
-                       .nodes = {.node = &bench_.backend(primary_),
-                                 .new_primary = &bench_.backend(successor_),
-                                 .old_primary = &bench_.backend(primary_)},
-                       .action = action,
-                       .timeout = bench_.config.failover_command_timeout,
-                       .meanwhile = std::move(meanwhile)});
 }
 
 Result<std::string> Demotion::stop(const std::function<void()> &successor_is_ready) {
@@ -290,7 +271,7 @@ Result<std::string> Demotion::stop_by_command(const std::function<void()> &succe
     const Result<std::string> flushed = flushed_position();
     const auto began = monotonic_now();
     bool ready = false;
-    const auto lines = run("stop", [&] {
+    const auto lines = bench_.run_demote_command(successor_, "stop", [&] {
         if (!ready && monotonic_now() - began >= kCommandAlone && successor_has_all()) {
             ready = true;
             successor_is_ready();
@@ -315,7 +296,7 @@ Result<std::string> Demotion::restart_as_standby() {
     const auto begun = give_order("stop");
     // The server may end before it has answered.
     if (!begun && !begun.error().sqlstate.empty() && begun.error().sqlstate != kAdminShutdown) {
-        return Error{bench_.name(primary_) + ": " + begun.error().message};
+        return begun.error();
     }
     asked_since_ = monotonic_now();
     bool received = false;
@@ -328,7 +309,7 @@ Result<std::string> Demotion::restart_as_standby() {
         return received || role != Role::unknown;
     };
     if (!await(over, bench_.config.failover_command_timeout, kQuickLook) || role == Role::primary) {
-        return Error{bench_.name(primary_) + " did not restart as a standby"};
+        return make_error("{} did not restart as a standby", bench_.name(primary_));
     }
     return received ? std::string() : checkpoint_;
 }
@@ -346,11 +327,11 @@ bool Demotion::successor_has_all() {
     // Only one WAL file is read, so a record that began in the previous file is not recognised.
     const uint64_t in_file = (end - 1) % wal_.segment_bytes + 1;
     const uint64_t size = std::min(in_file, kEndBytes);
-    const auto bytes =
-        bench_.ask_row(successor_,
-                       "SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/" + wal_file_before(end, wal_) +
-                           "', " + std::to_string(in_file - size) + ", " + std::to_string(size) + "), 'hex')",
-                       1);
+    const auto bytes = bench_.ask_row(
+        successor_,
+        fmt::format("SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/{}', {}, {}), 'hex')",
+                    wal_file_before(end, wal_), in_file - size, size),
+        1);
     return bytes && bytes->front().size() == 2 * size && ends_with_shutdown(from_hex(bytes->front()), end, wal_);
 }
 
@@ -369,7 +350,7 @@ Demotion::Role Demotion::ask_role() {
 
 Status Demotion::start() {
     if (means_ == Means::command) {
-        if (const auto ended = run("start"); !ended) {
+        if (const auto ended = bench_.run_demote_command(successor_, "start"); !ended) {
             return ended.error();
         }
     }
@@ -386,7 +367,7 @@ Status Demotion::start() {
         return stop_second_primary();
     }
     if (!receives) {
-        return Error{bench_.name(primary_) + " is not streaming from the new primary; see that node's log"};
+        return make_error("{} is not streaming from the new primary; see that node's log", bench_.name(primary_));
     }
     return Ok{};
 }
@@ -395,15 +376,15 @@ Status Demotion::start() {
 Error Demotion::stop_second_primary() {
     const std::string fact = bench_.name(primary_) + " has come back as a primary instead of a standby";
     log_at(LogLevel::error, "{}: two servers accept writes", fact);
-    const bool stopped = means_ == Means::command && run("stop");
-    return {.message = fact + (stopped ? ", and was stopped; recover the node"
-                                       : "; stop that server at once, then recover the node")};
+    const bool stopped = means_ == Means::command && bench_.run_demote_command(successor_, "stop");
+    return Error{
+        fact + (stopped ? ", and was stopped; recover the node" : "; stop that server at once, then recover the node")};
 }
 
 Status Demotion::resume() {
     const auto timeout = bench_.config.failover_command_timeout;
     if (means_ == Means::command) {
-        if (const auto ended = run("resume"); !ended) {
+        if (const auto ended = bench_.run_demote_command(successor_, "resume"); !ended) {
             return ended.error();
         }
     }
@@ -420,7 +401,7 @@ Status Demotion::resume() {
         return bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
     }
     if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionLook)) {
-        return Error{bench_.name(primary_) + " did not return as the primary"};
+        return make_error("{} did not return as the primary", bench_.name(primary_));
     }
     return Ok{};
 }

@@ -1,4 +1,5 @@
-// failover.cpp: before a failover, stops a primary that pgbalancer cannot reach but that still sends WAL to a standby.
+// failover.cpp: replaces a lost primary: promotes a standby, and makes the other standbys follow it. See
+// run_failover().
 #include "common/log.h"
 #include "common/number_text.h"
 #include "failover/running_operation.h"
@@ -11,18 +12,9 @@
 
 namespace pgbalancer {
 
-// Returns a standby that has received a message from the lost primary since that stopped answering, or -1 if none has.
-// Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
-int find_fed_standby(Workbench &bench, const Succession &succession);
-
-// Stops the lost primary with demote_command. `fed` is the result of find_fed_standby(). Returns true if the command
-// ran, so the standbys may have more WAL now. An error means the primary must not be replaced (failover_require_stop).
-Result<bool> stop_living_primary(Workbench &bench, int fed, int successor);
-
-// Starts the stopped primary again. Used when no standby can be promoted after all.
-void resume_living_primary(Workbench &bench, int successor);
-
 namespace {
+
+// ---- Fencing: stopping a primary that pgbalancer cannot reach, but that still sends WAL to a standby ----
 
 constexpr std::chrono::milliseconds kReceiptTime{1000};
 // Margin for a primary that dies just after the health check's query, while its last message is still in transit.
@@ -43,17 +35,8 @@ bool is_sender(const Workbench &bench, int node, const std::vector<std::string> 
            (sender.port == known.port && (sender.host == known.hostname.view() || sender.host == known.where()));
 }
 
-Result<std::vector<std::string>> run_demote_command(Workbench &bench, int successor, std::string_view action) {
-    const BackendConfig &primary = bench.backend(bench.operation.old_primary);
-    return bench.run({.parameter = "demote_command",
-                      .text = bench.config.demote_command,
-                      .nodes = {.node = &primary, .new_primary = &bench.backend(successor), .old_primary = &primary},
-                      .action = action,
-                      .timeout = bench.config.failover_command_timeout});
-}
-
-} // namespace
-
+// Returns a standby that has received a message from the lost primary since that stopped answering, or -1 if none has.
+// Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
 int find_fed_standby(Workbench &bench, const Succession &succession) {
     const int primary = bench.operation.old_primary;
     NodeObservation seen;
@@ -61,24 +44,22 @@ int find_fed_standby(Workbench &bench, const Succession &succession) {
         return -1;
     }
     std::vector<int> standbys;
-    std::vector<ServerSession::Question> questions;
     for (const Assessment &standby : succession.nodes) {
         if (standby.is_there) {
             standbys.push_back(standby.node);
-            questions.push_back({.server = &bench.server(standby.node), .statement = kReceiptQuestion});
         }
     }
     // Each age is measured by one standby's clock, so the clocks need not agree.
     const int64_t silence_us = monotonic_now_us() - seen.silent_since_monotonic_us;
-    ServerSession::ask_all(questions, kReceiptTime);
+    const auto questions = bench.ask_nodes(
+        standbys, [](int) { return kReceiptQuestion; }, kReceiptTime);
     int from_unknown = -1;
     bool cascades = false;
     for (size_t i = 0; i < questions.size(); i++) {
-        const Result<Rows> &answer = questions[i].answer;
-        if (!answer || answer->size() != 1 || answer->front().size() != kReceiptColumns) {
+        if (questions[i].row(kReceiptColumns) == nullptr) {
             continue;
         }
-        const std::vector<std::string> &receipt = answer->front();
+        const std::vector<std::string> &receipt = *questions[i].row(kReceiptColumns);
         cascades = cascades || receipt[kHasSenders] == "t";
         if (receipt[kReceiptAge].empty() ||
             number_or_zero<int64_t>(receipt[kReceiptAge]) + kLastMessageUs >= silence_us) {
@@ -97,26 +78,28 @@ int find_fed_standby(Workbench &bench, const Succession &succession) {
     return cascades ? -1 : from_unknown;
 }
 
+// Stops the lost primary with demote_command. `fed` is the result of find_fed_standby(). Returns true if the command
+// ran, so the standbys may have more WAL now. An error means the primary must not be replaced (failover_require_stop).
 Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
     const std::string primary = bench.name(bench.operation.old_primary);
     const std::string alive =
-        primary + " does not answer, but is alive: " + bench.name(fed) + " still receives WAL from it";
+        fmt::format("{} does not answer, but is alive: {} still receives WAL from it", primary, bench.name(fed));
     const bool has_command = !bench.config.demote_command.empty();
     std::string problem = "demote_command is not set";
     if (has_command) {
         if (!bench.leads()) {
-            return Error{primary + " was not stopped: this pgbalancer is no longer the leader"};
+            return make_error("{} was not stopped: this pgbalancer is no longer the leader", primary);
         }
         log_at(LogLevel::warning, "{}; stopping the old primary before a standby is promoted", alive);
         bench.reporter.progress(20, "stopping " + primary);
-        const auto stopped = run_demote_command(bench, successor, "stop");
+        const auto stopped = bench.run_demote_command(successor, "stop");
         if (stopped) {
             return true;
         }
         problem = stopped.error().message;
     }
     if (bench.config.failover_require_stop && !bench.force) {
-        return Error{alive + "; failover_require_stop is on, and " + problem};
+        return make_error("{}; failover_require_stop is on, and {}", alive, problem);
     }
     log_at(LogLevel::warning,
            "{}; the old primary is replaced without being stopped, and may still accept writes from direct "
@@ -125,16 +108,17 @@ Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
     return has_command;
 }
 
+// Starts the stopped primary again. Used when no standby can be promoted after all.
 void resume_living_primary(Workbench &bench, int successor) {
     if (!bench.leads()) {
         return;
     }
-    if (const auto resumed = run_demote_command(bench, successor, "resume"); !resumed) {
+    if (const auto resumed = bench.run_demote_command(successor, "resume"); !resumed) {
         log_at(LogLevel::error, "{}: {}", bench.name(bench.operation.old_primary), resumed.error().message);
     }
 }
 
-namespace {
+// ---- The failover ----
 
 using namespace std::chrono_literals;
 
@@ -251,12 +235,12 @@ int run_failover(Workbench &bench) {
         bench.reporter.promoted(node);
     }
     bench.reporter.progress(70, "pointing the other standbys to " + bench.name(node));
-    const std::string problems = follow(bench, others, node, Cascading::goes_on);
+    const std::string problems = follow(bench, others, node, Cascading::kept);
     if (synchronous) {
         bench.reporter.promoted(node);
     }
-    return bench.reporter.succeed(bench.name(node) + " is the primary" + (problems.empty() ? "" : "; " + problems) +
-                                  succession.warnings);
+    return bench.reporter.succeed(fmt::format("{} is the primary{}{}", bench.name(node),
+                                              problems.empty() ? "" : "; " + problems, succession.warnings));
 }
 
 } // namespace pgbalancer

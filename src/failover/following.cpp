@@ -1,3 +1,4 @@
+// following.cpp: makes standbys receive WAL from a new primary, and finds the login for that.
 #include "common/log.h"
 #include "common/number_text.h"
 #include "failover/commands.h"
@@ -16,14 +17,9 @@ Result<ConninfoOptions> conninfo_at(Workbench &bench, int node) {
     }
     auto options = options_in(row->front());
     if (!options) {
-        return Error{bench.name(node) + ": " + options.error().message};
+        return make_error("{}: {}", bench.name(node), options.error().message);
     }
     return options;
-}
-
-std::string option_value(const ConninfoOptions &options, std::string_view keyword) {
-    const auto found = std::ranges::find(options, keyword, &ConninfoOption::keyword);
-    return found == options.end() ? "" : found->value;
 }
 
 // An empty value removes the option.
@@ -55,7 +51,8 @@ Result<std::string> replication_login(Workbench &bench, int node, int source) {
         set_option(*model, "user", bench.config.replication_user);
         set_option(*model, "password", bench.config.replication_password);
     } else if (model->empty()) {
-        return Error{bench.name(node) + " has no primary_conninfo: set replication_user and replication_password"};
+        return make_error("{} has no primary_conninfo: set replication_user and replication_password",
+                          bench.name(node));
     } else if (!may_lend_login(bench.config, conninfo_of(*model))) {
         log_at(LogLevel::warning,
                "{} gets the replication login of {}, which contains the password of cluster_admin_user; set "
@@ -82,10 +79,7 @@ Status follow_by_command(Workbench &bench, int node, int new_primary) {
                                             .new_primary = &source,
                                             .old_primary = old_primary < 0 ? nullptr : &bench.backend(old_primary)},
                                   .timeout = bench.config.failover_command_timeout});
-    if (!ended) {
-        return ended.error();
-    }
-    return Ok{};
+    return ended ? Status(Ok{}) : ended.error();
 }
 
 struct Follower {
@@ -98,7 +92,7 @@ struct Follower {
 
 bool newly_hangs(const Follower &follower) { return follower.restore.hangs() && !follower.noticed_hang; }
 
-// Waits for the standbys in `told`, and removes each one that follows. Returns early if a restore_command hangs.
+// Waits for the standbys in `waiting`, and removes each one that follows. Returns early if a restore_command hangs.
 void await_followers(Workbench &bench, std::vector<Follower> &told, int new_primary) {
     if (told.empty()) {
         return;
@@ -129,13 +123,8 @@ void await_followers(Workbench &bench, std::vector<Follower> &told, int new_prim
 void bypass_restore_command(Workbench &bench, Follower &follower) {
     follower.noticed_hang = true;
     log_at(LogLevel::warning, "{}, and cannot follow the new primary", follower.restore.cause());
-    if (bench.operation.kind == OperationKind::recovery || !follower.restore.can_bypass()) {
-        return;
-    }
-    Status restarted = follower.restore.set_aside();
-    restarted = restarted ? follower.restore.restart() : restarted;
-    if (!restarted) {
-        log_at(LogLevel::warning, "{}: {}", follower.restore.cause(), restarted.error().message);
+    if (bench.operation.kind != OperationKind::recovery && follower.restore.can_bypass()) {
+        (void)follower.restore.bypass();
     }
 }
 
@@ -161,7 +150,7 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         return row.error();
     }
     if (row->front() != "t") {
-        return Error{bench.name(node) + " is not a standby"};
+        return make_error("{} is not a standby", bench.name(node));
     }
     const std::string &conninfo = (*row)[1];
     const bool recovery = bench.operation.kind == OperationKind::recovery;
@@ -175,7 +164,7 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         return false;
     }
     const auto source = address_in(conninfo);
-    if (cascading == Cascading::goes_on && source && *source != bench.address(new_primary) &&
+    if (cascading == Cascading::kept && source && *source != bench.address(new_primary) &&
         follows_a_standby(bench, *source)) {
         return false;
     }
@@ -190,13 +179,11 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
     const auto redirected =
         redirect_conninfo(*login, *address, conninfo.empty() ? bench.backend(node).application_name : "");
     if (!redirected) {
-        return Error{bench.name(node) + ": " + redirected.error().message};
+        return make_error("{}: {}", bench.name(node), redirected.error().message);
     }
     const std::string slot = provide_slot(bench, node, new_primary, row->back(), HoldWal::now);
-    if (Status set = set_primary(bench, node, *redirected, slot); !set) {
-        return set.error();
-    }
-    return true;
+    const Status set = set_primary(bench, node, *redirected, slot);
+    return set ? Result(true) : set.error();
 }
 
 bool are_of_one_cluster(const Workbench &bench, int node, int other) {
@@ -237,13 +224,14 @@ Status set_primary(Workbench &bench, int node, const std::string &conninfo, cons
 // A new WAL receiver sets last_msg_send_time equal to last_msg_receipt_time, so equal times mean no message yet.
 Feed feed_of(Workbench &bench, int node, int primary) {
     const ServerAddress address = bench.address(primary);
-    const auto row =
-        bench.ask_row(node,
-                      "SELECT status = 'streaming' AND last_msg_send_time <> last_msg_receipt_time AND sender_host = " +
-                          sql_literal(address.host) + " AND sender_port = " + std::to_string(address.port) +
-                          ", received_tli, pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0') "
-                          "FROM pg_catalog.pg_stat_wal_receiver",
-                      3);
+    const auto row = bench.ask_row(
+        node,
+        fmt::format(
+            "SELECT status = 'streaming' AND last_msg_send_time <> last_msg_receipt_time AND sender_host = {} AND "
+            "sender_port = {}, received_tli, pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0') "
+            "FROM pg_catalog.pg_stat_wal_receiver",
+            sql_literal(address.host), address.port),
+        3);
     if (!row) {
         return {};
     }

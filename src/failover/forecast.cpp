@@ -53,7 +53,7 @@ class Forecaster {
         }
         if (shared_.in_maintenance()) {
             // Other obstacles are listed first, because ending maintenance mode would not remove them.
-            const std::string maintenance = "maintenance mode is on: " + std::string(kMaintenanceMeaning);
+            const std::string maintenance = fmt::format("maintenance mode is on: {}", kMaintenanceMeaning);
             result_.obstacle += (result_.obstacle.empty() ? "" : "; ") + maintenance;
         }
         if (!result_.obstacle.empty()) {
@@ -65,7 +65,8 @@ class Forecaster {
             // A problem that prevents a failover is already reported, with its standby or as the obstacle.
             if (!problem.prevents(kHindersFailoverTo | kHindersEveryFailover) &&
                 (problem.hinders & ~(kHindersRecovery | kHindersRestart)) != 0) {
-                result_.remarks.push_back(nodes_[static_cast<size_t>(problem.node)].name + ": " + problem.text());
+                result_.remarks.push_back(
+                    fmt::format("{}: {}", nodes_[static_cast<size_t>(problem.node)].name, problem.text()));
             }
         }
         if (const std::string_view doubt = warning_of(rules.doubt); !doubt.empty()) {
@@ -75,23 +76,23 @@ class Forecaster {
             NodeLogins logins;
             const bool known = node.status != NodeStatus::removed && shared_.read_logins(node.node, logins);
             if (const std::string remark = known ? login_remark(logins) : std::string(); !remark.empty()) {
-                result_.remarks.push_back(node.name + ": " + remark);
+                result_.remarks.push_back(fmt::format("{}: {}", node.name, remark));
             }
             if (const std::string remark = synchronous_remark(shared_, config_, node.node); !remark.empty()) {
-                result_.remarks.push_back(node.name + ": " + remark);
+                result_.remarks.push_back(fmt::format("{}: {}", node.name, remark));
             }
         }
         Operation last;
         if (shared_.read_operation(shared_.last_operation(), last) && last.kind == OperationKind::failover &&
             last.state == OperationState::failed) {
-            result_.remarks.push_back("the last failover failed: " + std::string(last.message.view()));
+            result_.remarks.push_back(fmt::format("the last failover failed: {}", last.message.view()));
         }
         estimate_wait();
         return std::move(result_);
     }
 
   private:
-    // Returns the node's facts from its last answer to kStandingQuestion, updated with newer WAL positions.
+    // Returns the node's facts from its last answer about its WAL, updated with newer WAL positions.
     NodeFacts last_seen(int node) {
         NodeFacts facts = facts_of(shared_, config_, node);
         NodeLogins logins;
@@ -167,12 +168,12 @@ class Forecaster {
     std::string why_no_writes() const {
         const NodeFacts &successor = nodes_[static_cast<size_t>(result_.succession.successor)];
         if (!successor.no_writes.empty()) {
-            return successor.name + " would be promoted, but " + successor.no_writes;
+            return fmt::format("{} would be promoted, but {}", successor.name, successor.no_writes);
         }
         for (const Assessment &assessment : result_.succession.nodes) {
             const NodeFacts &node = nodes_[static_cast<size_t>(assessment.node)];
             if (assessment.eligible && !node.no_writes.empty()) {
-                return node.name + " would be promoted if it had the most WAL, but " + node.no_writes;
+                return fmt::format("{} would be promoted if it had the most WAL, but {}", node.name, node.no_writes);
             }
         }
         return {};
@@ -190,8 +191,8 @@ class Forecaster {
     std::string bars() const {
         std::string text;
         for (const Assessment &assessment : result_.succession.nodes) {
-            text += (text.empty() ? ": " : "; ") + nodes_[static_cast<size_t>(assessment.node)].name + ": " +
-                    assessment.reason;
+            text += fmt::format("{}{}: {}", text.empty() ? ": " : "; ",
+                                nodes_[static_cast<size_t>(assessment.node)].name, assessment.reason);
         }
         return text;
     }
@@ -254,9 +255,10 @@ std::string login_remark(const NodeLogins &logins, bool details) {
         if (result.is_bad()) {
             const std::string user(name_of(purpose));
             text += (text.empty() ? "" : "; ") +
-                    (result.state == LoginVerdict::refused ? "the server refuses the login of " + user
-                                                           : "the server rejects a query that " + user + " needs") +
-                    (details ? ": " + std::string(result.error.view()) : std::string());
+                    (result.state == LoginVerdict::refused
+                         ? "the server refuses the login of " + user
+                         : fmt::format("the server rejects a query that {} needs", user)) +
+                    (details ? fmt::format(": {}", result.error.view()) : std::string());
         }
     }
     return text;

@@ -1,3 +1,4 @@
+// promotion.cpp: queries the servers, chooses the standby to promote with successor.h, and promotes it.
 #include "common/log.h"
 #include "failover/steps.h"
 #include "failover/successor.h"
@@ -7,31 +8,23 @@
 
 namespace pgbalancer {
 
-namespace {
+using namespace std::chrono_literals;
 
-constexpr std::chrono::milliseconds kConditionsTimeInFailover{2000};
-constexpr std::string_view kInsufficientPrivilege = "42501";
-
-} // namespace
+// ---- Choosing the standby ----
 
 std::vector<Problem> survey_conditions(Workbench &bench, std::span<const int> nodes) {
     const bool failover = bench.operation.kind == OperationKind::failover;
-    const auto timeout = failover ? kConditionsTimeInFailover : kStatementTime;
+    const auto timeout = failover ? 2000ms : kStatementTime;
     const auto question = [&](int node, bool superuser) {
         return conditions_question(bench.backend(node), {.superuser = superuser, .costly = !failover});
     };
-    std::vector<ServerSession::Question> questions;
-    questions.reserve(nodes.size());
-    for (const int node : nodes) {
-        questions.push_back({.server = &bench.server(node), .statement = question(node, true)});
-    }
-    ServerSession::ask_all(questions, timeout);
-
+    auto questions = bench.ask_nodes(
+        nodes, [&](int node) { return question(node, true); }, timeout);
     AskedCluster cluster = last_answers(bench.shared, bench.config);
     cluster.primary = bench.operation.old_primary;
     for (size_t i = 0; i < nodes.size(); i++) {
         Result<Rows> &rows = questions[i].answer;
-        if (!rows && rows.error().sqlstate == kInsufficientPrivilege) {
+        if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
             rows = bench.server(nodes[i]).ask(question(nodes[i], false), timeout);
         }
         if (rows) {
@@ -44,20 +37,7 @@ std::vector<Problem> survey_conditions(Workbench &bench, std::span<const int> no
     return find_problems(cluster);
 }
 
-std::string warn_of(Workbench &bench, std::span<const Problem> problems, int node, unsigned hindrances) {
-    std::string messages;
-    for (const Problem &problem : problems) {
-        if (problem.node == node && (problem.hinders & hindrances) != 0) {
-            log_at(LogLevel::warning, "{}: {}", bench.name(node), problem.text());
-            messages += "; " + problem.message;
-        }
-    }
-    return messages;
-}
-
 namespace {
-
-using namespace std::chrono_literals;
 
 constexpr auto kSurveyTime = 2000ms; // a standby that answers more slowly is not promoted
 constexpr auto kPause = 10ms;
@@ -78,52 +58,51 @@ bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
 }
 
 // Queries the standbys until their positions are stable. A standby that fails to answer is not queried again.
-void ask(Workbench &bench, std::vector<NodeFacts *> asked) {
+void poll_positions(Workbench &bench, std::vector<NodeFacts> &nodes, std::vector<int> asked) {
     bool settled = false;
     for (int round = 0; round < kMostRounds && !settled && !asked.empty(); round++) {
-        std::vector<ServerSession::Question> questions;
-        questions.reserve(asked.size());
-        for (const NodeFacts *facts : asked) {
-            questions.push_back({.server = &bench.server(facts->node), .statement = kStandingQuestion});
-        }
-        ServerSession::ask_all(questions, kSurveyTime);
+        const auto questions = bench.ask_nodes(
+            asked, [](int) { return kStandingQuestion; }, kSurveyTime);
         settled = round > 0;
         auto pause = kPause;
         for (size_t i = 0; i < asked.size(); i++) {
-            settled = !take_answer(questions[i].answer, *asked[i]) && settled;
-            pause = asked[i]->answered && asked[i]->standing.may_have_more ? kPauseForReplay : pause;
+            NodeFacts &facts = nodes[static_cast<size_t>(asked[i])];
+            settled = !take_answer(questions[i].answer, facts) && settled;
+            pause = facts.answered && facts.standing.may_have_more ? kPauseForReplay : pause;
         }
-        std::erase_if(asked, [](const NodeFacts *facts) { return !facts->answered; });
+        std::erase_if(asked, [&](int node) { return !nodes[static_cast<size_t>(node)].answered; });
         if (!settled) {
             std::this_thread::sleep_for(pause);
         }
     }
 }
 
-std::string warnings_of(Workbench &bench, std::span<const Problem> problems, int successor, bool orderly) {
-    std::string warnings;
-    for (int node = 0; node < bench.node_count(); node++) {
-        const unsigned of_successor = orderly ? kHindersSwitchoverTo : kHindersFailoverTo | kHindersWritesAfterFailover;
-        warnings += warn_of(bench, problems, node, node == successor ? of_successor : kHindersSwitchoverFrom);
+// Logs the problems that affect this operation, which continues despite them. Returns their messages, each preceded by
+// "; ", for the operation's outcome.
+std::string warn_of(Workbench &bench, std::span<const Problem> problems, int successor, bool orderly) {
+    const unsigned of_successor = orderly ? kHindersSwitchoverTo : kHindersFailoverTo | kHindersWritesAfterFailover;
+    std::string messages;
+    for (const Problem &problem : problems) {
+        if ((problem.hinders & (problem.node == successor ? of_successor : kHindersSwitchoverFrom)) != 0) {
+            log_at(LogLevel::warning, "{}: {}", bench.name(problem.node), problem.text());
+            messages += "; " + problem.message;
+        }
     }
-    return warnings;
+    return messages;
 }
 
 } // namespace
 
 Succession survey_standbys(Workbench &bench, bool orderly) {
     std::vector<NodeFacts> nodes;
-    nodes.reserve(static_cast<size_t>(bench.node_count()));
+    std::vector<int> asked;
     for (int node = 0; node < bench.node_count(); node++) {
-        nodes.push_back(facts_of(bench.shared, bench.config, node));
-    }
-    std::vector<NodeFacts *> asked;
-    for (NodeFacts &node : nodes) {
-        if (node.node != bench.operation.old_primary && (may_succeed(node) || node.synchronous)) {
-            asked.push_back(&node);
+        const NodeFacts &facts = nodes.emplace_back(facts_of(bench.shared, bench.config, node));
+        if (node != bench.operation.old_primary && (may_succeed(facts) || facts.synchronous)) {
+            asked.push_back(node);
         }
     }
-    ask(bench, asked);
+    poll_positions(bench, nodes, asked);
     std::vector<int> answering;
     for (const NodeFacts &node : nodes) {
         if (node.answered || (orderly && node.node == bench.operation.old_primary)) {
@@ -151,18 +130,18 @@ Succession survey_standbys(Workbench &bench, bool orderly) {
     if (orderly && !bench.force) {
         const int primary = bench.operation.old_primary;
         if (const std::string obstacle = obstacle_of(problems, primary, kHindersSwitchoverFrom); !obstacle.empty()) {
-            return {.obstacle = bench.name(primary) + " cannot become a standby: " + obstacle};
+            return {.obstacle = fmt::format("{} cannot become a standby: {}", bench.name(primary), obstacle)};
         }
     }
     if (succession.successor >= 0) {
-        succession.warnings = warnings_of(bench, problems, succession.successor, orderly);
+        succession.warnings = warn_of(bench, problems, succession.successor, orderly);
     }
     return succession;
 }
 
-namespace {
+// ---- Promoting it ----
 
-using namespace std::chrono_literals;
+namespace {
 
 constexpr auto kPromotionLook = 2ms; // short polling interval, because clients are waiting
 constexpr int kLooksPerNudge = 10;
@@ -175,7 +154,7 @@ constexpr auto kClockMargin = 10ms; // subtracted from the lease, in case a cloc
 enum class Nudge { no, yes };
 
 Error lost_lead(Workbench &bench, int node) {
-    return {.message = bench.name(node) + " was not promoted: this pgbalancer is no longer the leader"};
+    return make_error("{} was not promoted: this pgbalancer is no longer the leader", bench.name(node));
 }
 
 // Requests the promotion only within the leader's lease, while no other pgbalancer can lead. The server checks the
@@ -206,7 +185,7 @@ Status ask_to_promote(Workbench &bench, int node) {
     const Status asked =
         bench.asks_leave ? ask_within_lease(bench, node) : bench.execute(node, "SELECT pg_catalog.pg_promote(false)");
     if (!asked) {
-        return Error{.message = asked.error().message + " (see cluster_admin_user)",
+        return Error{.message = fmt::format("{} (see cluster_admin_user)", asked.error().message),
                      .sqlstate = asked.error().sqlstate};
     }
     return Ok{};
@@ -247,9 +226,9 @@ class PromotionWait {
             return withdraw();
         }
         // No withdrawal is needed for a lost standby: it has forgotten the request when it comes back.
-        return Error{bench_.name(node_) + " was asked to become the primary, but " +
-                     (event == Event::lost ? "stopped responding"
-                                           : "did not finish within " + std::to_string(timeout_.count()) + " ms")};
+        return make_error("{} was asked to become the primary, but {}", bench_.name(node_),
+                          event == Event::lost ? "stopped responding"
+                                               : fmt::format("did not finish within {} ms", timeout_.count()));
     }
 
     Event await_event() {
@@ -297,11 +276,7 @@ class PromotionWait {
                    bench_.name(node_));
             return Ok{};
         }
-        Status restarted = restore_.set_aside();
-        restarted = restarted ? restore_.restart() : restarted;
-        if (!restarted) {
-            log_at(LogLevel::warning, "{}: {}", restore_.cause(), restarted.error().message);
-        }
+        const Status restarted = restore_.bypass();
         if (has_left_recovery()) {
             return Ok{};
         }
@@ -310,7 +285,7 @@ class PromotionWait {
             return withdrawn(true);
         }
         if (const Status asked = ask_to_promote(bench_, node_); !asked) {
-            return Error{restore_.cause() + "; " + (restarted ? asked : restarted).error().message};
+            return make_error("{}; {}", restore_.cause(), (restarted ? asked : restarted).error().message);
         }
         return Ok{};
     }
@@ -325,8 +300,8 @@ class PromotionWait {
             (void)restore_.set_aside(); // lets the restarted standby connect to the primary
         }
         if (const Status restarted = restore_.restart(); !restarted) {
-            return Error{restore_.cause() +
-                         ", and may become a primary when that command ends: " + restarted.error().message};
+            return make_error("{}, and may become a primary when that command ends: {}", restore_.cause(),
+                              restarted.error().message);
         }
         // If the promotion completed at the last moment while the old primary is in use, the node gets quarantined.
         return !back && has_left_recovery() ? Status(Ok{}) : withdrawn(back);
@@ -337,8 +312,8 @@ class PromotionWait {
             const auto receives = [this] { return receives_from(bench_, node_, bench_.operation.old_primary); };
             (void)await(receives, kRejoinTime, kPromotionLook);
         }
-        return {.message =
-                    restore_.cause() + ", and was not promoted" + (primary_is_back ? "; the primary is back" : ""),
+        return {.message = fmt::format("{}, and was not promoted{}", restore_.cause(),
+                                       primary_is_back ? "; the primary is back" : ""),
                 .sqlstate = std::string(kPromotionWithdrawn)};
     }
 

@@ -1,3 +1,4 @@
+// recovery.cpp: makes a server a standby of the current primary again, with recovery_command if necessary.
 #include "failover/steps.h"
 
 #include "failover/commands.h"
@@ -31,8 +32,8 @@ class Recovery {
         // streams, or cannot follow, is rebuilt.
         const bool cannot_follow = bench_.force && bench_.snapshot(node_).fault == NodeFault::diverged;
         if (!cannot_follow && !receives_from(bench_, node_, primary_)) {
-            bench_.reporter.progress(0, "pointing " + bench_.name(node_) + " to " + bench_.name(primary_));
-            const std::string problem = follow(bench_, std::span(&node_, 1), primary_, Cascading::ends);
+            bench_.reporter.progress(0, fmt::format("pointing {} to {}", bench_.name(node_), bench_.name(primary_)));
+            const std::string problem = follow(bench_, std::span(&node_, 1), primary_, Cascading::ended);
             if (problem.empty()) {
                 return finish();
             }
@@ -42,7 +43,8 @@ class Recovery {
         }
         // Without force the standby only has to follow the primary, which it already does.
         if (!bench_.force) {
-            return bench_.reporter.succeed(bench_.name(node_) + " is a standby of " + bench_.name(primary_));
+            return bench_.reporter.succeed(
+                fmt::format("{} is a standby of {}", bench_.name(node_), bench_.name(primary_)));
         }
         const Status made = make_anew();
         return made ? finish() : bench_.reporter.fail(made.error().message);
@@ -53,7 +55,7 @@ class Recovery {
         const std::string &command = bench_.config.recovery_command;
         const std::vector<Problem> problems = survey_conditions(bench_, std::span(&node_, 1));
         if (const std::string obstacle = obstacle_of(problems, node_, kHindersRecovery); !obstacle.empty()) {
-            return Error{"not recovered: " + obstacle};
+            return make_error("not recovered: {}", obstacle);
         }
         const auto address = bench_.address_for(node_, primary_);
         const bool is_told_address = command.find("%H") != std::string::npos || names_server_command(command);
@@ -62,11 +64,10 @@ class Recovery {
         }
         // pg_rewind reads the timeline from the primary's control file. After a promotion, only the next checkpoint
         // updates that file.
-        const auto checkpoint = bench_.server(primary_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
-        if (!checkpoint) {
-            return Error{bench_.name(primary_) + ": " + checkpoint.error().message};
+        if (Status done = bench_.execute(primary_, "CHECKPOINT", bench_.config.failover_command_timeout); !done) {
+            return done;
         }
-        bench_.reporter.progress(0, "recovering " + bench_.name(node_) + " from " + bench_.name(primary_));
+        bench_.reporter.progress(0, fmt::format("recovering {} from {}", bench_.name(node_), bench_.name(primary_)));
         note_slot();
         const BackendConfig source = bench_.as_source(primary_);
         const auto ended = bench_.run({.parameter = "recovery_command",
@@ -131,7 +132,7 @@ class Recovery {
     }
 
     Status await_stream() {
-        bench_.reporter.progress(99, "waiting for " + bench_.name(node_) + " to stream from the primary");
+        bench_.reporter.progress(99, fmt::format("waiting for {} to stream from the primary", bench_.name(node_)));
         write_something(); // after a base backup, an idle primary sends no WAL for many seconds
         bool settled = false;
         const auto receives = [&] {
@@ -139,7 +140,7 @@ class Recovery {
             return (settled && receives_from(bench_, node_, primary_)) || !bench_.reporter.supervisor_lives();
         };
         if (!await(receives, kRecoveredStreamTime, kRecoveryLook)) {
-            return Error{bench_.name(node_) + " is not streaming from the primary; see that node's log"};
+            return make_error("{} is not streaming from the primary; see that node's log", bench_.name(node_));
         }
         return Ok{};
     }
@@ -158,12 +159,12 @@ class Recovery {
 
     int finish() {
         if (!gets_news()) {
-            return bench_.reporter.fail(bench_.name(node_) +
-                                        " receives no new WAL: on its machine, check whether the address of " +
-                                        bench_.name(primary_) + " leads to another server");
+            return bench_.reporter.fail(fmt::format(
+                "{} receives no new WAL: on its machine, check whether the address of {} leads to another server",
+                bench_.name(node_), bench_.name(primary_)));
         }
         tidy_slots(bench_, primary_);
-        return bench_.reporter.succeed(bench_.name(node_) + " is a standby of " + bench_.name(primary_));
+        return bench_.reporter.succeed(fmt::format("{} is a standby of {}", bench_.name(node_), bench_.name(primary_)));
     }
 
     Workbench &bench_;

@@ -1,3 +1,4 @@
+// replication_slots.cpp: moves the standbys' physical slots to a new primary, and keeps logical failover slots usable.
 #include "common/log.h"
 #include "common/number_text.h"
 #include "failover/running_operation.h"
@@ -22,10 +23,10 @@ constexpr const char *kFailoverSlots =
 Status await_copy(Workbench &bench, int successor, const std::string &name, const std::string &confirmed,
                   std::chrono::milliseconds timeout) {
     // A copy is temporary until the consumer has passed the point at which the copy was made.
-    const std::string question =
-        "SELECT current_setting('sync_replication_slots'), count(*) > 0, bool_or(NOT temporary AND "
-        "invalidation_reason IS NULL AND confirmed_flush_lsn >= " +
-        sql_literal(confirmed) + ") FROM pg_replication_slots WHERE synced AND slot_name = " + sql_literal(name);
+    const std::string question = fmt::format(
+        "SELECT current_setting('sync_replication_slots'), count(*) > 0, bool_or(NOT temporary AND invalidation_reason "
+        "IS NULL AND confirmed_flush_lsn >= {}) FROM pg_replication_slots WHERE synced AND slot_name = {}",
+        sql_literal(confirmed), sql_literal(name));
     Status answered = Ok{};
     const auto settled = [&] {
         const auto row = bench.ask_row(successor, question, 3);
@@ -43,7 +44,7 @@ Status await_copy(Workbench &bench, int successor, const std::string &name, cons
         return false;
     };
     if (!await(settled, timeout, kCopyLook)) {
-        return Error{bench.name(successor) + " has no up-to-date copy of the failover slot \"" + name + "\""};
+        return make_error("{} has no up-to-date copy of the failover slot \"{}\"", bench.name(successor), name);
     }
     return answered;
 }
@@ -61,33 +62,14 @@ Status drop_even_if_active(Workbench &bench, int standby, const std::string &nam
     return dropped;
 }
 
-} // namespace
-
-Status await_failover_slots(Workbench &bench, int primary, int successor, std::chrono::milliseconds timeout) {
-    const auto slots = bench.server(primary).ask(
-        "SELECT slot_name, confirmed_flush_lsn" + std::string(kFailoverSlots) +
-            " AND confirmed_flush_lsn IS NOT NULL AND to_jsonb(s) ->> 'invalidation_reason' IS NULL",
-        kStatementTime);
-    if (!slots) {
-        return Error{bench.name(primary) + ": " + slots.error().message};
-    }
-    const auto deadline = monotonic_now() + timeout;
-    for (const auto &slot : *slots) {
-        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
-        if (Status copied = await_copy(bench, successor, slot.front(), slot.back(), left); !copied) {
-            return copied;
-        }
-    }
-    return Ok{};
-}
-
+// Drops a former primary's own failover slots, because they keep it from copying the new primary's slots of that name.
 void drop_stale_failover_slots(Workbench &bench, int standby, int primary) {
-    const auto originals = bench.server(standby).ask(
-        "SELECT slot_name" + std::string(kFailoverSlots) + " AND to_jsonb(s) ->> 'synced' = 'false'", kStatementTime);
+    const auto originals =
+        bench.query(standby, fmt::format("SELECT slot_name{} AND to_jsonb(s) ->> 'synced' = 'false'", kFailoverSlots));
     for (const auto &slot : originals ? *originals : Rows()) {
         const std::string &name = slot.front();
         const auto replaced = bench.ask_row(
-            primary, "SELECT count(*)" + std::string(kFailoverSlots) + " AND slot_name = " + sql_literal(name), 1);
+            primary, fmt::format("SELECT count(*){} AND slot_name = {}", kFailoverSlots, sql_literal(name)), 1);
         if (!replaced || replaced->front() == "0") {
             continue;
         }
@@ -101,9 +83,29 @@ void drop_stale_failover_slots(Workbench &bench, int standby, int primary) {
     }
 }
 
-namespace {
+} // namespace
 
-using namespace std::chrono_literals;
+Status await_failover_slots(Workbench &bench, int primary, int successor, std::chrono::milliseconds timeout) {
+    const auto slots =
+        bench.query(primary, fmt::format("SELECT slot_name, confirmed_flush_lsn{} AND confirmed_flush_lsn IS NOT NULL "
+                                         "AND to_jsonb(s) ->> 'invalidation_reason' IS NULL",
+                                         kFailoverSlots));
+    if (!slots) {
+        return slots.error();
+    }
+    const auto deadline = monotonic_now() + timeout;
+    for (const auto &slot : *slots) {
+        const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
+        if (Status copied = await_copy(bench, successor, slot.front(), slot.back(), left); !copied) {
+            return copied;
+        }
+    }
+    return Ok{};
+}
+
+// ---- Physical slots ----
+
+namespace {
 
 constexpr auto kSlotsTime = 2000ms; // short timeout, because the operation can do without these answers
 constexpr std::string_view kOwnSlotPrefix = "pgbalancer_";
@@ -122,10 +124,11 @@ struct SlotUser {
 std::vector<SlotUser> slot_users(Workbench &bench, int primary) {
     const ServerAddress address = bench.address(primary);
     const std::string question =
-        "SELECT s.system_identifier, pg_catalog.pg_is_in_recovery(), CASE WHEN pg_catalog.pg_is_in_recovery() "
-        "THEN (SELECT slot_name FROM pg_catalog.pg_stat_wal_receiver WHERE status = 'streaming' AND sender_host = " +
-        sql_literal(address.host) + " AND sender_port = " + std::to_string(address.port) +
-        ") ELSE pg_catalog.current_setting('primary_slot_name') END FROM pg_catalog.pg_control_system() s";
+        fmt::format("SELECT s.system_identifier, pg_catalog.pg_is_in_recovery(), CASE WHEN "
+                    "pg_catalog.pg_is_in_recovery() THEN (SELECT slot_name FROM pg_catalog.pg_stat_wal_receiver WHERE "
+                    "status = 'streaming' AND sender_host = {} AND sender_port = {}) ELSE "
+                    "pg_catalog.current_setting('primary_slot_name') END FROM pg_catalog.pg_control_system() s",
+                    sql_literal(address.host), address.port);
     std::vector<int> nodes = {primary};
     for (int node = 0; node < bench.node_count(); node++) {
         const NodeStatus status = bench.snapshot(node).status;
@@ -134,20 +137,15 @@ std::vector<SlotUser> slot_users(Workbench &bench, int primary) {
             nodes.push_back(node);
         }
     }
-    std::vector<ServerSession::Question> questions;
-    questions.reserve(nodes.size());
-    for (const int node : nodes) {
-        questions.push_back({.server = &bench.server(node), .statement = question});
-    }
-    ServerSession::ask_all(questions, kSlotsTime);
+    const auto questions = bench.ask_nodes(
+        nodes, [&](int) { return question; }, kSlotsTime);
     std::vector<SlotUser> users;
     std::string cluster;
     for (size_t i = 0; i < nodes.size(); i++) {
-        const auto &answer = questions[i].answer;
-        if (!answer || answer->size() != 1 || answer->front().size() != 3) {
+        if (questions[i].row(3) == nullptr) {
             continue;
         }
-        const auto &row = answer->front();
+        const auto &row = *questions[i].row(3);
         cluster = nodes[i] == primary ? row[0] : cluster;
         if (row[0] == cluster) {
             users.push_back({.node = nodes[i], .standby = row[1] == "t", .slot = row[2]});
@@ -197,12 +195,13 @@ std::string provide_slot(Workbench &bench, int node, int source, const std::stri
                           : name;
     const std::string is_it = "slot_name = " + sql_literal(own);
     // Drop an existing slot whose WAL has been removed, because no standby can use it.
-    (void)bench.execute(source, "SELECT pg_catalog.pg_drop_replication_slot(slot_name)" + std::string(kIdleSlots) +
-                                    " AND wal_status = 'lost' AND " + is_it);
-    const Status made = bench.execute(
-        source, "SELECT pg_catalog.pg_create_physical_replication_slot(" + sql_literal(own) + ", " +
-                    (hold == HoldWal::now ? "true" : "false") +
-                    ") WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE " + is_it + ")");
+    (void)bench.execute(
+        source, fmt::format("SELECT pg_catalog.pg_drop_replication_slot(slot_name){} AND wal_status = 'lost' AND {}",
+                            kIdleSlots, is_it));
+    const Status made =
+        bench.execute(source, fmt::format("SELECT pg_catalog.pg_create_physical_replication_slot({}, {}) WHERE NOT "
+                                          "EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE {})",
+                                          sql_literal(own), hold == HoldWal::now ? "true" : "false", is_it));
     if (!made && !made.error().sqlstate.empty()) { // no SQLSTATE means no answer, so the slot may exist
         log_at(LogLevel::warning, "{} will stream without a replication slot: {}", bench.name(node),
                made.error().message);
@@ -222,8 +221,11 @@ Status set_slot(Workbench &bench, int node, const std::string &name) {
 
 void drop_unused_slot(Workbench &bench, int source, const std::string &name) {
     if (!name.empty()) {
-        (void)bench.execute(source, "SELECT pg_catalog.pg_drop_replication_slot(slot_name)" + std::string(kIdleSlots) +
-                                        " AND restart_lsn IS NULL AND slot_name = " + sql_literal(name));
+        (void)bench.execute(
+            source,
+            fmt::format(
+                "SELECT pg_catalog.pg_drop_replication_slot(slot_name){} AND restart_lsn IS NULL AND slot_name = {}",
+                kIdleSlots, sql_literal(name)));
     }
 }
 
@@ -234,18 +236,19 @@ void tidy_slots(Workbench &bench, int primary) {
             continue;
         }
         drop_stale_failover_slots(bench, standby.node, primary);
-        const auto idle =
-            bench.server(standby.node)
-                .ask("SELECT slot_name, pg_catalog.pg_wal_lsn_diff(greatest("
-                     "pg_catalog.pg_last_wal_receive_lsn(), pg_catalog.pg_last_wal_replay_lsn()), restart_lsn)" +
-                         std::string(kIdleSlots),
-                     kSlotsTime);
+        const auto idle = bench.query(
+            standby.node,
+            fmt::format("SELECT slot_name, pg_catalog.pg_wal_lsn_diff(greatest(pg_catalog.pg_last_wal_receive_lsn(), "
+                        "pg_catalog.pg_last_wal_replay_lsn()), restart_lsn){}",
+                        kIdleSlots),
+            kSlotsTime);
         for (const auto &slot : idle ? *idle : Rows()) {
             const std::string &name = slot[0];
             if (std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
-                (void)bench.execute(standby.node, "SELECT pg_catalog.pg_drop_replication_slot(slot_name)" +
-                                                      std::string(kIdleSlots) +
-                                                      " AND slot_name = " + sql_literal(name));
+                (void)bench.execute(
+                    standby.node,
+                    fmt::format("SELECT pg_catalog.pg_drop_replication_slot(slot_name){} AND slot_name = {}",
+                                kIdleSlots, sql_literal(name)));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {
                 log_at(LogLevel::warning,
                        "{} keeps {} bytes of WAL for the replication slot \"{}\", which is not in use; drop the slot "

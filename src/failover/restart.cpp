@@ -1,3 +1,4 @@
+// restart.cpp: restarts one server with restart_command, while new transactions are kept away from that server.
 #include "common/number_text.h"
 #include "failover/operation.h"
 #include "failover/running_operation.h"
@@ -11,18 +12,18 @@ namespace pgbalancer {
 
 std::string unmet_condition(const RestartConditions &conditions, const RestartFacts &server) {
     if (conditions.role != NodeRole::unknown && conditions.role != server.role) {
-        return "the node is not a " + std::string(name_of(conditions.role));
+        return fmt::format("the node is not a {}", name_of(conditions.role));
     }
     if (conditions.older_than != 0 && server.version >= conditions.older_than) {
-        return "the node's PostgreSQL " + version_name(server.version) + " is not older than " +
-               version_name(conditions.older_than);
+        return fmt::format("the node's PostgreSQL {} is not older than {}", version_name(server.version),
+                           version_name(conditions.older_than));
     }
     return conditions.pending != 0 && !server.pending ? "no parameter change is waiting for a restart" : "";
 }
 
 std::string conditions_text(const RestartConditions &conditions) {
     std::string text = conditions.pending != 0 ? ", a restart is pending" : "";
-    text += conditions.role != NodeRole::unknown ? ", the node is a " + std::string(name_of(conditions.role)) : "";
+    text += conditions.role != NodeRole::unknown ? fmt::format(", the node is a {}", name_of(conditions.role)) : "";
     text += conditions.older_than != 0 ? ", PostgreSQL is older than " + version_name(conditions.older_than) : "";
     return text.empty() ? "-" : text.substr(2);
 }
@@ -82,7 +83,7 @@ class Restart {
                 return paused;
             }
         }
-        (void)bench_.server(node_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
+        (void)bench_.execute(node_, "CHECKPOINT", bench_.config.failover_command_timeout);
         if (is_primary_) {
             limit_senders_at_shutdown(bench_, node_);
         }
@@ -92,8 +93,8 @@ class Restart {
     int hold_and_restart() {
         bench_.reporter.hold(30, "waiting for transactions to end");
         if (!await_idle() && !bench_.force) {
-            return bench_.reporter.fail("not restarted: transactions on " + bench_.name(node_) +
-                                        " did not end within switchover_drain_timeout");
+            return bench_.reporter.fail(fmt::format(
+                "not restarted: transactions on {} did not end within switchover_drain_timeout", bench_.name(node_)));
         }
         if (!bench_.reporter.supervisor_lives()) {
             return bench_.reporter.fail("not restarted: the supervisor has exited");
@@ -165,7 +166,7 @@ class Restart {
         if (!ended) {
             return bench_.reporter.fail(ended.error().message);
         }
-        bench_.reporter.progress(80, "waiting for " + bench_.name(node_) + " to accept connections");
+        bench_.reporter.progress(80, fmt::format("waiting for {} to accept connections", bench_.name(node_)));
         const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
         return finish(await_return(std::max(bench_.restart.patience - passed, 0ms)));
     }
@@ -190,7 +191,7 @@ class Restart {
         if (!now || now->start_time == start_time_) {
             return bench_.reporter.fail(
                 now ? name + " was not restarted, although restart_command succeeded"
-                    : name + " does not accept connections after the restart: " + now.error().message);
+                    : fmt::format("{} does not accept connections after the restart: {}", name, now.error().message));
         }
         if (is_primary_) {
             if (now->facts.role != NodeRole::primary) {
@@ -198,7 +199,7 @@ class Restart {
             }
             bench_.reporter.promoted(node_);
         }
-        return bench_.reporter.succeed(name + " was restarted" + warnings_);
+        return bench_.reporter.succeed(fmt::format("{} was restarted{}", name, warnings_));
     }
 
     Workbench &bench_;

@@ -1,3 +1,4 @@
+// restore_command.cpp: detects and bypasses a hanging restore_command. See RestoreWatch in steps.h.
 #include "failover/steps.h"
 
 #include "common/log.h"
@@ -29,11 +30,10 @@ constexpr const char *kStartupQuestion =
 
 // Returns the IDs of the child processes of `pid`, or nullopt if the server's /proc does not provide them.
 std::optional<std::string> children_of(Workbench &bench, int node, const std::string &pid) {
-    const auto row =
-        bench.ask_row(node,
-                      "SELECT list IS NOT NULL, list FROM pg_read_file(" +
-                          sql_literal("/proc/" + pid + "/task/" + pid + "/children") + ", 0, 100, true) list",
-                      2);
+    const auto row = bench.ask_row(node,
+                                   fmt::format("SELECT list IS NOT NULL, list FROM pg_read_file({}, 0, 100, true) list",
+                                               sql_literal(fmt::format("/proc/{}/task/{}/children", pid, pid))),
+                                   2);
     return row && row->front() == "t" ? std::optional(row->back()) : std::nullopt;
 }
 
@@ -49,7 +49,7 @@ void RestoreWatch::look() {
         server_version_ = number_or_zero<int>((*row)[3]);
         restarts_after_crash_ = (*row)[4] == "on";
         const std::string command = children_of(*bench_, node_, startup_pid_).value_or("unknown");
-        run = command.empty() ? "" : (*row)[2] + " " + command;
+        run = command.empty() ? "" : fmt::format("{} {}", (*row)[2], command);
     }
     looked_at_ = monotonic_now();
     if (run.empty() || run != run_) {
@@ -135,6 +135,15 @@ Status RestoreWatch::restart() {
     run_.clear();
     running_since_ = looked_at_;
     return Ok{};
+}
+
+Status RestoreWatch::bypass() {
+    Status restarted = set_aside();
+    restarted = restarted ? restart() : restarted;
+    if (!restarted) {
+        log_at(LogLevel::warning, "{}: {}", cause(), restarted.error().message);
+    }
+    return restarted;
 }
 
 void put_back_restore_command(Workbench &bench, int node) {

@@ -20,6 +20,8 @@ namespace pgbalancer {
 
 using namespace std::chrono_literals;
 
+// ---- ServerSession ----
+
 namespace {
 
 // Returns only the first line of a libpq message. Further lines hold hints and the source location.
@@ -216,12 +218,7 @@ void ServerSession::fail() {
     finish();
 }
 
-namespace {
-
-// The supervisor never blocks. So if the control channel stays full this long, the supervisor no longer reads it.
-constexpr int kPatienceMs = 5000;
-
-} // namespace
+// ---- Reporter ----
 
 void Reporter::progress(int percent, std::string_view phase) {
     log_at(LogLevel::info, "{}", phase);
@@ -262,6 +259,8 @@ void Reporter::report(OperationStep step, int percent, int node, std::string_vie
     OperationReportBody body{
         .id = operation_, .step = step, .percent = static_cast<uint8_t>(percent), .node = node, .text = {}};
     shortened(text, sizeof body.text - 1).copy(body.text, sizeof body.text - 1);
+    // The supervisor never blocks. So if the control channel stays full this long, the supervisor no longer reads it.
+    constexpr int kPatienceMs = 5000;
     while (!control_.send_body(ControlType::operation_report, body)) {
         const BlockingCall waiting;
         pollfd writable{.fd = control_.fd(), .events = POLLOUT, .revents = 0};
@@ -286,54 +285,28 @@ bool Reporter::supervisor_lives() {
     return !alone_;
 }
 
+// ---- RunningOperation ----
+
 namespace {
 
 constexpr size_t kKeptLines = 100;
 constexpr size_t kShortLine = 120; // a longer last line is also logged, because the operation's outcome may truncate it
 constexpr int64_t kLostUs = 1000000;
 
-class CommandLog {
-  public:
-    CommandLog(const Workbench::Command &command, Reporter &reporter) : command_(command), reporter_(reporter) {}
-
-    void on_line(std::string_view line) {
-        if (lines_.size() == kKeptLines) {
-            lines_.erase(lines_.begin());
-        }
-        lines_.emplace_back(line);
-        if (logs_at(LogLevel::notice, "notice: ", line) || logs_at(LogLevel::warning, "warning: ", line)) {
-            return;
-        }
-        const int percent = percent_in(line);
-        if (percent >= 0) {
-            reporter_.progress(percent);
-        } else {
-            reporter_.progress(std::string(command_.parameter) + ": " + std::string(line));
-        }
+// A command selects the log level with a line's first word. Other lines are progress, which the log usually omits.
+void report_output(Reporter &reporter, std::string_view parameter, std::string_view line) {
+    constexpr std::string_view kNotice = "notice: ";
+    constexpr std::string_view kWarning = "warning: ";
+    if (line.starts_with(kNotice)) {
+        log_at(LogLevel::notice, "{}: {}", parameter, line.substr(kNotice.size()));
+    } else if (line.starts_with(kWarning)) {
+        log_at(LogLevel::warning, "{}: {}", parameter, line.substr(kWarning.size()));
+    } else if (const int percent = percent_in(line); percent >= 0) {
+        reporter.progress(percent);
+    } else {
+        reporter.progress(fmt::format("{}: {}", parameter, line));
     }
-    bool keep_running() {
-        if (command_.meanwhile) {
-            command_.meanwhile();
-        }
-        return command_.worth_ending || reporter_.supervisor_lives();
-    }
-
-    std::vector<std::string> lines() { return std::move(lines_); }
-
-  private:
-    // A command selects the log level with a line's first word. Other lines are progress, which the log usually omits.
-    bool logs_at(LogLevel level, std::string_view prefix, std::string_view line) const {
-        if (!line.starts_with(prefix)) {
-            return false;
-        }
-        log_at(level, "{}: {}", command_.parameter, line.substr(prefix.size()));
-        return true;
-    }
-
-    const Workbench::Command &command_;
-    Reporter &reporter_;
-    std::vector<std::string> lines_;
-};
+}
 
 // The last answers of `server`, which may be null.
 Answers answers_of(const Workbench &bench, const BackendConfig *server) {
@@ -364,23 +337,14 @@ std::chrono::microseconds Workbench::lease_left() const {
                                                 : kForEver);
 }
 
-std::string Workbench::name(int node) const { return node_label(backend(node)); }
-
-ServerAddress Workbench::address(int node) const {
-    const BackendConfig &server = backend(node);
-    const int port = server.replication_port != 0 ? server.replication_port : server.port;
-    return {.host = server.replication_hostname.empty() ? server.hostname : server.replication_hostname,
-            .port = static_cast<uint16_t>(port)};
-}
-
 Result<ServerAddress> Workbench::address_for(int node, int source) const {
     const std::string &host = backend(node).hostname;
     const bool here = names_own_machine(host) || is_own_address(std::string(snapshot(node).where()));
     const BackendConfig &server = backend(source);
     if (!here && server.replication_hostname.empty() && names_own_machine(server.hostname)) {
-        return Error{name(node) + " cannot reach node " + std::to_string(server.id) + " at \"" + server.hostname +
-                     "\", because that address is local to each machine: set backend_replication_hostname" +
-                     std::to_string(server.id)};
+        return make_error("{} cannot reach node {} at \"{}\", because that address is local to each machine: set "
+                          "backend_replication_hostname{}",
+                          name(node), server.id, server.hostname, server.id);
     }
     return address(source);
 }
@@ -393,47 +357,47 @@ BackendConfig Workbench::as_source(int node) const {
     return server;
 }
 
-NodeSnapshot Workbench::snapshot(int node) const {
-    NodeSnapshot snapshot;
-    while (!shared.read_node(node, snapshot)) {
-        std::this_thread::yield(); // the supervisor is updating the node's entry
-    }
-    return snapshot;
-}
-
-bool Workbench::is_in_use(int node) const {
-    switch (snapshot(node).status) {
-    case NodeStatus::draining:
-    case NodeStatus::detached:
-    case NodeStatus::quarantined: return false;
-    default: return true;
-    }
-}
-
 bool Workbench::is_lost(int node) {
     const NodeSnapshot seen = snapshot(node);
     return seen.status == NodeStatus::down && wall_now_us() - seen.last_status_change_us >= kLostUs &&
            !ask_row(node, "SELECT 1", 1);
 }
 
-Result<std::vector<std::string>> Workbench::ask_row(int node, const std::string &statement, size_t columns,
-                                                    std::chrono::milliseconds timeout) {
+Result<Rows> Workbench::query(int node, const std::string &statement, std::chrono::milliseconds timeout) {
     auto answer = server(node).ask(statement, timeout);
     if (!answer) {
-        return Error{.message = name(node) + ": " + answer.error().message, .sqlstate = answer.error().sqlstate};
+        return Error{fmt::format("{}: {}", name(node), answer.error().message), answer.error().sqlstate};
+    }
+    return answer;
+}
+
+Result<std::vector<std::string>> Workbench::ask_row(int node, const std::string &statement, size_t columns,
+                                                    std::chrono::milliseconds timeout) {
+    auto answer = query(node, statement, timeout);
+    if (!answer) {
+        return answer.error();
     }
     if (answer->size() != 1 || answer->front().size() != columns) {
-        return Error{name(node) + ": the server sent an unexpected query result"};
+        return make_error("{}: the server sent an unexpected query result", name(node));
     }
     return std::move(answer->front());
 }
 
-Status Workbench::execute(int node, const std::string &statement) {
-    const auto answer = server(node).ask(statement, kStatementTime);
-    if (!answer) {
-        return Error{.message = name(node) + ": " + answer.error().message, .sqlstate = answer.error().sqlstate};
+Status Workbench::execute(int node, const std::string &statement, std::chrono::milliseconds timeout) {
+    const auto answer = query(node, statement, timeout);
+    return answer ? Status(Ok{}) : answer.error();
+}
+
+std::vector<ServerSession::Question> Workbench::ask_nodes(std::span<const int> nodes,
+                                                          const std::function<std::string(int)> &statement,
+                                                          std::chrono::milliseconds timeout) {
+    std::vector<ServerSession::Question> questions;
+    questions.reserve(nodes.size());
+    for (const int node : nodes) {
+        questions.push_back({.server = &server(node), .statement = statement(node)});
     }
-    return Ok{};
+    ServerSession::ask_all(questions, timeout);
+    return questions;
 }
 
 Result<std::vector<std::string>> Workbench::run(const Command &command) {
@@ -443,12 +407,11 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
     // The directory is checked here too, because a forced switchover and a failover continue despite a node's problems.
     if (!command.action.empty() && command.nodes.node != nullptr &&
         would_touch_other_directory(command.text, *command.nodes.node, answers)) {
-        return Error{name + " was not run: \"" + command.nodes.node->data_directory +
-                     "\" is another server's data directory"};
+        return make_error("{} was not run: \"{}\" is another server's data directory", name,
+                          command.nodes.node->data_directory);
     }
     // The command's text is not logged, because it may hold a password.
     log_at(LogLevel::notice, "{}: started{}", name, values_for_log(filled));
-    CommandLog log(command, reporter);
     Environment environment = environment_;
     // A failover stops a primary in any case. For a recovery, `force` only means that the node may be in use.
     const bool stops_anyway =
@@ -464,19 +427,43 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
                                                                .force = stops_anyway});
     environment.insert(environment.end(), variables.begin(), variables.end()); // the last value of a variable wins
     environment.insert(environment.end(), filled.environment.begin(), filled.environment.end());
+    std::vector<std::string> lines;
+    const auto on_line = [&](std::string_view line) {
+        if (lines.size() == kKeptLines) {
+            lines.erase(lines.begin());
+        }
+        lines.emplace_back(line);
+        report_output(reporter, name, line);
+    };
+    const auto keep_running = [&] {
+        if (command.meanwhile) {
+            command.meanwhile();
+        }
+        return command.worth_ending || reporter.supervisor_lives();
+    };
     const Status ended = commands_({.text = filled.text,
                                     .environment = std::move(environment),
                                     .timeout = command.timeout,
-                                    .on_line = [&log](std::string_view line) { log.on_line(line); },
-                                    .keep_running = [&log] { return log.keep_running(); }});
-    std::vector<std::string> lines = log.lines();
+                                    .on_line = on_line,
+                                    .keep_running = keep_running});
     if (!ended) {
         if (!lines.empty() && lines.back().size() > kShortLine) {
             log_at(LogLevel::warning, "{}: {}", name, lines.back());
         }
-        return Error{name + " " + ended.error().message + (lines.empty() ? "" : ": " + lines.back())};
+        return make_error("{} {}{}", name, ended.error().message, lines.empty() ? "" : ": " + lines.back());
     }
     return lines;
+}
+
+Result<std::vector<std::string>> Workbench::run_demote_command(int successor, std::string_view action,
+                                                               std::function<void()> meanwhile) {
+    const BackendConfig &primary = backend(operation.old_primary);
+    return run({.parameter = "demote_command",
+                .text = config.demote_command,
+                .nodes = {.node = &primary, .new_primary = &backend(successor), .old_primary = &primary},
+                .action = action,
+                .timeout = config.failover_command_timeout,
+                .meanwhile = std::move(meanwhile)});
 }
 
 Result<AlteredValue> altered_value(Workbench &bench, int node, const std::string &name) {
@@ -492,7 +479,7 @@ Result<AlteredValue> altered_value(Workbench &bench, int node, const std::string
 }
 
 Status alter_setting(Workbench &bench, int node, const std::string &name, const AlteredValue &value) {
-    return bench.execute(node, value ? "ALTER SYSTEM SET " + name + " = " + sql_literal(*value)
+    return bench.execute(node, value ? fmt::format("ALTER SYSTEM SET {} = {}", name, sql_literal(*value))
                                      : "ALTER SYSTEM RESET " + name);
 }
 

@@ -1,5 +1,5 @@
-// running_operation.h: a blocking connection to a server as cluster_admin_user. It runs one statement at a time, with a
-// deadline. Several servers can be queried in parallel. Only an operation's process uses it.
+// running_operation.h: RunningOperation gives the steps of an operation access to the servers, the operator's commands
+// and the supervisor. Only an operation's process uses it, and every call may block.
 #pragma once
 
 #include "common/clock.h"
@@ -9,6 +9,7 @@
 #include "config/config.h"
 #include "failover/commands.h"
 #include "failover/operation.h"
+#include "failover/successor.h"
 #include "ipc/control_channel.h"
 #include "pgclient/connection.h"
 #include "pgclient/conninfo.h"
@@ -29,6 +30,7 @@
 
 namespace pgbalancer {
 
+// A blocking connection to a server as cluster_admin_user. It runs one statement at a time, with a deadline.
 class ServerSession {
   public:
     // `address` is the resolved address of the server's host name, which saves a lookup; empty if unknown.
@@ -42,6 +44,11 @@ class ServerSession {
         ServerSession *server;
         std::string statement;
         Result<Rows> answer = Error{};
+
+        // Returns the only row of the answer, or null unless there is exactly one with so many columns.
+        const std::vector<std::string> *row(size_t columns) const {
+            return answer && answer->size() == 1 && answer->front().size() == columns ? &answer->front() : nullptr;
+        }
     };
     // Runs all statements in parallel. A statement that is not answered within `timeout` gets an error as its answer.
     static void ask_all(std::span<Question> questions, std::chrono::milliseconds timeout);
@@ -72,9 +79,7 @@ class ServerSession {
     Question *question_ = nullptr;
 };
 
-// PART
-// reports an operation's progress and outcome to the supervisor, and detects when the supervisor is gone.
-
+// Reports an operation's progress and outcome to the supervisor, and detects when the supervisor is gone.
 class Reporter {
   public:
     Reporter(UniqueFd control, uint64_t operation) : control_(std::move(control)), operation_(operation) {}
@@ -103,9 +108,6 @@ class Reporter {
     bool alone_ = false;
 };
 
-// PART
-// Workbench gives the steps of an operation access to the servers, the commands and the supervisor.
-
 // Timeout for a single statement on a server that is expected to answer.
 inline constexpr std::chrono::milliseconds kStatementTime{5000};
 
@@ -121,7 +123,7 @@ class Workbench {
     const uint64_t system_identifier; // the cluster's system identifier; 0 if unknown
     const uint32_t timeline;          // the latest timeline seen on a primary of the cluster
     const RestartTerms restart;
-    const bool asks_leave; // for asks_leave and resumes, see OperationContext
+    const bool asks_leave; // for this and `resumes`, see OperationContext
     const bool resumes;
 
     // Returns the time left in this pgbalancer's lease as leader. At 0 or less, another pgbalancer may change servers.
@@ -132,24 +134,28 @@ class Workbench {
     const BackendConfig &backend(int node) const { return config.backends[static_cast<size_t>(node)]; }
     ServerSession &server(int node) { return servers_[static_cast<size_t>(node)]; }
     // Returns the address at which the other servers reach the node.
-    ServerAddress address(int node) const;
+    ServerAddress address(int node) const { return replication_address(backend(node)); }
     // Returns the address at which `node` reaches `source`. Fails if that is a local address and `node` is remote.
     Result<ServerAddress> address_for(int node, int source) const;
     // Returns the node's configuration with its replication host and port, for commands that point standbys to it.
     BackendConfig as_source(int node) const;
     // Returns the node's name for messages, such as "node 1 (db1.example.com:5432)".
-    std::string name(int node) const;
-    // Returns the node's current state, as the supervisor has published it.
-    NodeSnapshot snapshot(int node) const;
-    bool is_in_use(int node) const; // false if the node is draining, detached or quarantined
+    std::string name(int node) const { return node_label(backend(node)); }
+    NodeSnapshot snapshot(int node) const { return current_snapshot(shared, node); }
     // Returns true if the node has been down for longer than a restart takes, and does not answer now either. Waiting
     // for the node is then useless, and a failover may have to follow.
     bool is_lost(int node);
 
-    // Runs a statement that must return one row with `columns` columns. An error message includes the node's name.
+    // These run one statement. An error message begins with the node's name.
+    Result<Rows> query(int node, const std::string &statement, std::chrono::milliseconds timeout = kStatementTime);
+    // The statement must return one row with `columns` columns.
     Result<std::vector<std::string>> ask_row(int node, const std::string &statement, size_t columns,
                                              std::chrono::milliseconds timeout = kStatementTime);
-    Status execute(int node, const std::string &statement);
+    Status execute(int node, const std::string &statement, std::chrono::milliseconds timeout = kStatementTime);
+    // Runs a statement on all `nodes` in parallel. Returns the results in the same order; errors do not name the node.
+    std::vector<ServerSession::Question> ask_nodes(std::span<const int> nodes,
+                                                   const std::function<std::string(int node)> &statement,
+                                                   std::chrono::milliseconds timeout);
 
     struct Command {
         std::string_view parameter; // name of the configuration parameter that holds the command
@@ -163,6 +169,9 @@ class Workbench {
     };
     // Runs the command and returns the last lines of its output. The output is also logged and reported as progress.
     Result<std::vector<std::string>> run(const Command &command);
+    // Runs demote_command on the old primary.
+    Result<std::vector<std::string>> run_demote_command(int successor, std::string_view action,
+                                                        std::function<void()> meanwhile = {});
 
   private:
     const Environment environment_; // libpq's PG… variables, removed from this process but passed to commands
@@ -187,8 +196,7 @@ bool await(Condition done, std::chrono::milliseconds timeout, std::chrono::milli
     return true;
 }
 
-// PART
-// a server's entry for one setting in postgresql.auto.conf, which ALTER SYSTEM writes.
+// ---- A server's entry for one setting in postgresql.auto.conf, which ALTER SYSTEM writes ----
 
 using AlteredValue = std::optional<std::string>; // nullopt if the file has no entry for the setting
 

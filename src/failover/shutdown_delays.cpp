@@ -1,3 +1,4 @@
+// shutdown_delays.cpp: keeps a primary's WAL archiver and the receivers of its WAL from delaying its shutdown.
 #include "common/log.h"
 #include "common/number_text.h"
 #include "failover/running_operation.h"
@@ -53,11 +54,11 @@ std::optional<Archiving> start_archiving(Workbench &bench, int primary) {
 Result<ArchiverState> ask_archiver(Workbench &bench, int primary, const Archiving &archiving) {
     const auto row = bench.ask_row(
         primary,
-        "SELECT (SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name COLLATE \"C\" <= " +
-            sql_literal(archiving.newest) +
-            "), archived_count, failed_count, coalesce((SELECT bool_and(wait_event IS NOT DISTINCT FROM "
-            "'ArchiverMain') FROM pg_stat_activity WHERE backend_type = 'archiver'), "
-            "last_failed_time > coalesce(last_archived_time, '-infinity')) FROM pg_stat_archiver",
+        fmt::format("SELECT (SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name COLLATE "
+                    "\"C\" <= {}), archived_count, failed_count, coalesce((SELECT bool_and(wait_event IS NOT DISTINCT "
+                    "FROM 'ArchiverMain') FROM pg_stat_activity WHERE backend_type = 'archiver'), last_failed_time > "
+                    "coalesce(last_archived_time, '-infinity')) FROM pg_stat_archiver",
+                    sql_literal(archiving.newest)),
         4);
     if (!row) {
         return row.error();
@@ -69,7 +70,7 @@ Result<ArchiverState> ask_archiver(Workbench &bench, int primary, const Archivin
 }
 
 Error archiver_error(const Workbench &bench, int primary, const std::string &what) {
-    return {.message = "the WAL archiver of " + bench.name(primary) + " " + what};
+    return make_error("the WAL archiver of {} {}", bench.name(primary), what);
 }
 
 // Waits until the pending segments are archived. Fails after kArchiverAttempts failures, or after
@@ -78,8 +79,8 @@ Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) 
     Result<ArchiverState> now = ask_archiver(bench, primary, archiving);
     while (now && now->waiting > 0) {
         const ArchiverState before = *now;
-        bench.reporter.progress("waiting for the archiver of " + bench.name(primary) +
-                                ", segments left: " + std::to_string(before.waiting));
+        bench.reporter.progress(
+            fmt::format("waiting for the archiver of {}, segments left: {}", bench.name(primary), before.waiting));
         const auto fails = [&] { return now->failed >= before.failed + kArchiverAttempts; };
         const auto changed = [&] {
             now = ask_archiver(bench, primary, archiving);
@@ -156,9 +157,9 @@ Status pause_slow_archiver(Workbench &bench, int primary) {
     return paused;
 }
 
-namespace {
+// ---- WAL senders ----
 
-using namespace std::chrono_literals;
+namespace {
 
 constexpr auto kSenderLook = 5ms;
 constexpr auto kConfirmTime = 1000ms;
@@ -191,7 +192,8 @@ std::string await_senders(Workbench &bench, int primary, const std::string &behi
     std::string names;
     const auto none = [&] {
         const auto row = bench.ask_row(
-            primary, "SELECT string_agg('\"' || r.application_name || '\"', ', ')" + std::string(kSenders) + behind, 1);
+            primary, fmt::format("SELECT string_agg('\"' || r.application_name || '\"', ', '){}{}", kSenders, behind),
+            1);
         names = row ? row->front() : "";
         return names.empty();
     };
@@ -214,12 +216,13 @@ void limit_senders_at_shutdown(Workbench &bench, int primary) {
                bench.name(primary), behind);
     }
     (void)await_senders(bench, primary, "a.datid IS NULL AND r.flush_lsn < " + position, kConfirmTime);
-    const auto row = bench.ask_row(primary,
-                                   "SELECT string_agg(pid::text, ' '), count(*) < (SELECT count(*) FROM "
-                                   "pg_stat_replication) OR EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = "
-                                   "'logical')" +
-                                       std::string(kSenders) + "a.datid IS NULL AND r.flush_lsn >= " + position,
-                                   2);
+    const auto row = bench.ask_row(
+        primary,
+        fmt::format(
+            "SELECT string_agg(pid::text, ' '), count(*) < (SELECT count(*) FROM pg_stat_replication) OR EXISTS "
+            "(SELECT FROM pg_replication_slots WHERE slot_type = 'logical'){}a.datid IS NULL AND r.flush_lsn >= {}",
+            kSenders, position),
+        2);
     if (!row || row->back() != "t" || row->front().find_first_not_of("0123456789 ") != std::string::npos) {
         return;
     }

@@ -1,4 +1,5 @@
-// steps.h: replaces a lost primary: promotes a standby, and makes the other standbys follow it.
+// steps.h: the operations, and the steps that they share. Each section names the source that holds it. Everything here
+// runs in an operation's process, and may block.
 #pragma once
 
 #include "failover/conditions.h"
@@ -14,42 +15,18 @@
 
 namespace pgbalancer {
 
-// Returns the process's exit code.
+// ---- The operations, each in the source of its name. They return the process's exit code ----
+
 int run_failover(Workbench &bench);
-
-// PART
-// promotes a standby in place of a healthy primary, which then becomes a standby.
-//
-// After any failure before the promotion, the old primary is put back into use, unless another pgbalancer has become
-// the leader.
-
-// Returns the process's exit code.
 int run_switchover(Workbench &bench);
-
-// PART
-// makes a server a standby of the current primary again, with recovery_command if necessary.
-
-// Returns the process's exit code.
 int run_recovery(Workbench &bench);
-
-// PART
-// restarts one server with restart_command, while new transactions are kept away from that server.
-
 int run_restart(Workbench &bench);
 
-// PART
-// checks the conditions (failover/conditions.h) on the servers before an operation acts.
+// ---- promotion.cpp: choosing a standby, and promoting it ----
 
-// Returns the problems of all nodes. Queries `nodes` now, in parallel. For other nodes, and nodes that do not answer,
-// it uses the health process's last answers. A failover skips the costly queries.
+// Returns the problems of all nodes (conditions.h). Queries `nodes` now, in parallel. For other nodes, and nodes that
+// do not answer, it uses the health process's last answers. A failover skips the costly queries.
 std::vector<Problem> survey_conditions(Workbench &bench, std::span<const int> nodes);
-
-// Logs the node's problems that affect `hindrances`, for an operation that continues despite them. Returns their
-// messages, each preceded by "; ", for the operation's outcome.
-std::string warn_of(Workbench &bench, std::span<const Problem> problems, int node, unsigned hindrances);
-
-// PART
-// queries the standbys' current WAL positions during an operation, and chooses the successor.
 
 // Queries the standbys that may be promoted, and all synchronous standbys. Repeats until their positions stop changing,
 // because WAL from a primary that has just died may still be in transit. A restarted standby gets 3 s to replay its
@@ -57,23 +34,16 @@ std::string warn_of(Workbench &bench, std::span<const Problem> problems, int nod
 // a switchover.
 Succession survey_standbys(Workbench &bench, bool orderly = false);
 
-// PART
-// promotes a standby, and waits until it is a primary.
-
 // The SQLSTATE of an error that means the promotion request was withdrawn: the standby is known to stay in recovery.
 inline constexpr std::string_view kPromotionWithdrawn = "57014";
 
 // Promotes with failover_command if it is set, else with SQL. Waits until the server has left recovery. For a standby
-// that hangs in its restore_command, see restore_command.h.
+// that hangs in its restore_command, see RestoreWatch.
 Status promote(Workbench &bench, int node);
 // Promotes with pg_promote(), even if failover_command is set.
 Status promote_over_sql(Workbench &bench, int node, std::chrono::milliseconds timeout);
 
-// PART
-// recognises a shutdown checkpoint at the end of a server's WAL. Pure.
-//
-// The last record that a primary writes in a clean shutdown is a checkpoint. A standby that has received this record
-// has all WAL, and can be promoted without asking the old primary.
+// ---- demotion.cpp: the old primary's part of a switchover ----
 
 struct WalLayout {
     uint32_t timeline = 0;
@@ -84,18 +54,18 @@ struct WalLayout {
 // The name, in pg_wal, of the file that holds the byte before the position `end`.
 std::string wal_file_before(uint64_t end, const WalLayout &layout);
 
+// The last record that a primary writes in a clean shutdown is a checkpoint. A standby that has received this record
+// has all WAL, and can be promoted without asking the old primary.
 // Returns true if the record that ends at position `end` is a shutdown checkpoint. `bytes` is the WAL just before
 // `end`. Also returns false if the server uses an unknown WAL format.
 bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, const WalLayout &layout);
 
-// PART
-// the old primary's part of a switchover. The server is stopped, so that it writes nothing more and all its
-// WAL reaches the successor. Then it is started again as a standby.
+// Stops the old primary, so that it writes nothing more and all its WAL reaches the successor. Then starts it again as
+// a standby.
 //
 // This uses demote_command, or else SQL (switchover_via_sql). With SQL the server restarts itself at once and follows
 // the successor even before the promotion, which does not wait for that restart. With neither, the server keeps
 // running, and only pgbalancer's hold on its clients prevents writes.
-
 class Demotion {
   public:
     Demotion(Workbench &bench, int primary, int successor);
@@ -125,12 +95,11 @@ class Demotion {
     enum class Means { none, command, sql };
     enum class Role { unknown, primary, standby };
 
-    Result<std::vector<std::string>> run(std::string_view action, std::function<void()> meanwhile = {});
     Status ask_wal_layout();
     Result<std::string> flushed_position();
     Result<std::string> stop_by_command(const std::function<void()> &successor_is_ready);
     Error stop_second_primary();
-    Result<Rows> give_order(const std::string &text);
+    Status give_order(const std::string &text);
     Result<std::string> restart_as_standby();
     bool successor_has_all();
     Role ask_role();
@@ -149,15 +118,14 @@ class Demotion {
     bool came_back_as_primary_ = false;
 };
 
-// PART
-// makes standbys receive WAL from a new primary.
+// ---- following.cpp: making standbys receive WAL from a new primary ----
 
 // Returns the nodes that may have to follow a new primary: all nodes that answer, except the old and the new primary.
 // This includes nodes that an operator has taken out of use, and quarantined standbys of this cluster.
 std::vector<int> followers(const Workbench &bench, int new_primary);
 
 // Whether a standby that receives from another standby keeps that source. Not used with follow_primary_command.
-enum class Cascading : bool { ends, goes_on };
+enum class Cascading : bool { ended, kept };
 
 // Points `nodes` to the new primary, with follow_primary_command if it is set, else with SQL. With SQL, it waits a
 // limited time until they receive on the primary's timeline. Returns a message that names the nodes that neither follow
@@ -181,23 +149,18 @@ uint32_t timeline_of(Workbench &bench, int primary);
 // Returns true if the node now receives WAL from `primary`, and has reached the primary's timeline.
 bool receives_from(Workbench &bench, int node, int primary);
 
-// PART
-// the login with which a server receives WAL.
-
 // Returns the connection string for `node` as a standby of `source`; the caller sets the address. It is the first of:
 //   - the node's own primary_conninfo,
 //   - the source's, with replication_user and replication_password,
 //   - the source's as it is, with a warning if it holds the password of cluster_admin_user.
 Result<std::string> replication_login(Workbench &bench, int node, int source);
 
-// PART
-// detects and bypasses a hanging restore_command, for example when the archive's machine is lost.
-//
+// ---- restore_command.cpp: a restore_command that hangs, for example when the archive's machine is lost ----
+
 // While the command runs, the standby neither leaves recovery nor connects to a primary, and it reads no configuration.
 // Killing the command does not help, because PostgreSQL then shuts down. So the command is *set aside* (replaced by a
 // command that finds nothing), and the standby is restarted. The restart also cancels a promotion request. The standby
 // keeps all WAL that it has received.
-
 class RestoreWatch {
   public:
     RestoreWatch(Workbench &bench, int node) : bench_(&bench), node_(node) {}
@@ -210,8 +173,10 @@ class RestoreWatch {
     // Returns a message such as "node 1 (db2:5432) hangs in its restore_command".
     std::string cause() const;
 
-    // Returns true if set_aside() and restart() can make the standby run without its restore_command.
+    // Returns true if bypass() can make the standby run without its restore_command.
     bool can_bypass() const;
+    // Calls set_aside() and restart(). Logs a warning if either fails.
+    Status bypass();
     Status set_aside();
     // Restarts the standby with restart_command, else through restart_after_crash. Waits until it answers again.
     Status restart();
@@ -232,12 +197,10 @@ class RestoreWatch {
 // Re-enables a restore_command that this operation or an earlier one has set aside. Otherwise does nothing.
 void put_back_restore_command(Workbench &bench, int node);
 
-// PART
-// manages the standbys' physical replication slots. A slot is on the server that the standby
-// receives from, so it must move when that server changes.
-//
-// A standby that uses a slot keeps the slot's name (primary_slot_name). A standby without a slot gets none. For logical
-// slots see failover_slots.h.
+// ---- replication_slots.cpp ----
+
+// A standby's physical slot is on the server that the standby receives from, so it must move when that server changes.
+// A standby that uses a slot keeps the slot's name (primary_slot_name). A standby without a slot gets none.
 
 // Returns the server's primary_slot_name: the slot that it uses, or would use as a standby.
 Result<std::string> slot_name(Workbench &bench, int node);
@@ -262,23 +225,16 @@ void drop_unused_slot(Workbench &bench, int source, const std::string &name);
 // primary, and logs a warning about the others. Also drops a former primary's failover slots.
 void tidy_slots(Workbench &bench, int primary);
 
-// PART
-// logical replication slots that standbys keep copies of (failover = true, from PostgreSQL 17 on).
-// On older servers these functions find no slot.
-
+// Failover slots are logical slots that standbys keep copies of (failover = true). Servers before 17 have none.
 // Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
 // slot is ignored if the successor has no copy and sync_replication_slots is off there.
 Status await_failover_slots(Workbench &bench, int primary, int successor, std::chrono::milliseconds timeout);
 
-// Drops a former primary's own failover slots, because they keep it from copying the new primary's slots of that name.
-void drop_stale_failover_slots(Workbench &bench, int standby, int primary);
+// ---- shutdown_delays.cpp: keeping a primary's shutdown short while clients wait ----
 
-// PART
-// keeps a primary's WAL archiver from delaying its shutdown while clients wait.
-//
 // A primary's shutdown ends only when its archiver has tried every finished segment, the last one included. These
-// functions are called before clients are held. A running archive_command is never killed: it could leave half a file
-// in the archive. The functions do nothing if cluster_admin_user may not see the archiver's state.
+// two functions are called before clients are held. A running archive_command is never killed: it could leave half a
+// file in the archive. The functions do nothing if cluster_admin_user may not see the archiver's state.
 
 // For a switchover: waits until the segments written so far are archived. Fails if the archiver fails, or finishes no
 // segment within failover_command_timeout. The archive would then keep a gap, because a standby does not archive. With
@@ -289,13 +245,10 @@ Status await_archiver(Workbench &bench, int primary);
 // if the command that is already running does not end within failover_command_timeout.
 Status pause_slow_archiver(Workbench &bench, int primary);
 
-// PART
-// keeps the receivers of a primary's WAL from delaying its shutdown while clients wait.
-//
-// A primary's shutdown ends only when every receiver has confirmed all WAL. A logical consumer may confirm minutes
+// A primary's shutdown also ends only when every receiver has confirmed all WAL. A logical consumer may confirm minutes
 // later, and a hanging receiver never does. Ending the WAL senders beforehand does not help, because receivers
 // reconnect at once. No statement can run during the shutdown. So a small shell process on the server ends the senders.
-
+//
 // Call this after a checkpoint, before clients are held. Waits a limited time for the receivers to catch up. If the
 // server is then stopped while this operation is connected, its WAL senders are ended after one second. Senders are
 // spared if their physical receiver has confirmed the checkpoint, as standbys do at once.

@@ -17,8 +17,6 @@ constexpr uint64_t kShortReplayBytes = 16 << 20;
 // Between otherwise equal standbys, a smaller difference in replay backlog is random and is ignored.
 constexpr uint64_t kReplayNoiseBytes = 1 << 20;
 
-std::string bytes_text(uint64_t bytes) { return std::to_string(bytes) + " bytes"; }
-
 uint64_t missing_bytes(uint64_t received_lsn, uint64_t primary_lsn) {
     return primary_lsn > received_lsn ? primary_lsn - received_lsn : 0;
 }
@@ -30,8 +28,8 @@ struct Contender {
     uint64_t replay_bytes;
 };
 
-// A Holder is a synchronous node, which may have commits that other nodes lack. If it has not answered, or has not
-// replayed all its WAL, it keeps the maximum position.
+// A CommitHolder is a synchronous node, which may have commits that other nodes lack. If it has not answered, or has
+// not replayed all its WAL, it keeps the maximum position.
 struct Holder {
     const NodeFacts *facts;
     uint32_t timeline = UINT32_MAX;
@@ -58,14 +56,14 @@ std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
         return {};
     }
     if (standing.timeline < rules.timeline) {
-        return "the standby is on timeline " + std::to_string(standing.timeline) + ", but the cluster is on timeline " +
-               std::to_string(rules.timeline);
+        return fmt::format("the standby is on timeline {}, but the cluster is on timeline {}", standing.timeline,
+                           rules.timeline);
     }
     // The standby may have been disconnected long before the primary was lost. A standby that stayed connected has all
     // WAL up to the primary's last sampled position.
     const uint64_t missing = missing_bytes(standing.received_lsn, rules.primary_lsn);
     return missing <= kWalPageBytes ? std::string()
-                                    : "the standby lacks " + bytes_text(missing) + " of the primary's WAL";
+                                    : fmt::format("the standby lacks {} bytes of the primary's WAL", missing);
 }
 
 // Returns true if the node has diverged. An unconfirmed standby is judged by where the cluster left its timeline.
@@ -100,8 +98,8 @@ class Judge {
         if (left != result_.nodes.end() && !rules_.orderly) {
             result_.successor = left->node;
             narrow([](const Contender &) { return false; },
-                   [](const Contender &) { return std::string("another standby has already been promoted"); });
-        } else if (contenders_.empty()) {
+                   [](const Contender &) { return "another standby has already been promoted"; });
+        } else if (candidates_.empty()) {
             result_.obstacle =
                 std::string(rules_.orderly && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
                 (complaints_.empty() ? "" : ": " + complaints_);
@@ -112,8 +110,8 @@ class Judge {
     }
 
   private:
-    Assessment &assessment_of(const Contender &contender) {
-        return *std::ranges::find(result_.nodes, contender.facts->node, &Assessment::node);
+    Assessment &assessment_of(const Contender &candidate) {
+        return *std::ranges::find(result_.nodes, candidate.facts->node, &Assessment::node);
     }
 
     void find_level() {
@@ -174,102 +172,98 @@ class Judge {
         }
         // An uncertain standby's backlog is unknown. It counts as the largest, because the standby would already have
         // finished a small backlog.
-        contenders_.push_back({.facts = &node,
+        candidates_.push_back({.facts = &node,
                                .timeline = node.standing.timeline,
                                .received_lsn = received,
                                .replay_bytes = assessment.uncertain ? UINT64_MAX : assessment.replay_bytes});
     }
 
     void complain(const NodeFacts &node, const std::string &why) {
-        complaints_ += (complaints_.empty() ? "" : "; ") + node.name + ": " + why;
+        complaints_ += fmt::format("{}{}: {}", complaints_.empty() ? "" : "; ", node.name, why);
     }
 
-    // A synchronous commit is acknowledged when any `num_sync` holders have received it. So the contender has every
+    // A synchronous commit is acknowledged when any `num_sync` holders have received it. So the candidate has every
     // commit if fewer than `num_sync` holders are ahead of it. Received WAL is enough, because a promotion replays it
     // first.
-    bool has_every_commit(const Contender &contender) const {
+    bool has_every_commit(const Contender &candidate) const {
         const auto ahead = std::ranges::count_if(holders_, [&](const Holder &holder) {
-            return holder.facts != contender.facts && is_ahead(holder, contender);
+            return holder.facts != candidate.facts && is_ahead(holder, candidate);
         });
         return ahead == 0 || static_cast<uint64_t>(ahead) < rules_.num_sync;
     }
-    bool is_close_enough(const Contender &contender) const {
+    bool is_close_enough(const Contender &candidate) const {
         return rules_.require_lag_below == 0 ||
-               missing_bytes(contender.received_lsn, rules_.primary_lsn) <= rules_.require_lag_below;
+               missing_bytes(candidate.received_lsn, rules_.primary_lsn) <= rules_.require_lag_below;
     }
 
-    // Keeps the contenders for which `stays` is true. For each other contender, records `why` as the reason.
+    // Keeps the candidates for which `stays` is true. For each other candidate, records `why` as the reason.
     template <class Stays, class Why> void narrow(Stays stays, Why why) {
-        std::erase_if(contenders_, [&](const Contender &contender) {
-            const bool out = !stays(contender);
+        std::erase_if(candidates_, [&](const Contender &candidate) {
+            const bool out = !stays(candidate);
             if (out) {
-                assessment_of(contender).reason = why(contender);
+                assessment_of(candidate).reason = why(candidate);
             }
             return out;
         });
     }
 
     void choose() {
-        const bool alone = contenders_.size() == 1;
-        const uint32_t timeline = std::ranges::max_element(contenders_, {}, &Contender::timeline)->timeline;
+        const bool alone = candidates_.size() == 1;
+        const uint32_t timeline = std::ranges::max_element(candidates_, {}, &Contender::timeline)->timeline;
         narrow([&](const Contender &c) { return c.timeline == timeline; },
                [&](const Contender &c) {
-                   return "the standby is on timeline " + std::to_string(c.timeline) +
-                          ", but another standby is on timeline " + std::to_string(timeline);
+                   return fmt::format("the standby is on timeline {}, but another standby is on timeline {}",
+                                      c.timeline, timeline);
                });
         spare_long_replay();
         const uint64_t received = most_received();
         narrow([&](const Contender &c) { return c.received_lsn == received; },
                [&](const Contender &c) {
-                   return "the standby has received " + bytes_text(received - c.received_lsn) +
-                          " less WAL than another standby";
+                   return fmt::format("the standby has received {} bytes less WAL than another standby",
+                                      received - c.received_lsn);
                });
         const std::string merit = alone                    ? "the only standby that can be promoted"
-                                  : contenders_.size() > 1 ? choose_of_equals()
+                                  : candidates_.size() > 1 ? choose_of_equals()
                                                            : "the standby has received the most WAL";
-        const Contender &chosen = contenders_.front();
+        const Contender &chosen = candidates_.front();
         accept(chosen);
         assessment_of(chosen).reason = result_.successor < 0 ? result_.obstacle : merit;
     }
 
-    // Reduces contenders with equal received WAL to a single one. Returns the reason why that standby was chosen.
+    // Reduces candidates with equal received WAL to a single one. Returns the reason why that standby was chosen.
     std::string choose_of_equals() {
         std::string merit = "tied with another standby, and listed first";
         const auto decide_by = [&](const char *by, auto stays, auto why) {
-            const size_t before = contenders_.size();
+            const size_t before = candidates_.size();
             narrow(stays, why);
-            merit = contenders_.size() < before ? std::string("the standby has as much WAL as any other, and ") + by
+            merit = candidates_.size() < before ? fmt::format("the standby has as much WAL as any other, and {}", by)
                                                 : merit;
         };
         const auto decide_by_replay = [&](uint64_t tolerance) {
-            const uint64_t least = std::ranges::min_element(contenders_, {}, &Contender::replay_bytes)->replay_bytes;
+            const uint64_t least = std::ranges::min_element(candidates_, {}, &Contender::replay_bytes)->replay_bytes;
             decide_by(
                 "has less WAL left to replay", [=](const Contender &c) { return c.replay_bytes - least <= tolerance; },
-                [](const Contender &) {
-                    return std::string("the standby has more WAL left to replay than another standby");
-                });
+                [](const Contender &) { return "the standby has more WAL left to replay than another standby"; });
         };
         const auto takes_writes = [](const Contender &c) { return c.facts->no_writes.empty(); };
-        if (std::ranges::any_of(contenders_, takes_writes)) {
+        if (std::ranges::any_of(candidates_, takes_writes)) {
             decide_by("would accept writes", takes_writes, [](const Contender &c) { return c.facts->no_writes; });
         }
         decide_by_replay(kShortReplayBytes);
         const auto weight_of = [](const Contender &c) { return c.facts->weight; };
-        const double weight = weight_of(*std::ranges::max_element(contenders_, {}, weight_of));
+        const double weight = weight_of(*std::ranges::max_element(candidates_, {}, weight_of));
         decide_by(
             "has the higher weight", [&](const Contender &c) { return weight_of(c) == weight; },
-            [](const Contender &) { return std::string("another standby has as much WAL and a higher weight"); });
+            [](const Contender &) { return "another standby has as much WAL and a higher weight"; });
         decide_by_replay(kReplayNoiseBytes);
-        const NodeFacts *first = contenders_.front().facts;
+        const NodeFacts *first = candidates_.front().facts;
         narrow([&](const Contender &c) { return c.facts == first; },
-               [&](const Contender &) {
-                   return "tied with node " + std::to_string(first->id) + ", which is listed first";
-               });
+               [&](const Contender &) { return fmt::format("tied with node {}, which is listed first", first->id); });
         return merit;
     }
 
     uint64_t most_received() const {
-        return std::ranges::max_element(contenders_, {}, &Contender::received_lsn)->received_lsn;
+        return std::ranges::max_element(candidates_, {}, &Contender::received_lsn)->received_lsn;
     }
 
     // Prefers a standby with less WAL if it has every acknowledged commit and much less to replay. The standby with
@@ -282,16 +276,16 @@ class Judge {
         }
         const uint64_t received = most_received();
         uint64_t least = UINT64_MAX;
-        for (const Contender &c : contenders_) {
+        for (const Contender &c : candidates_) {
             least = c.received_lsn == received ? std::min(least, c.replay_bytes) : least;
         }
         const auto spares = [&](const Contender &c) {
             return !c.facts->nosync && c.received_lsn < received && c.replay_bytes < least &&
                    least - c.replay_bytes > kShortReplayBytes && has_every_commit(c) && is_close_enough(c);
         };
-        if (std::ranges::any_of(contenders_, spares)) {
+        if (std::ranges::any_of(candidates_, spares)) {
             narrow(spares, [](const Contender &) {
-                return std::string("another standby has every acknowledged commit and much less WAL left to replay");
+                return "another standby has every acknowledged commit and much less WAL left to replay";
             });
         }
     }
@@ -300,10 +294,10 @@ class Judge {
         const std::string &name = chosen.facts->name;
         const bool careful = !rules_.force && !rules_.orderly;
         if (careful && !is_close_enough(chosen)) {
-            result_.obstacle = name + " is the most advanced standby, but lacks " +
-                               bytes_text(missing_bytes(chosen.received_lsn, rules_.primary_lsn)) +
-                               " of the primary's WAL; failover_require_lag_below is " +
-                               std::to_string(rules_.require_lag_below);
+            result_.obstacle =
+                fmt::format("{} is the most advanced standby, but lacks {} bytes of the primary's WAL; "
+                            "failover_require_lag_below is {}",
+                            name, missing_bytes(chosen.received_lsn, rules_.primary_lsn), rules_.require_lag_below);
         } else if (careful && !has_every_commit(chosen)) {
             std::string others;
             for (const Holder &holder : holders_) {
@@ -311,10 +305,10 @@ class Judge {
                     others += (others.empty() ? "" : ", ") + holder.facts->name;
                 }
             }
-            result_.obstacle = name + " may lack commits that were confirmed only by " + others +
-                               "; to accept their loss, run pgbalancer ctl promote " +
-                               std::to_string(chosen.facts->id) + " --force" +
-                               (complaints_.empty() ? "" : " (" + complaints_ + ")");
+            result_.obstacle = fmt::format("{} may lack commits that were confirmed only by {}; to accept their loss, "
+                                           "run pgbalancer ctl promote {} --force{}",
+                                           name, others, chosen.facts->id,
+                                           complaints_.empty() ? "" : fmt::format(" ({})", complaints_));
         } else {
             result_.successor = chosen.facts->node;
         }
@@ -323,7 +317,7 @@ class Judge {
     std::span<const NodeFacts> nodes_;
     const SuccessionRules &rules_;
     uint64_t level_lsn_ = 0;
-    std::vector<Contender> contenders_;
+    std::vector<Contender> candidates_;
     std::vector<Holder> holders_;
     std::string complaints_; // the rejected or uncertain nodes with their reasons, for the obstacle message
     Succession result_;
@@ -364,7 +358,7 @@ std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rul
         return "the node has diverged from the cluster's history";
     }
     if (node.answered) {
-        // A server that has left recovery is past the other bars.
+        // A server that has left recovery needs no promotion, so the checks below do not apply.
         if (std::string doubt = doubt_of(node, rules); !doubt.empty() || !node.standing.in_recovery) {
             return doubt;
         }
@@ -396,12 +390,16 @@ Succession decide_succession(std::span<const NodeFacts> nodes, const SuccessionR
     return Judge(nodes, rules).decide();
 }
 
-NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
+NodeSnapshot current_snapshot(const SharedState &shared, int node) {
     NodeSnapshot snapshot;
     while (!shared.read_node(node, snapshot)) {
         std::this_thread::yield(); // the supervisor is updating the node's entry
     }
-    NodeFacts facts = node_facts(node, snapshot, config.backends[static_cast<size_t>(node)]);
+    return snapshot;
+}
+
+NodeFacts facts_of(const SharedState &shared, const Config &config, int node) {
+    NodeFacts facts = node_facts(node, current_snapshot(shared, node), config.backends[static_cast<size_t>(node)]);
     facts.synchronous = shared.is_synchronous(node);
     return facts;
 }

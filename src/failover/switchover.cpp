@@ -1,3 +1,7 @@
+// switchover.cpp: promotes a standby in place of a healthy primary, which then becomes a standby.
+//
+// After any failure before the promotion, the old primary is put back into use, unless another pgbalancer has become
+// the leader.
 #include "failover/steps.h"
 
 #include "common/log.h"
@@ -14,8 +18,6 @@ constexpr auto kSwitchoverLook = 1ms; // short polling interval, because clients
 constexpr auto kCatchUpTime = 10000ms;
 constexpr auto kSlotCopyTime = 15000ms;    // a slot sync worker that has failed is started again after 10 s
 constexpr auto kLastSlotCopyTime = 1000ms; // short, because clients are waiting
-
-Error error(std::string message) { return {.message = std::move(message)}; }
 
 // The steps of one switchover. A step returns an error if the switchover must not continue.
 class Switchover {
@@ -83,9 +85,9 @@ class Switchover {
         if (checked) {
             return Ok{};
         }
-        const std::string problem = checked.error().message + ", so " + consequence;
+        const std::string problem = fmt::format("{}, so {}", checked.error().message, consequence);
         if (!bench_.force) {
-            return error(problem + "; correct this, or force the switchover");
+            return make_error("{}; correct this, or force the switchover", problem);
         }
         log_at(LogLevel::warning, "{}; the switchover is forced", problem);
         return Ok{};
@@ -98,22 +100,19 @@ class Switchover {
         }
     }
 
-    Status checkpoint() {
-        const auto done = bench_.server(primary_).ask("CHECKPOINT", bench_.config.failover_command_timeout);
-        return done ? Status(Ok{}) : error(bench_.name(primary_) + ": " + done.error().message);
-    }
+    Status checkpoint() { return bench_.execute(primary_, "CHECKPOINT", bench_.config.failover_command_timeout); }
 
     Status await_idle() {
         const auto held = [&] { return (bench_.shared.hold() & kHoldSwitchover) != 0 && bench_.shared.all_held(); };
         if (!await(held, bench_.config.switchover_drain_timeout, kSwitchoverLook)) {
-            return error("transactions on the primary did not end within switchover_drain_timeout");
+            return Error{"transactions on the primary did not end within switchover_drain_timeout"};
         }
         return Ok{};
     }
 
     Status change_places() {
         if (!bench_.leads()) {
-            return others_decide();
+            return Error{"this pgbalancer is no longer the leader"}; // the new leader decides how to continue
         }
         std::optional<Status> taken_over;
         const Result<std::string> last = demotion_.stop([&] { taken_over = take_over(); });
@@ -137,7 +136,7 @@ class Switchover {
     // Promotes the successor and redirects the other standbys. The successor must have all WAL of the old primary.
     Status take_over() {
         if (!bench_.reporter.supervisor_lives()) {
-            return error("the supervisor has exited");
+            return Error{"the supervisor has exited"};
         }
         bench_.reporter.progress(60, "promoting " + bench_.name(successor_));
         Status promoted = promote(bench_, successor_);
@@ -153,7 +152,7 @@ class Switchover {
         const std::vector<int> others = followers(bench_, successor_);
         bench_.reporter.promoted(successor_);
         bench_.reporter.progress(80, "pointing the other standbys to " + bench_.name(successor_));
-        problems_of_followers_ = follow(bench_, others, successor_, Cascading::goes_on);
+        problems_of_followers_ = follow(bench_, others, successor_, Cascading::kept);
         return Ok{};
     }
 
@@ -161,18 +160,15 @@ class Switchover {
         bool answered = false;
         const auto there = [&] {
             const auto row = bench_.ask_row(
-                successor_, "SELECT pg_catalog." + condition + sql_literal(lsn) + "::pg_catalog.pg_lsn", 1);
+                successor_, fmt::format("SELECT pg_catalog.{}{}::pg_catalog.pg_lsn", condition, sql_literal(lsn)), 1);
             answered = row.operator bool();
             return !answered || row->front() == "t";
         };
         if (!await(there, kCatchUpTime, kSwitchoverLook)) {
-            return error(bench_.name(successor_) + " lags too far behind: it did not reach WAL position " + lsn +
-                         " in time");
+            return make_error("{} lags too far behind: it did not reach WAL position {} in time",
+                              bench_.name(successor_), lsn);
         }
-        if (!answered) {
-            return error(bench_.name(successor_) + " does not answer");
-        }
-        return Ok{};
+        return answered ? Status(Ok{}) : make_error("{} does not answer", bench_.name(successor_));
     }
 
     int call_off(const std::string &why) {
@@ -180,9 +176,6 @@ class Switchover {
         tidy_slots(bench_, primary_);
         return bench_.reporter.fail(why);
     }
-
-    // The error for a lost leadership. The new leader examines the servers and decides how to continue.
-    static Status others_decide() { return error("this pgbalancer is no longer the leader"); }
 
     int go_back(const std::string &why) {
         if (!bench_.leads()) {
@@ -196,14 +189,14 @@ class Switchover {
             (void)bench_.execute(node, "SELECT pg_catalog.pg_reload_conf()");
         }
         tidy_slots(bench_, primary_);
-        return bench_.reporter.fail(
-            why + (resumed ? "; " + bench_.name(primary_) + " remains the primary" : "; " + resumed.error().message));
+        return bench_.reporter.fail(why + (resumed ? fmt::format("; {} remains the primary", bench_.name(primary_))
+                                                   : "; " + resumed.error().message));
     }
 
     int finish() {
         std::string outcome = bench_.name(successor_) + " is the primary";
         if (demotion_.leaves_it_running()) {
-            outcome += "; " + bench_.name(primary_) + " was left running and needs recovery";
+            outcome += fmt::format("; {} was left running and needs recovery", bench_.name(primary_));
         } else if (Status started = demotion_.start(); !started) {
             outcome += "; " + started.error().message;
         }

@@ -1,13 +1,10 @@
-// commands.h: replaces the placeholders in an operator's command with the values of the nodes concerned. Pure.
-//
-// The placeholders are pgpool's: %d %h %p %D = number, host name, port and data directory of the command's node; %m %H
-// %r %R = the same for the new primary; %P %N %S = number, host name and port of the old primary; %M = number of the
-// old main node, here the old primary; %% = %. pgbalancer adds %a = the action (demote_command) and %A = the node's
-// backend_application_name. The shell does not interpret the values: see common/shell_command.h.
+// commands.h: what pgbalancer passes to an operator's commands (failover_command, demote_command and the others): the
+// values of their placeholders, and their environment variables. Also the commands that run pgbalancer-server. Pure.
 #pragma once
 
 #include "common/shell_command.h"
 #include "config/config.h"
+#include "pgclient/conninfo.h"
 #include "pgclient/environment.h"
 #include "pgclient/logins.h"
 
@@ -16,6 +13,13 @@
 #include <string_view>
 
 namespace pgbalancer {
+
+// ---- Placeholders ----
+
+// The placeholders are pgpool's: %d %h %p %D = number, host name, port and data directory of the command's node; %m %H
+// %r %R = the same for the new primary; %P %N %S = number, host name and port of the old primary; %M = number of the
+// old main node, here the old primary; %% = %. pgbalancer adds %a = the action (demote_command) and %A = the node's
+// backend_application_name. The shell does not interpret the values: see common/shell_command.h.
 
 // Any pointer may be null. The placeholder for that node's number is then -1, and its other placeholders are empty.
 struct CommandNodes {
@@ -33,10 +37,9 @@ std::string values_for_log(const ShellCommand &command);
 // Returns the last percentage ("NN%") in a program's progress line, or -1 if the line has none.
 int percent_in(std::string_view line);
 
-// PART
-// the variables that every operator's command gets. pgbalancer-server (scripts/server_command)
-// takes all that it needs from them, and doc/pgbalancer-server.8 lists them. Pure.
+// ---- Environment variables ----
 
+// pgbalancer-server (scripts/server_command) takes all that it needs from them, and doc/pgbalancer-server.8 lists them.
 struct CommandSubject {
     const BackendConfig *node = nullptr;    // the server that the command works on; may be null
     const BackendConfig *primary = nullptr; // the server that `node` is to receive from; may be null
@@ -51,16 +54,19 @@ struct CommandSubject {
 // Every variable is set, if only to an empty text, so that none is inherited from pgbalancer's own environment.
 Environment command_environment(const Config &config, const CommandSubject &subject);
 
+// Returns the address at which the other servers reach `server`.
+ServerAddress replication_address(const BackendConfig &server);
+
 // Returns true if the command runs pgbalancer-server, which learns the node from variables instead of placeholders.
 bool names_server_command(const std::string &command);
 
 // Returns true if `conninfo` may be copied to another server. Returns false if it is empty or malformed, or holds the
 // password of cluster_admin_user.
 bool may_lend_login(const Config &config, const std::string &conninfo);
+// Returns the value of the option, or an empty text if it is not set.
+std::string option_value(const std::vector<ConninfoOption> &options, std::string_view keyword);
 
-// PART
-// the values of recovery_command, demote_command and restart_command that run pgbalancer-server.
-// Pure.
+// ---- The values of recovery_command, demote_command and restart_command that run pgbalancer-server ----
 
 inline constexpr std::string_view kServerProgram = "pgbalancer-server";
 

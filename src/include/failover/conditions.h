@@ -1,6 +1,6 @@
 // conditions.h: the facts about a server that can hinder a failover, a switchover, a recovery or a restart.
 //
-// A condition is one row of the table in src/failover/condition_table.cpp: what is asked, which operations it hinders,
+// A condition is one row of the table kConditions in conditions.cpp: what is asked, which operations it hinders,
 // the message and the hint. The health process asks every server and stores the answers in shared memory. Health and
 // the forecast judge those answers; the operations, `init` and `check --online` ask again. Nothing here does I/O.
 #pragma once
@@ -54,7 +54,7 @@ struct Problem {
     std::string hint;
 
     bool prevents(unsigned hindrances) const { return !warning && (hinders & hindrances) != 0; }
-    std::string text() const { return hint.empty() ? message : message + " (" + hint + ")"; }
+    std::string text() const { return hint.empty() ? message : fmt::format("{} ({})", message, hint); }
 };
 
 // Selects the conditions that a query includes in addition to the cheap ones that any user may read.

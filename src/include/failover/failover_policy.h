@@ -1,4 +1,4 @@
-// failover_policy.h: decides when the primary is lost and a failover is due. Pure. succession_policy.h chooses the
+// failover_policy.h: decides when the primary is lost and a failover is due. Pure. successor.h chooses the
 // standby to promote.
 //
 // One refused connection does not mean that the server is dead. After a restart, or the crash of a single server
@@ -65,8 +65,7 @@ class PrimaryWatch {
     std::chrono::nanoseconds retry_at_{0};
 };
 
-// PART
-// decides whether a server counts as lost when several pgbalancers monitor it. Pure.
+// ---- Whether a server counts as lost when several pgbalancers monitor it ----
 
 // One voting pgbalancer's opinion of the server.
 struct PeerVote {

@@ -1,4 +1,9 @@
-// operation.h: decides whether a server meets the conditions of a restart request. Pure.
+// operation.h: the process of an operation: failover, switchover, recovery or restart, from its first step to its last.
+//
+// The supervisor forks one process for each operation. Only this process changes servers, with SQL or the operator's
+// commands, and it may block. It reports each step over the control channel, and the supervisor updates nodes and
+// sessions accordingly. If the supervisor dies, the operation continues to the nearest defined state: back to the old
+// primary if no standby has been promoted yet, else to the end.
 #pragma once
 
 #include "common/shell_command.h"
@@ -13,7 +18,7 @@
 
 namespace pgbalancer {
 
-// The server's state, as the server reports it.
+// The server's state, as the server reports it, for the conditions of a restart request.
 struct RestartFacts {
     bool pending = false; // pg_settings.pending_restart of any parameter
     NodeRole role = NodeRole::unknown;
@@ -25,14 +30,6 @@ std::string unmet_condition(const RestartConditions &conditions, const RestartFa
 
 // Describes all conditions in a few words. Returns "-" if there are none.
 std::string conditions_text(const RestartConditions &conditions);
-
-// PART
-// the process of an operation: failover, switchover, recovery or restart, from its first step to its last.
-//
-// The supervisor forks one process for each operation. Only this process changes servers, with SQL or the operator's
-// commands, and it may block. It reports each step over the control channel, and the supervisor updates nodes and
-// sessions accordingly. If the supervisor dies, the operation continues to the nearest defined state: back to the old
-// primary if no standby has been promoted yet, else to the end.
 
 // The options of a restart request.
 struct RestartTerms {

@@ -1,8 +1,11 @@
-// successor.h: chooses the standby to promote, and explains why other standbys, or all, are rejected. Pure.
+// successor.h: chooses the standby to promote, and explains why other standbys, or all, are rejected.
+//
+// why_not_promotable() alone decides whether a standby may be promoted: for the supervisor, the operations and the
+// forecast. A new reason is a member of NodeFacts, set in node_facts(), and a check there.
 //
 // A failover passes in the servers' present answers, a forecast their last ones. Standbys are compared by, in this
 // order: timeline; received WAL; whether clients could write there; a large replay backlog; weight; any replay backlog;
-// position in the node table.
+// position in the node table. Everything is pure, except for the last section.
 #pragma once
 
 #include "config/config.h"
@@ -93,11 +96,12 @@ struct Succession {
 
 Succession decide_succession(std::span<const NodeFacts> nodes, const SuccessionRules &rules);
 
-// PART
-// collects the input of succession_policy.h from shared memory and the configuration. The caller adds
-// the servers' own answers.
+// ---- Collecting the input from shared memory. The caller adds the servers' own answers ----
 
-// Returns the node's state and configuration. The fields for the server's own answer stay unset.
+// Returns the node's current state, as the supervisor has published it.
+NodeSnapshot current_snapshot(const SharedState &shared, int node);
+
+// Returns node_facts() for the node's current state.
 NodeFacts facts_of(const SharedState &shared, const Config &config, int node);
 
 // Copies into `facts` the node's problems that hinder its promotion. `orderly` is true for a switchover.
