@@ -19,9 +19,9 @@ namespace pgbalancer {
 namespace {
 
 // The node whose conditions are checked, with access to its answers and to the other nodes.
-class Subject {
+class CheckedNode {
   public:
-    Subject(const AskedCluster &asked, int index) : cluster(asked), node(index) {}
+    CheckedNode(const AskedCluster &asked, int index) : cluster(asked), node(index) {}
 
     const AskedCluster &cluster;
     const int node;
@@ -43,12 +43,12 @@ class Subject {
     }
     // Returns the current or the lost primary, with its last answers. If no primary is known, the result has no
     // answers.
-    Subject primary() const { return {cluster, cluster.primary}; }
+    CheckedNode primary() const { return {cluster, cluster.primary}; }
     // The other nodes that are present as standbys.
-    std::vector<Subject> other_standbys() const {
-        std::vector<Subject> others;
+    std::vector<CheckedNode> other_standbys() const {
+        std::vector<CheckedNode> others;
         for (int other = 0; other < static_cast<int>(cluster.nodes.size()); other++) {
-            if (other != node && Subject(cluster, other).is_standby()) {
+            if (other != node && CheckedNode(cluster, other).is_standby()) {
                 others.emplace_back(cluster, other);
             }
         }
@@ -66,14 +66,14 @@ struct Condition {
     std::string_view name = {};
     // An SQL expression, valid on every supported version; empty if the row judges other answers. The search path is
     // pg_catalog, and `configured.directory` is backend_data_directoryN. An error here loses all answers of the server.
-    std::string_view question = {};
+    std::string_view query = {};
     bool needs_superuser = false;
     bool costly = false; // if true, the health process asks only every five minutes, and a failover never asks
     unsigned hinders = 0;
     bool warning = false;
     // Returns the problem's message, or an empty text if there is no problem or the answers do not show one. Null if
     // only other rows use this row's answer.
-    std::string (*problem)(const Subject &) = nullptr;
+    std::string (*problem)(const CheckedNode &) = nullptr;
     std::string_view hint = {}; // if empty, the message may end with a tab and its own hint
 };
 
@@ -85,7 +85,7 @@ std::vector<std::string> lines_of_answer(std::string_view answer) {
     return lines;
 }
 
-std::string numbered(const Subject &subject) { return fmt::format("node {}", subject.backend().id); }
+std::string numbered(const CheckedNode &subject) { return fmt::format("node {}", subject.backend().id); }
 
 // ---- Commands that stop a server ----
 
@@ -95,7 +95,7 @@ std::string numbered(const Subject &subject) { return fmt::format("node {}", sub
 // SQL for what the server finds at backend_data_directoryN: "own", "other" (another data directory) or "none", then a
 // line break and that path. Comparing postmaster.pid also works through symbolic links. The query fails if the server
 // may not read the path. So its row is marked costly: the health process's frequent queries omit it and still succeed.
-inline constexpr std::string_view kConfiguredDirectoryQuestion =
+inline constexpr std::string_view kConfiguredDirectoryQuery =
     "CASE WHEN configured.directory = '' THEN 'none' "
     "WHEN pg_stat_file(configured.directory || '/PG_VERSION', true)::text IS NULL THEN 'none' "
     "WHEN pg_read_binary_file(configured.directory || '/postmaster.pid', 0, 4096, true) = "
@@ -106,7 +106,7 @@ inline constexpr std::string_view kConfiguredDirectoryQuestion =
 // pg_file_settings reports "could not be applied" both for an invalid value and for a value that needs a restart.
 // Reading that view sets pending_restart for the second kind in this session, so pg_settings is read afterwards. String
 // settings that a session may set are skipped: a session checks them against the catalog, but a start does not.
-inline constexpr std::string_view kStartMistakeQuestion =
+inline constexpr std::string_view kStartErrorQuery =
     "WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings), "
     "coming AS MATERIALIZED (SELECT name, CASE WHEN source = 'command line' THEN setting ELSE coalesce("
     "(SELECT f.setting FROM files f WHERE lower(f.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val) END AS value "
@@ -143,7 +143,7 @@ bool has_found(std::string_view answer, const std::string &finding, const Backen
 }
 
 // Returns a message if `command` needs the node's data directory and that is unset or wrong; else an empty text.
-std::string wrong_directory_for(const Subject &subject, const std::string &parameter, const std::string &command) {
+std::string wrong_directory_for(const CheckedNode &subject, const std::string &parameter, const std::string &command) {
     if (!needs_directory(command)) {
         return {};
     }
@@ -167,20 +167,20 @@ std::string wrong_directory_for(const Subject &subject, const std::string &param
                  : "";
 }
 
-std::string wrong_directory_for_recovery(const Subject &subject) {
+std::string wrong_directory_for_recovery(const CheckedNode &subject) {
     return wrong_directory_for(subject, "recovery_command", subject.cluster.config.recovery_command);
 }
 
-std::string wrong_directory_for_demotion(const Subject &subject) {
+std::string wrong_directory_for_demotion(const CheckedNode &subject) {
     return wrong_directory_for(subject, "demote_command", subject.cluster.config.demote_command);
 }
 
-std::string wrong_directory_for_restart(const Subject &subject) {
+std::string wrong_directory_for_restart(const CheckedNode &subject) {
     return wrong_directory_for(subject, "restart_command", subject.cluster.config.restart_command);
 }
 
 // The files of a server that is down may have been corrected since its last answer.
-std::string would_not_start(const Subject &subject) {
+std::string would_not_start(const CheckedNode &subject) {
     const std::string mistake(subject.answer("start_mistake"));
     const bool present = subject.cluster.nodes[static_cast<size_t>(subject.node)].present;
     return mistake.empty() || !present ? "" : "the server would not start again: " + mistake;
@@ -189,7 +189,7 @@ std::string would_not_start(const Subject &subject) {
 // ---- pgbalancer itself ----
 
 // A single pgbalancer needs no disk for a failover. With several, a majority must first write it to their logs.
-std::string too_few_can_store(const Subject &subject) {
+std::string too_few_can_store(const CheckedNode &subject) {
     const SharedState *shared = subject.cluster.shared;
     if (shared == nullptr || !subject.cluster.config.use_watchdog) {
         return {};
@@ -210,7 +210,7 @@ std::string too_few_can_store(const Subject &subject) {
                : unable + "and a failover needs a majority of pgbalancers that can save their state";
 }
 
-std::string health_stays_silent(const Subject &subject) {
+std::string health_stays_silent(const CheckedNode &subject) {
     const SharedState *shared = subject.cluster.shared;
     return shared != nullptr && subject.cluster.config.child_response_timeout.count() == 0 &&
                    shared->supervision().health_is_away.load(std::memory_order_relaxed)
@@ -221,17 +221,17 @@ std::string health_stays_silent(const Subject &subject) {
 
 // ---- Following another primary ----
 
-std::string alter_system_is_off(const Subject &subject) {
+std::string alter_system_is_off(const CheckedNode &subject) {
     return subject.answer("allow_alter_system") == "off"
                ? "allow_alter_system is off, so pgbalancer cannot point the server to a new primary"
                : "";
 }
 
-std::string cannot_be_redirected(const Subject &subject) {
+std::string cannot_be_redirected(const CheckedNode &subject) {
     return subject.cluster.config.follow_primary_command.empty() ? alter_system_is_off(subject) : "";
 }
 
-std::string stays_on_timeline(const Subject &subject) {
+std::string stays_on_timeline(const CheckedNode &subject) {
     const std::string timeline(subject.answer("recovery_target_timeline"));
     return timeline.empty() || timeline == "latest"
                ? ""
@@ -241,29 +241,30 @@ std::string stays_on_timeline(const Subject &subject) {
 // ---- Synchronous replication ----
 
 // A promotion reloads a standby's configuration, so the value in its files counts.
-std::string_view synchronous_names_of(const Subject &subject) {
+std::string_view synchronous_names_of(const CheckedNode &subject) {
     const bool in_files = subject.is_standby() && subject.has_answer("synchronous_names_in_files");
     return subject.answer(in_files ? "synchronous_names_in_files" : "synchronous_standby_names");
 }
 
-std::string quoted_names(const Subject &subject) {
+std::string quoted_names(const CheckedNode &subject) {
     return fmt::format("synchronous_standby_names = '{}'", synchronous_names_of(subject));
 }
 
-bool commits_go_on(const Subject &subject, std::span<const std::string> standbys) {
+bool commits_can_complete(const CheckedNode &subject, std::span<const std::string> standbys) {
     return parse_synchronous_names(synchronous_names_of(subject)).is_met_by(standbys);
 }
 
-std::string commits_wait(const Subject &subject) {
-    return !subject.has_answer("receivers") || commits_go_on(subject, lines_of_answer(subject.answer("receivers")))
+std::string commits_wait(const CheckedNode &subject) {
+    return !subject.has_answer("receivers") ||
+                   commits_can_complete(subject, lines_of_answer(subject.answer("receivers")))
                ? ""
                : "commits wait for a standby that is not connected: " + quoted_names(subject);
 }
 
 // The names of the standbys that would receive from the subject after its promotion.
-std::vector<std::string> names_of_followers(const Subject &subject) {
+std::vector<std::string> names_of_followers(const CheckedNode &subject) {
     std::vector<std::string> names;
-    for (const Subject &other : subject.other_standbys()) {
+    for (const CheckedNode &other : subject.other_standbys()) {
         const std::string name(other.has_answer("standby_name") ? other.answer("standby_name")
                                                                 : other.backend().application_name);
         if (!name.empty() && cannot_be_redirected(other).empty() && stays_on_timeline(other).empty()) {
@@ -273,9 +274,9 @@ std::vector<std::string> names_of_followers(const Subject &subject) {
     return names;
 }
 
-std::string commits_would_wait(const Subject &subject, const std::string &operation,
+std::string commits_would_wait(const CheckedNode &subject, const std::string &operation,
                                const std::vector<std::string> &standbys) {
-    if (commits_go_on(subject, standbys)) {
+    if (commits_can_complete(subject, standbys)) {
         return {};
     }
     std::string names;
@@ -286,11 +287,11 @@ std::string commits_would_wait(const Subject &subject, const std::string &operat
                        operation, quoted_names(subject), names.empty() ? "no standby" : "only " + names);
 }
 
-std::string commits_wait_after_failover(const Subject &subject) {
+std::string commits_wait_after_failover(const CheckedNode &subject) {
     return commits_would_wait(subject, "failover", names_of_followers(subject));
 }
 
-std::string commits_wait_after_switchover(const Subject &subject) {
+std::string commits_wait_after_switchover(const CheckedNode &subject) {
     std::vector<std::string> standbys = names_of_followers(subject);
     if (subject.cluster.primary >= 0) {
         standbys.push_back(subject.primary().backend().application_name);
@@ -298,7 +299,7 @@ std::string commits_wait_after_switchover(const Subject &subject) {
     return commits_would_wait(subject, "switchover", standbys);
 }
 
-std::string becomes_asynchronous(const Subject &subject) {
+std::string becomes_asynchronous(const CheckedNode &subject) {
     return subject.has_answer("synchronous_standby_names") && synchronous_names_of(subject).empty() &&
                    !subject.primary().answer("synchronous_standby_names").empty()
                ? "after a promotion of this node, replication would be asynchronous: only the primary has " +
@@ -309,7 +310,7 @@ std::string becomes_asynchronous(const Subject &subject) {
 // ---- Settings that a standby needs at least as high as its primary ----
 
 // Describes the first setting that is lower on `standby`: "max_connections is 100 on node 1 and 200 on node 0".
-std::string lower_limit(const Subject &standby, const Subject &primary, std::string_view limits = "limits") {
+std::string lower_limit(const CheckedNode &standby, const CheckedNode &primary, std::string_view limits = "limits") {
     const std::vector<std::string> own = lines_of_answer(standby.answer("limits"));
     const std::vector<std::string> needed = lines_of_answer(primary.answer(limits));
     for (size_t i = 0; i + 1 < std::min(own.size(), needed.size()); i += 2) { // a name, then its value
@@ -321,7 +322,7 @@ std::string lower_limit(const Subject &standby, const Subject &primary, std::str
     return {};
 }
 
-std::string promotion_would_stop_it(const Subject &subject) {
+std::string promotion_would_stop_it(const CheckedNode &subject) {
     std::string cause = lower_limit(subject, subject.primary());
     if (cause.empty() && subject.answer("paused_by_limits") == "true") {
         cause = "the primary has run with a higher max_connections or a similar setting";
@@ -330,10 +331,10 @@ std::string promotion_would_stop_it(const Subject &subject) {
                          : "the standby cannot replay the primary's WAL, and a promotion would shut it down: " + cause;
 }
 
-std::string others_would_stop_replaying(const Subject &subject) {
-    std::vector<Subject> others = subject.other_standbys();
+std::string others_would_stop_replaying(const CheckedNode &subject) {
+    std::vector<CheckedNode> others = subject.other_standbys();
     others.push_back(subject.primary());
-    for (const Subject &other : others) {
+    for (const CheckedNode &other : others) {
         const std::string cause = lower_limit(other, subject);
         if (!cause.empty() && lower_limit(other, subject.primary()).empty()) {
             return fmt::format("after a promotion of this node, {} could not replay the new WAL: {}", numbered(other),
@@ -343,8 +344,8 @@ std::string others_would_stop_replaying(const Subject &subject) {
     return {};
 }
 
-std::string restart_would_stop_standbys(const Subject &subject) {
-    for (const Subject &standby : subject.other_standbys()) {
+std::string restart_would_stop_standbys(const CheckedNode &subject) {
+    for (const CheckedNode &standby : subject.other_standbys()) {
         const std::string cause = subject.is_primary() ? lower_limit(standby, subject, "limits_in_files") : "";
         if (!cause.empty() && lower_limit(standby, subject).empty()) {
             return fmt::format("after the primary's restart, {} cannot replay its WAL: with the new settings, {}",
@@ -356,20 +357,20 @@ std::string restart_would_stop_standbys(const Subject &subject) {
 
 // ---- Consequences of a promotion ----
 
-std::string has_recovery_target(const Subject &subject) {
+std::string has_recovery_target(const CheckedNode &subject) {
     const std::string target(subject.answer("recovery_target"));
     return target.empty() ? ""
                           : target + " is set: the standby stops replaying there, and a promotion would shut it down";
 }
 
-std::string would_be_read_only(const Subject &subject) {
+std::string would_be_read_only(const CheckedNode &subject) {
     return subject.answer("read_only") == "true" && subject.primary().answer("read_only") != "true"
                ? "after a promotion of this node, clients could not write: the node has default_transaction_read_only "
                  "= on"
                : "";
 }
 
-std::string lacks_logical_slots(const Subject &subject) {
+std::string lacks_logical_slots(const CheckedNode &subject) {
     const std::vector<std::string> own = lines_of_answer(subject.answer("logical_slots"));
     std::string lacking;
     for (const std::string &slot : lines_of_answer(subject.primary().answer("logical_slots"))) {
@@ -382,13 +383,13 @@ std::string lacks_logical_slots(const Subject &subject) {
                : "after a promotion of this node, these logical replication slots would be missing: " + lacking;
 }
 
-std::string has_unlogged_tables(const Subject &subject) {
+std::string has_unlogged_tables(const CheckedNode &subject) {
     const std::string databases(subject.answer("unlogged_tables"));
     return databases.empty() ? ""
                              : "a switchover or failover empties the unlogged tables in these databases: " + databases;
 }
 
-std::string archiver_fails(const Subject &subject) {
+std::string archiver_fails(const CheckedNode &subject) {
     const std::string segment(subject.answer("failing_archiver"));
     return segment.empty()
                ? ""
@@ -413,26 +414,26 @@ constexpr Condition kConditions[] = {
      .problem = health_stays_silent,
      .hint = "set child_response_timeout"},
 
-    {.name = "synchronous_standby_names", .question = "current_setting('synchronous_standby_names')"},
+    {.name = "synchronous_standby_names", .query = "current_setting('synchronous_standby_names')"},
     {.name = "synchronous_names_in_files",
-     .question = "SELECT CASE WHEN source = 'command line' THEN setting ELSE (SELECT f.setting FROM pg_file_settings f "
-                 "WHERE lower(f.name) = s.name AND error IS NULL ORDER BY seqno DESC LIMIT 1) END "
-                 "FROM pg_settings s WHERE name = 'synchronous_standby_names'",
+     .query = "SELECT CASE WHEN source = 'command line' THEN setting ELSE (SELECT f.setting FROM pg_file_settings f "
+              "WHERE lower(f.name) = s.name AND error IS NULL ORDER BY seqno DESC LIMIT 1) END "
+              "FROM pg_settings s WHERE name = 'synchronous_standby_names'",
      .needs_superuser = true},
     // A user without pg_monitor sees the standbys' names, but their state is NULL.
     {.name = "receivers",
-     .question = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
-                 "WHERE coalesce(state, 'streaming') IN ('streaming', 'stopping')",
+     .query = "SELECT string_agg(application_name || chr(10), '') FROM pg_stat_replication "
+              "WHERE coalesce(state, 'streaming') IN ('streaming', 'stopping')",
      .hinders = kHindersCommits,
      .problem = commits_wait,
      .hint = "start or recover the standby, or change the setting and reload the server"},
     // The name under which a standby logs in to its primary; empty if the standby only reads an archive. The connection
     // string is parsed on the server, because it may hold a password.
     {.name = "standby_name",
-     .question = "SELECT coalesce(array_to_string(regexp_match(conninfo, "
-                 "'application_name *= *(?:''([^'']*)''|([^ &]+))'), ''), "
-                 "nullif(current_setting('cluster_name'), ''), 'walreceiver') "
-                 "FROM current_setting('primary_conninfo') conninfo WHERE conninfo <> ''",
+     .query = "SELECT coalesce(array_to_string(regexp_match(conninfo, "
+              "'application_name *= *(?:''([^'']*)''|([^ &]+))'), ''), "
+              "nullif(current_setting('cluster_name'), ''), 'walreceiver') "
+              "FROM current_setting('primary_conninfo') conninfo WHERE conninfo <> ''",
      .needs_superuser = true},
     {.name = "commits_after_failover",
      .hinders = kHindersWritesAfterFailover,
@@ -451,21 +452,20 @@ constexpr Condition kConditions[] = {
     // A standby that finds a higher limit in the WAL pauses inside that record, after it has moved its minimum recovery
     // point past the record. A pause requested by a user lies between two records.
     {.name = "paused_by_limits",
-     .question = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() AND "
-                 "min_recovery_end_lsn > pg_last_wal_replay_lsn() END FROM pg_control_recovery()"},
+     .query = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() AND "
+              "min_recovery_end_lsn > pg_last_wal_replay_lsn() END FROM pg_control_recovery()"},
     {.name = "limits",
-     .question = "SELECT string_agg(name || chr(10) || current_setting(name), chr(10) ORDER BY name) FROM unnest(ARRAY["
-                 "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
-                 "'max_worker_processes']) name",
+     .query = "SELECT string_agg(name || chr(10) || current_setting(name), chr(10) ORDER BY name) FROM unnest(ARRAY["
+              "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
+              "'max_worker_processes']) name",
      .hinders = kHindersPromotion,
      .problem = promotion_would_stop_it,
      .hint = "raise the setting on the standby and restart it"},
     {.name = "limits_in_files",
-     .question =
-         "SELECT string_agg(n || chr(10) || coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = n "
-         "ORDER BY seqno DESC LIMIT 1), current_setting(n)), chr(10) ORDER BY n) FROM unnest(ARRAY["
-         "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
-         "'max_worker_processes']) n",
+     .query = "SELECT string_agg(n || chr(10) || coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = n "
+              "ORDER BY seqno DESC LIMIT 1), current_setting(n)), chr(10) ORDER BY n) FROM unnest(ARRAY["
+              "'max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', "
+              "'max_worker_processes']) n",
      .needs_superuser = true,
      .hinders = kHindersRestart,
      .warning = true,
@@ -477,14 +477,14 @@ constexpr Condition kConditions[] = {
      .problem = others_would_stop_replaying,
      .hint = "give that setting the same value on all servers"},
 
-    {.name = "port", .question = "current_setting('port')"},
-    {.name = "data_directory", .question = "current_setting('data_directory')", .needs_superuser = true},
-    {.name = "configured_directory", .question = kConfiguredDirectoryQuestion, .needs_superuser = true, .costly = true},
+    {.name = "port", .query = "current_setting('port')"},
+    {.name = "data_directory", .query = "current_setting('data_directory')", .needs_superuser = true},
+    {.name = "configured_directory", .query = kConfiguredDirectoryQuery, .needs_superuser = true, .costly = true},
     {.name = "recovery_directory", .hinders = kHindersRecovery, .problem = wrong_directory_for_recovery},
     {.name = "demotion_directory", .hinders = kHindersSwitchoverFrom, .problem = wrong_directory_for_demotion},
     {.name = "restart_directory", .hinders = kHindersRestart, .problem = wrong_directory_for_restart},
     {.name = "start_mistake",
-     .question = kStartMistakeQuestion,
+     .query = kStartErrorQuery,
      .needs_superuser = true,
      .costly = true,
      .hinders = kHindersRestart | kHindersSwitchoverFrom | kHindersRecovery,
@@ -492,7 +492,7 @@ constexpr Condition kConditions[] = {
      .hint = "correct the server's configuration"},
 
     {.name = "allow_alter_system",
-     .question = "current_setting('allow_alter_system', true)",
+     .query = "current_setting('allow_alter_system', true)",
      .hinders = kHindersSwitchoverFrom,
      .problem = alter_system_is_off,
      .hint = "set allow_alter_system = on"},
@@ -502,48 +502,48 @@ constexpr Condition kConditions[] = {
      .hint = "set allow_alter_system = on, or set follow_primary_command"},
 
     {.name = "recovery_target",
-     .question = "SELECT min(name) FROM unnest(ARRAY['recovery_target', 'recovery_target_lsn', 'recovery_target_name', "
-                 "'recovery_target_time', 'recovery_target_xid']) name WHERE current_setting(name) <> ''",
+     .query = "SELECT min(name) FROM unnest(ARRAY['recovery_target', 'recovery_target_lsn', 'recovery_target_name', "
+              "'recovery_target_time', 'recovery_target_xid']) name WHERE current_setting(name) <> ''",
      .hinders = kHindersPromotion,
      .problem = has_recovery_target,
      .hint = "remove the setting and restart the standby"},
     {.name = "recovery_target_timeline",
-     .question = "current_setting('recovery_target_timeline')",
+     .query = "current_setting('recovery_target_timeline')",
      .hinders = kHindersFollowing,
      .problem = stays_on_timeline,
      .hint = "remove the setting and restart the standby"},
 
     // Read from the configuration files, because pgbalancer's own connections override the setting.
     {.name = "read_only",
-     .question = "SELECT setting ~* '^(on|t|y|1)' FROM pg_file_settings "
-                 "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
+     .query = "SELECT setting ~* '^(on|t|y|1)' FROM pg_file_settings "
+              "WHERE name = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1",
      .needs_superuser = true,
      .hinders = kHindersWritesAfterFailover | kHindersSwitchoverTo,
      .problem = would_be_read_only,
      .hint = "remove the setting: a standby is read-only even without it"},
 
     {.name = "logical_slots",
-     .question = "SELECT string_agg(slot_name, chr(10) ORDER BY slot_name) FROM pg_replication_slots "
-                 "WHERE slot_type = 'logical' AND NOT temporary",
+     .query = "SELECT string_agg(slot_name, chr(10) ORDER BY slot_name) FROM pg_replication_slots "
+              "WHERE slot_type = 'logical' AND NOT temporary",
      .hinders = kHindersPromotion,
      .warning = true,
      .problem = lacks_logical_slots,
      .hint = "from PostgreSQL 17 on, standbys with sync_replication_slots keep the slots that have failover = true"},
     // Only a warning, because the statistics may be old. A switchover runs its own test of the archiver.
     {.name = "failing_archiver",
-     .question = "SELECT last_failed_wal FROM pg_stat_archiver WHERE current_setting('archive_mode') = 'on' "
-                 "AND last_failed_time > coalesce(last_archived_time, '-infinity')",
+     .query = "SELECT last_failed_wal FROM pg_stat_archiver WHERE current_setting('archive_mode') = 'on' "
+              "AND last_failed_time > coalesce(last_archived_time, '-infinity')",
      .hinders = kHindersSwitchoverFrom,
      .warning = true,
      .problem = archiver_fails,
      .hint = "see the server's log"},
     // Each unlogged relation has a file NUMBER_init. The files show them for all databases through one connection.
     {.name = "unlogged_tables",
-     .question = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database d "
-                 "WHERE NOT pg_is_in_recovery() AND EXISTS (SELECT FROM (SELECT 'base' UNION ALL "
-                 "SELECT 'pg_tblspc/' || space || '/' || version FROM pg_ls_dir('pg_tblspc') space, "
-                 "pg_ls_dir('pg_tblspc/' || space, true, false) version WHERE version LIKE 'PG%') spaces (path), "
-                 "pg_ls_dir(path || '/' || d.oid, true, false) file WHERE right(file, 5) = '_init')",
+     .query = "SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname) FROM pg_database d "
+              "WHERE NOT pg_is_in_recovery() AND EXISTS (SELECT FROM (SELECT 'base' UNION ALL "
+              "SELECT 'pg_tblspc/' || space || '/' || version FROM pg_ls_dir('pg_tblspc') space, "
+              "pg_ls_dir('pg_tblspc/' || space, true, false) version WHERE version LIKE 'PG%') spaces (path), "
+              "pg_ls_dir(path || '/' || d.oid, true, false) file WHERE right(file, 5) = '_init')",
      .needs_superuser = true,
      .costly = true,
      .hinders = kHindersSwitchoverFrom,
@@ -554,24 +554,24 @@ constexpr Condition kConditions[] = {
     // `init` and `check --online` get these answers from `pgbalancer-server check`: the message, a tab and the hint.
     {.name = "access",
      .hinders = kHindersServerCommand,
-     .problem = [](const Subject &subject) { return std::string(subject.answer("access")); }},
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("access")); }},
     {.name = "directory",
      .hinders = kHindersServerCommand,
-     .problem = [](const Subject &subject) { return std::string(subject.answer("directory")); }},
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("directory")); }},
     {.name = "start",
      .hinders = kHindersServerCommand,
-     .problem = [](const Subject &subject) { return std::string(subject.answer("start")); }},
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("start")); }},
     {.name = "replication_login",
      .hinders = kHindersNewStandby,
-     .problem = [](const Subject &subject) { return std::string(subject.answer("replication_login")); }},
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("replication_login")); }},
     {.name = "admin_password",
      .hinders = kHindersNewStandby,
      .warning = true,
-     .problem = [](const Subject &subject) { return std::string(subject.answer("admin_password")); }},
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("admin_password")); }},
     {.name = "rewind",
      .hinders = kHindersNewStandby,
      .warning = true,
-     .problem = [](const Subject &subject) { return std::string(subject.answer("rewind")); }},
+     .problem = [](const CheckedNode &subject) { return std::string(subject.answer("rewind")); }},
 };
 
 // ---- Evaluating the table ----
@@ -579,7 +579,7 @@ constexpr Condition kConditions[] = {
 constexpr std::string_view kInRecoveryAnswer = "in_recovery";
 
 // Returns the Hindrance bits that can apply to the node, given its current role and its configuration.
-unsigned possible_hindrances(const Subject &subject) {
+unsigned possible_hindrances(const CheckedNode &subject) {
     const Config &config = subject.cluster.config;
     const BackendConfig &backend = subject.backend();
     unsigned possible = kHindersRestart | (subject.is_primary() ? kHindersCommits : 0U);
@@ -604,9 +604,9 @@ unsigned possible_hindrances(const Subject &subject) {
 std::string conditions_question(const BackendConfig &server, QuestionScope scope) {
     std::string rows = fmt::format("({}, pg_is_in_recovery()::text)", sql_literal(kInRecoveryAnswer));
     for (const Condition &condition : kConditions) {
-        if (!condition.question.empty() && (scope.superuser || !condition.needs_superuser) &&
+        if (!condition.query.empty() && (scope.superuser || !condition.needs_superuser) &&
             (scope.costly || !condition.costly)) {
-            rows += fmt::format(", ({}, ({})::text)", sql_literal(condition.name), condition.question);
+            rows += fmt::format(", ({}, ({})::text)", sql_literal(condition.name), condition.query);
         }
     }
     return fmt::format("SELECT answers.* FROM (SELECT {}::text) configured (directory), LATERAL (VALUES {}) answers",
@@ -687,7 +687,7 @@ AskedCluster last_answers(const SharedState &shared, const Config &config) {
 std::vector<Problem> find_problems(const AskedCluster &cluster) {
     std::vector<Problem> problems;
     for (int node = 0; node < static_cast<int>(cluster.nodes.size()); node++) {
-        const Subject subject(cluster, node);
+        const CheckedNode subject(cluster, node);
         const unsigned possible = subject.backend().removed ? 0 : possible_hindrances(subject);
         for (const Condition &condition : kConditions) {
             const unsigned hinders = condition.hinders & possible;

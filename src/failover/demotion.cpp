@@ -23,7 +23,7 @@ constexpr size_t kTypeAt = 16; // offset of xl_info; its upper four bits belong 
 constexpr size_t kManagerAt = 17;
 constexpr size_t kDataKindAt = 24;
 constexpr size_t kRedoAt = 26; // offset of a checkpoint's first field, the redo position
-constexpr size_t kLeastBytes = kRedoAt + sizeof(uint64_t);
+constexpr size_t kMinRecordBytes = kRedoAt + sizeof(uint64_t);
 constexpr unsigned char kTypeMask = 0xF0;
 constexpr unsigned char kShutdownCheckpoint = 0;
 constexpr unsigned char kLogManager = 0;
@@ -64,7 +64,7 @@ bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, cons
         at++;
     }
     // Try every aligned start, because the record's length depends on the PostgreSQL version.
-    for (size_t begin = text.size() % kAlignment; begin + kLeastBytes <= text.size(); begin += kAlignment) {
+    for (size_t begin = text.size() % kAlignment; begin + kMinRecordBytes <= text.size(); begin += kAlignment) {
         if (is_shutdown(std::span(text).subspan(begin), positions[begin])) {
             return true;
         }
@@ -96,9 +96,9 @@ std::string targets_in_files() {
 // Overrides the targets with ALTER SYSTEM for the server's next start, and logs each one. Fails if that is impossible.
 // Only the targets that are set are overridden. Once one target is set, PostgreSQL refuses a later target of another
 // kind, even an empty one.
-Status clear_recovery_targets(Workbench &bench, int node) {
+Status clear_recovery_targets(RunningOperation &op, int node) {
     const auto in_force =
-        bench.query(node, fmt::format("SELECT name, setting, source FROM pg_settings WHERE {}", kIsTarget));
+        op.query(node, fmt::format("SELECT name, setting, source FROM pg_settings WHERE {}", kIsTarget));
     if (!in_force) {
         return in_force.error();
     }
@@ -106,20 +106,20 @@ Status clear_recovery_targets(Workbench &bench, int node) {
         if (target.back() == "command line") {
             return make_error(
                 "{} would not stay a standby: {} is set on its command line; restart it without that option",
-                bench.name(node), target.front());
+                op.name(node), target.front());
         }
     }
     // Only a superuser may read pg_file_settings. For other users, the active settings are used instead.
-    const auto in_files = bench.query(node, targets_in_files());
+    const auto in_files = op.query(node, targets_in_files());
     for (const auto &target : in_files ? *in_files : *in_force) {
         const std::string &name = target.front();
         const std::string harmless = name == "recovery_target_timeline" ? "latest" : "";
-        if (Status cleared = alter_setting(bench, node, name, harmless); !cleared) {
+        if (Status cleared = alter_setting(op, node, name, harmless); !cleared) {
             return cleared;
         }
         log_at(LogLevel::notice,
                "{}: {} = '{}' would stop the server from following the primary; changed the setting to '{}'",
-               bench.name(node), name, target.at(1), harmless);
+               op.name(node), name, target.at(1), harmless);
     }
     return Ok{};
 }
@@ -128,14 +128,14 @@ Status clear_recovery_targets(Workbench &bench, int node) {
 
 using namespace std::chrono_literals;
 
-constexpr auto kDemotionLook = 10ms;
-constexpr auto kQuickLook = 2ms;  // short polling interval, because clients are waiting
-constexpr auto kOrderLook = 10ms; // must match the sleep in restart_script()
+constexpr auto kDemotionPoll = 10ms;
+constexpr auto kQuickPoll = 2ms;  // short polling interval, because clients are waiting
+constexpr auto kOrderPoll = 10ms; // must match the sleep in restart_script()
 constexpr auto kStreamTime = 30000ms;
-constexpr std::chrono::milliseconds kFirstPatience = 100ms;
+constexpr std::chrono::milliseconds kFirstQueryTimeout = 100ms;
 // After this time the old primary is polled too, because its WAL format may be unknown to ends_with_shutdown().
-constexpr auto kSuccessorAlone = 500ms;
-constexpr auto kCommandAlone = 1000ms; // after this time, the promotion need not wait for demote_command to end
+constexpr auto kPollPrimaryAfter = 500ms;
+constexpr auto kPromoteEarlyAfter = 1000ms; // after this time, the promotion need not wait for demote_command to end
 constexpr std::string_view kAdminShutdown = "57P01";
 constexpr uint64_t kEndBytes = 256; // more than the size of a shutdown checkpoint record
 
@@ -163,7 +163,7 @@ std::string restart_script(const std::string &order, std::chrono::milliseconds p
         "order <{}; if [ $order = stop ]; then : >standby.signal; read -r pid <postmaster.pid; kill -INT $pid; fi; rm "
         "{}; [ $order = stop ] || exit; while [ -e postmaster.pid ]; do sleep 0.01; done; exec \"{}/pg_ctl\" -D "
         "\"$PWD\" -W restart' </dev/null {} &)",
-        patience / kOrderLook, order, order, order, bin_directory, collects_log ? ">/dev/null 2>&1" : ">&2");
+        patience / kOrderPoll, order, order, order, bin_directory, collects_log ? ">/dev/null 2>&1" : ">&2");
 }
 
 std::vector<unsigned char> from_hex(const std::string &text) {
@@ -176,44 +176,42 @@ std::vector<unsigned char> from_hex(const std::string &text) {
 
 } // namespace
 
-Demotion::Demotion(Workbench &bench, int primary, int successor)
-    : bench_(bench), primary_(primary), successor_(successor),
-      means_(!bench.config.demote_command.empty() ? Means::command
-             : bench.config.switchover_via_sql    ? Means::sql
-                                                  : Means::none) {}
+Demotion::Demotion(RunningOperation &op, int primary, int successor)
+    : op_(op), primary_(primary), successor_(successor), method_(!op.config.demote_command.empty() ? StopMethod::command
+                                                                 : op.config.switchover_via_sql    ? StopMethod::sql
+                                                                                                : StopMethod::none) {}
 
 Status Demotion::prepare() {
-    if (means_ == Means::none) {
+    if (method_ == StopMethod::none) {
         return Ok{};
     }
-    const auto login = replication_login(bench_, primary_, successor_);
+    const auto login = replication_login(op_, primary_, successor_);
     if (!login) {
         return login.error();
     }
-    const auto address = bench_.address_for(primary_, successor_);
+    const auto address = op_.address_for(primary_, successor_);
     if (!address) {
         return address.error();
     }
-    const auto conninfo = redirect_conninfo(*login, *address, bench_.backend(primary_).application_name);
+    const auto conninfo = redirect_conninfo(*login, *address, op_.backend(primary_).application_name);
     if (!conninfo) {
         return conninfo.error();
     }
-    const auto name = slot_after_demotion(bench_, primary_, successor_);
+    const auto name = slot_after_demotion(op_, primary_, successor_);
     if (!name) {
         return name.error();
     }
-    if (Status cleared = clear_recovery_targets(bench_, primary_); !cleared) {
+    if (Status cleared = clear_recovery_targets(op_, primary_); !cleared) {
         return cleared;
     }
-    return set_primary(bench_, primary_, *conninfo,
-                       provide_slot(bench_, primary_, successor_, *name, HoldWal::when_used));
+    return set_primary(op_, primary_, *conninfo, provide_slot(op_, primary_, successor_, *name, HoldWal::when_used));
 }
 
-Status Demotion::ask_wal_layout() {
-    const auto row = bench_.ask_row(primary_,
-                                    "SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), "
-                                    "bytes_per_wal_segment, wal_block_size FROM pg_catalog.pg_control_init()",
-                                    3);
+Status Demotion::query_wal_layout() {
+    const auto row = op_.query_row(primary_,
+                                   "SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), "
+                                   "bytes_per_wal_segment, wal_block_size FROM pg_catalog.pg_control_init()",
+                                   3);
     if (!row) {
         return row.error();
     }
@@ -224,44 +222,43 @@ Status Demotion::ask_wal_layout() {
     return Ok{};
 }
 
-Status Demotion::get_ready() {
-    if (Status known = ask_wal_layout(); !known || means_ != Means::sql) {
+Status Demotion::prepare_stop() {
+    if (Status known = query_wal_layout(); !known || method_ != StopMethod::sql) {
         return known;
     }
-    const auto row = bench_.ask_row(primary_,
-                                    "SELECT (SELECT setting FROM pg_catalog.pg_config() WHERE name = 'BINDIR'), "
-                                    "pg_catalog.current_setting('logging_collector'), "
-                                    "pg_catalog.current_setting('data_directory')",
-                                    3);
+    const auto row = op_.query_row(primary_,
+                                   "SELECT (SELECT setting FROM pg_catalog.pg_config() WHERE name = 'BINDIR'), "
+                                   "pg_catalog.current_setting('logging_collector'), "
+                                   "pg_catalog.current_setting('data_directory')",
+                                   3);
     if (!row) {
         return row.error();
     }
-    const std::string order = fmt::format("pgbalancer.order.{}", bench_.operation.started_us);
-    const auto patience = bench_.config.failover_command_timeout + bench_.config.switchover_drain_timeout;
+    const std::string order = fmt::format("pgbalancer.order.{}", op_.operation.started_us);
+    const auto patience = op_.config.failover_command_timeout + op_.config.switchover_drain_timeout;
     const std::string script = restart_script(order, patience, (*row)[0], (*row)[1] == "on");
-    if (Status begun = bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(script));
-        !begun) {
+    if (Status begun = op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(script)); !begun) {
         return begun;
     }
     order_ = fmt::format("{}/{}", (*row)[2], order);
     return Ok{};
 }
 
-Status Demotion::give_order(const std::string &text) {
-    return bench_.execute(primary_, fmt::format("COPY (SELECT {}) TO {}", sql_literal(text), sql_literal(order_)));
+Status Demotion::send_order(const std::string &text) {
+    return op_.execute(primary_, fmt::format("COPY (SELECT {}) TO {}", sql_literal(text), sql_literal(order_)));
 }
 
-void Demotion::call_off() {
+void Demotion::cancel() {
     if (!order_.empty()) {
-        (void)give_order("stay");
+        (void)send_order("stay");
     }
 }
 
 Result<std::string> Demotion::stop(const std::function<void()> &successor_is_ready) {
-    switch (means_) {
-    case Means::sql: return restart_as_standby();
-    case Means::command: return stop_by_command(successor_is_ready);
-    case Means::none: break;
+    switch (method_) {
+    case StopMethod::sql: return restart_as_standby();
+    case StopMethod::command: return stop_by_command(successor_is_ready);
+    case StopMethod::none: break;
     }
     return flushed_position();
 }
@@ -271,8 +268,8 @@ Result<std::string> Demotion::stop_by_command(const std::function<void()> &succe
     const Result<std::string> flushed = flushed_position();
     const auto began = monotonic_now();
     bool ready = false;
-    const auto lines = bench_.run_demote_command(successor_, "stop", [&] {
-        if (!ready && monotonic_now() - began >= kCommandAlone && successor_has_all()) {
+    const auto lines = op_.run_demote_command(successor_, "stop", [&] {
+        if (!ready && monotonic_now() - began >= kPromoteEarlyAfter && successor_has_all()) {
             ready = true;
             successor_is_ready();
         }
@@ -288,12 +285,12 @@ Result<std::string> Demotion::flushed_position() {
     // All clients are held, so only the WAL flushed so far matters. The 1 is subtracted here, because PostgreSQL 13
     // cannot subtract a number from an LSN.
     const auto row =
-        bench_.ask_row(primary_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_flush_lsn(), '0/0')", 1);
+        op_.query_row(primary_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_flush_lsn(), '0/0')", 1);
     return row ? Result<std::string>(lsn_text(number_or_zero<uint64_t>(row->front()) - 1)) : row.error();
 }
 
 Result<std::string> Demotion::restart_as_standby() {
-    const auto begun = give_order("stop");
+    const auto begun = send_order("stop");
     // The server may end before it has answered.
     if (!begun && !begun.error().sqlstate.empty() && begun.error().sqlstate != kAdminShutdown) {
         return begun.error();
@@ -303,13 +300,13 @@ Result<std::string> Demotion::restart_as_standby() {
     Role role = Role::unknown;
     const auto over = [&] {
         received = successor_has_all();
-        if (!received && monotonic_now() - asked_since_ >= kSuccessorAlone) {
-            role = ask_role();
+        if (!received && monotonic_now() - asked_since_ >= kPollPrimaryAfter) {
+            role = query_role();
         }
         return received || role != Role::unknown;
     };
-    if (!await(over, bench_.config.failover_command_timeout, kQuickLook) || role == Role::primary) {
-        return make_error("{} did not restart as a standby", bench_.name(primary_));
+    if (!await(over, op_.config.failover_command_timeout, kQuickPoll) || role == Role::primary) {
+        return make_error("{} did not restart as a standby", op_.name(primary_));
     }
     return received ? std::string() : checkpoint_;
 }
@@ -318,16 +315,16 @@ Result<std::string> Demotion::restart_as_standby() {
 // cannot come from an earlier shutdown, because an online checkpoint followed prepare().
 bool Demotion::successor_has_all() {
     const auto position =
-        bench_.ask_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')", 1);
+        op_.query_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')", 1);
     const uint64_t end = position ? number_or_zero<uint64_t>(position->front()) : 0;
-    if (end == 0 || end == looked_up_to_ || wal_.segment_bytes == 0 || wal_.page_bytes == 0) {
+    if (end == 0 || end == examined_lsn_ || wal_.segment_bytes == 0 || wal_.page_bytes == 0) {
         return false;
     }
-    looked_up_to_ = end;
+    examined_lsn_ = end;
     // Only one WAL file is read, so a record that began in the previous file is not recognised.
     const uint64_t in_file = (end - 1) % wal_.segment_bytes + 1;
     const uint64_t size = std::min(in_file, kEndBytes);
-    const auto bytes = bench_.ask_row(
+    const auto bytes = op_.query_row(
         successor_,
         fmt::format("SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/{}', {}, {}), 'hex')",
                     wal_file_before(end, wal_), in_file - size, size),
@@ -336,11 +333,11 @@ bool Demotion::successor_has_all() {
 }
 
 // A login during a server restart may never be answered, so the first attempts use a short timeout.
-Demotion::Role Demotion::ask_role() {
+Demotion::Role Demotion::query_role() {
     const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - asked_since_);
-    const auto answer = bench_.ask_row(
+    const auto answer = op_.query_row(
         primary_, "SELECT pg_catalog.pg_is_in_recovery(), checkpoint_lsn FROM pg_catalog.pg_control_checkpoint()", 2,
-        std::clamp(waited / 4, kFirstPatience, kStatementTime));
+        std::clamp(waited / 4, kFirstQueryTimeout, kStatementTime));
     if (!answer) {
         return Role::unknown;
     }
@@ -349,59 +346,60 @@ Demotion::Role Demotion::ask_role() {
 }
 
 Status Demotion::start() {
-    if (means_ == Means::command) {
-        if (const auto ended = bench_.run_demote_command(successor_, "start"); !ended) {
+    if (method_ == StopMethod::command) {
+        if (const auto ended = op_.run_demote_command(successor_, "start"); !ended) {
             return ended.error();
         }
     }
     asked_since_ = monotonic_now();
     bool receives = false;
     const auto over = [&] {
-        const Role role = ask_role();
+        const Role role = query_role();
         came_back_as_primary_ = role == Role::primary;
-        receives = role == Role::standby && receives_from(bench_, primary_, successor_);
-        return receives || came_back_as_primary_ || bench_.is_lost(successor_);
+        receives = role == Role::standby && receives_from(op_, primary_, successor_);
+        return receives || came_back_as_primary_ || op_.is_lost(successor_);
     };
-    (void)await(over, kStreamTime, kDemotionLook);
+    (void)await(over, kStreamTime, kDemotionPoll);
     if (came_back_as_primary_) {
         return stop_second_primary();
     }
     if (!receives) {
-        return make_error("{} is not streaming from the new primary; see that node's log", bench_.name(primary_));
+        return make_error("{} is not streaming from the new primary; see that node's log", op_.name(primary_));
     }
     return Ok{};
 }
 
 // pgbalancer sends no queries to a second primary, but clients that connect directly may write there.
 Error Demotion::stop_second_primary() {
-    const std::string fact = bench_.name(primary_) + " has come back as a primary instead of a standby";
+    const std::string fact = op_.name(primary_) + " has come back as a primary instead of a standby";
     log_at(LogLevel::error, "{}: two servers accept writes", fact);
-    const bool stopped = means_ == Means::command && bench_.run_demote_command(successor_, "stop");
+    const bool stopped = method_ == StopMethod::command && op_.run_demote_command(successor_, "stop");
     return Error{
         fact + (stopped ? ", and was stopped; recover the node" : "; stop that server at once, then recover the node")};
 }
 
 Status Demotion::resume() {
-    const auto timeout = bench_.config.failover_command_timeout;
-    if (means_ == Means::command) {
-        if (const auto ended = bench_.run_demote_command(successor_, "resume"); !ended) {
+    const auto timeout = op_.config.failover_command_timeout;
+    if (method_ == StopMethod::command) {
+        if (const auto ended = op_.run_demote_command(successor_, "resume"); !ended) {
             return ended.error();
         }
     }
     asked_since_ = monotonic_now();
     Role role = Role::unknown;
     const auto answers = [&] {
-        role = ask_role();
+        role = query_role();
         return role != Role::unknown;
     };
-    if (means_ == Means::sql && await(answers, timeout, kDemotionLook) && role == Role::standby) {
-        return promote_over_sql(bench_, primary_, timeout);
+    if (method_ == StopMethod::sql && await(answers, timeout, kDemotionPoll) && role == Role::standby) {
+        return promote_over_sql(op_, primary_, timeout);
     }
-    if (means_ == Means::sql && role == Role::primary) { // not stopped, but would be a standby after its next restart
-        return bench_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
+    if (method_ == StopMethod::sql &&
+        role == Role::primary) { // not stopped, but would be a standby after its next restart
+        return op_.execute(primary_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f standby.signal'");
     }
-    if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionLook)) {
-        return make_error("{} did not return as the primary", bench_.name(primary_));
+    if (!await([&] { return answers() && role == Role::primary; }, timeout, kDemotionPoll)) {
+        return make_error("{} did not return as the primary", op_.name(primary_));
     }
     return Ok{};
 }

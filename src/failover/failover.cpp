@@ -21,56 +21,56 @@ constexpr std::chrono::milliseconds kReceiptTime{1000};
 constexpr int64_t kLastMessageUs = 200'000;
 
 // A new WAL receiver sets last_msg_send_time equal to last_msg_receipt_time, so equal times mean no message yet.
-constexpr const char *kReceiptQuestion =
+constexpr const char *kReceiptQuery =
     "SELECT w.sender_host, w.sender_port, (1000000 * pg_catalog.date_part('epoch', "
     "pg_catalog.clock_timestamp() - w.last_msg_receipt_time))::pg_catalog.int8, "
     "EXISTS (SELECT FROM pg_catalog.pg_stat_replication) FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w "
     "ON w.last_msg_send_time <> w.last_msg_receipt_time";
 enum ReceiptColumn : size_t { kSenderHost, kSenderPort, kReceiptAge, kHasSenders, kReceiptColumns };
 
-bool is_sender(const Workbench &bench, int node, const std::vector<std::string> &receipt) {
+bool is_sender(const RunningOperation &op, int node, const std::vector<std::string> &receipt) {
     const ServerAddress sender{.host = receipt[kSenderHost], .port = number_or_zero<uint16_t>(receipt[kSenderPort])};
-    const NodeSnapshot known = bench.snapshot(node);
-    return sender == bench.address(node) ||
+    const NodeSnapshot known = op.snapshot(node);
+    return sender == op.address(node) ||
            (sender.port == known.port && (sender.host == known.hostname.view() || sender.host == known.where()));
 }
 
 // Returns a standby that has received a message from the lost primary since that stopped answering, or -1 if none has.
 // Queries only the standbys that have just answered the survey, so a dead primary causes no delay.
-int find_fed_standby(Workbench &bench, const Succession &succession) {
-    const int primary = bench.operation.old_primary;
+int find_receiving_standby(RunningOperation &op, const Succession &succession) {
+    const int primary = op.operation.old_primary;
     NodeObservation seen;
-    if (primary < 0 || !bench.shared.read_observation(primary, seen) || seen.silent_since_monotonic_us == 0) {
+    if (primary < 0 || !op.shared.read_observation(primary, seen) || seen.silent_since_monotonic_us == 0) {
         return -1;
     }
     std::vector<int> standbys;
     for (const Assessment &standby : succession.nodes) {
-        if (standby.is_there) {
+        if (standby.answers_as_standby) {
             standbys.push_back(standby.node);
         }
     }
     // Each age is measured by one standby's clock, so the clocks need not agree.
     const int64_t silence_us = monotonic_now_us() - seen.silent_since_monotonic_us;
-    const auto questions = bench.ask_nodes(
-        standbys, [](int) { return kReceiptQuestion; }, kReceiptTime);
+    const auto queries = op.query_nodes(
+        standbys, [](int) { return kReceiptQuery; }, kReceiptTime);
     int from_unknown = -1;
     bool cascades = false;
-    for (size_t i = 0; i < questions.size(); i++) {
-        if (questions[i].row(kReceiptColumns) == nullptr) {
+    for (size_t i = 0; i < queries.size(); i++) {
+        if (queries[i].row(kReceiptColumns) == nullptr) {
             continue;
         }
-        const std::vector<std::string> &receipt = *questions[i].row(kReceiptColumns);
+        const std::vector<std::string> &receipt = *queries[i].row(kReceiptColumns);
         cascades = cascades || receipt[kHasSenders] == "t";
         if (receipt[kReceiptAge].empty() ||
             number_or_zero<int64_t>(receipt[kReceiptAge]) + kLastMessageUs >= silence_us) {
             continue;
         }
-        if (is_sender(bench, primary, receipt)) {
+        if (is_sender(op, primary, receipt)) {
             return standbys[i];
         }
         bool known = false;
-        for (int node = 0; node < bench.node_count(); node++) {
-            known = known || is_sender(bench, node, receipt);
+        for (int node = 0; node < op.node_count(); node++) {
+            known = known || is_sender(op, node, receipt);
         }
         from_unknown = known ? from_unknown : standbys[i];
     }
@@ -78,27 +78,28 @@ int find_fed_standby(Workbench &bench, const Succession &succession) {
     return cascades ? -1 : from_unknown;
 }
 
-// Stops the lost primary with demote_command. `fed` is the result of find_fed_standby(). Returns true if the command
-// ran, so the standbys may have more WAL now. An error means the primary must not be replaced (failover_require_stop).
-Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
-    const std::string primary = bench.name(bench.operation.old_primary);
+// Stops the lost primary with demote_command. `receiving` is the result of find_receiving_standby(). Returns true if
+// the command ran, so the standbys may have more WAL now. An error means the primary must not be replaced
+// (failover_require_stop).
+Result<bool> stop_unreachable_primary(RunningOperation &op, int receiving, int successor) {
+    const std::string primary = op.name(op.operation.old_primary);
     const std::string alive =
-        fmt::format("{} does not answer, but is alive: {} still receives WAL from it", primary, bench.name(fed));
-    const bool has_command = !bench.config.demote_command.empty();
+        fmt::format("{} does not answer, but is alive: {} still receives WAL from it", primary, op.name(receiving));
+    const bool has_command = !op.config.demote_command.empty();
     std::string problem = "demote_command is not set";
     if (has_command) {
-        if (!bench.leads()) {
+        if (!op.leads()) {
             return make_error("{} was not stopped: this pgbalancer is no longer the leader", primary);
         }
         log_at(LogLevel::warning, "{}; stopping the old primary before a standby is promoted", alive);
-        bench.reporter.progress(20, "stopping " + primary);
-        const auto stopped = bench.run_demote_command(successor, "stop");
+        op.reporter.progress(20, "stopping " + primary);
+        const auto stopped = op.run_demote_command(successor, "stop");
         if (stopped) {
             return true;
         }
         problem = stopped.error().message;
     }
-    if (bench.config.failover_require_stop && !bench.force) {
+    if (op.config.failover_require_stop && !op.force) {
         return make_error("{}; failover_require_stop is on, and {}", alive, problem);
     }
     log_at(LogLevel::warning,
@@ -109,12 +110,12 @@ Result<bool> stop_living_primary(Workbench &bench, int fed, int successor) {
 }
 
 // Starts the stopped primary again. Used when no standby can be promoted after all.
-void resume_living_primary(Workbench &bench, int successor) {
-    if (!bench.leads()) {
+void resume_unreachable_primary(RunningOperation &op, int successor) {
+    if (!op.leads()) {
         return;
     }
-    if (const auto resumed = bench.run_demote_command(successor, "resume"); !resumed) {
-        log_at(LogLevel::error, "{}: {}", bench.name(bench.operation.old_primary), resumed.error().message);
+    if (const auto resumed = op.run_demote_command(successor, "resume"); !resumed) {
+        log_at(LogLevel::error, "{}: {}", op.name(op.operation.old_primary), resumed.error().message);
     }
 }
 
@@ -122,45 +123,46 @@ void resume_living_primary(Workbench &bench, int successor) {
 
 using namespace std::chrono_literals;
 
-constexpr auto kLetGoTime = 1000ms;
-constexpr auto kLookTime = 300ms; // short, because clients are waiting
+constexpr auto kWorkersHeldTime = 1000ms;
+constexpr auto kRecheckTime = 300ms; // short, because clients are waiting
 constexpr auto kCheckTime = 1000ms;
 
-bool is_synchronous(Workbench &bench, int primary) {
-    const auto row = bench.ask_row(primary, "SELECT pg_catalog.current_setting('synchronous_standby_names')", 1);
+bool is_synchronous(RunningOperation &op, int primary) {
+    const auto row = op.query_row(primary, "SELECT pg_catalog.current_setting('synchronous_standby_names')", 1);
     return row && !row->front().empty();
 }
 
-// SecondLook checks whether the lost primary is back. The network may just have recovered while the health check still
-// waits for a lost packet. So a thread queries the primary during the survey of the standbys, with a new connection
-// each time. If the primary answers, the failover waits for the health check, which alone decides whether it is back.
-class SecondLook {
+// PrimaryRecheck checks whether the lost primary is back. The network may just have recovered while the health check
+// still waits for a lost packet. So a thread queries the primary during the survey of the standbys, with a new
+// connection each time. If the primary answers, the failover waits for the health check, which alone decides whether it
+// is back.
+class PrimaryRecheck {
   public:
-    explicit SecondLook(Workbench &bench) : bench_(bench), primary_(bench.operation.old_primary) {
-        if (primary_ >= 0 && bench.snapshot(primary_).status == NodeStatus::down) {
+    explicit PrimaryRecheck(RunningOperation &op) : op_(op), primary_(op.operation.old_primary) {
+        if (primary_ >= 0 && op.snapshot(primary_).status == NodeStatus::down) {
             ended_ = false;
             asking_ = std::jthread([this](const std::stop_token &stop) { ask(stop); });
         }
     }
 
-    bool finds_it_back() {
-        const auto in_use = [this] { return bench_.shared.primary_node() >= 0; };
-        (void)await([&] { return ended_ || in_use() || monotonic_now() >= began_ + kLookTime; }, kLookTime, 1ms);
-        return in_use() || (answers_ && await(in_use, bench_.backend(primary_).health_check_timeout + kCheckTime, 5ms));
+    bool primary_is_back() {
+        const auto in_use = [this] { return op_.shared.primary_node() >= 0; };
+        (void)await([&] { return ended_ || in_use() || monotonic_now() >= began_ + kRecheckTime; }, kRecheckTime, 1ms);
+        return in_use() || (answers_ && await(in_use, op_.backend(primary_).health_check_timeout + kCheckTime, 5ms));
     }
 
   private:
     void ask(const std::stop_token &stop) {
         for (bool silent = true; silent && !stop.stop_requested();) {
             const auto asked_at = monotonic_now();
-            const auto recovers = bench_.ask_row(primary_, "SELECT pg_catalog.pg_is_in_recovery()", 1, kLookTime);
+            const auto recovers = op_.query_row(primary_, "SELECT pg_catalog.pg_is_in_recovery()", 1, kRecheckTime);
             answers_ = recovers && recovers->front() == "f";
-            silent = !recovers && monotonic_now() - asked_at >= kLookTime;
+            silent = !recovers && monotonic_now() - asked_at >= kRecheckTime;
         }
         ended_ = true;
     }
 
-    Workbench &bench_;
+    RunningOperation &op_;
     const int primary_;
     const std::chrono::nanoseconds began_ = monotonic_now();
     std::atomic<bool> answers_ = false;
@@ -170,10 +172,11 @@ class SecondLook {
 
 // Returns the standbys that must follow the successor. This includes a standby that was considered down but answered
 // the survey, because it may be the only standby that can confirm commits.
-std::vector<int> all_followers(const Workbench &bench, const Succession &succession) {
-    std::vector<int> nodes = followers(bench, succession.successor);
+std::vector<int> all_followers(const RunningOperation &op, const Succession &succession) {
+    std::vector<int> nodes = followers(op, succession.successor);
     for (const Assessment &seen : succession.nodes) {
-        if (seen.is_there && seen.node != succession.successor && std::ranges::find(nodes, seen.node) == nodes.end()) {
+        if (seen.answers_as_standby && seen.node != succession.successor &&
+            std::ranges::find(nodes, seen.node) == nodes.end()) {
             nodes.push_back(seen.node);
         }
     }
@@ -181,66 +184,66 @@ std::vector<int> all_followers(const Workbench &bench, const Succession &success
 }
 
 // Stops the lost primary if it still sends WAL to a standby, and then chooses the successor again.
-Succession fence(Workbench &bench, Succession succession) {
-    const int fed = find_fed_standby(bench, succession);
-    if (fed < 0) {
+Succession fence(RunningOperation &op, Succession succession) {
+    const int receiving = find_receiving_standby(op, succession);
+    if (receiving < 0) {
         return succession;
     }
-    const Result<bool> stopped = stop_living_primary(bench, fed, succession.successor);
+    const Result<bool> stopped = stop_unreachable_primary(op, receiving, succession.successor);
     if (!stopped) {
         return {.obstacle = stopped.error().message};
     }
     if (!*stopped) {
         return succession;
     }
-    Succession again = survey_standbys(bench);
+    Succession again = survey_standbys(op);
     if (again.successor < 0) {
-        resume_living_primary(bench, succession.successor);
+        resume_unreachable_primary(op, succession.successor);
     }
     return again;
 }
 
 } // namespace
 
-int run_failover(Workbench &bench) {
+int run_failover(RunningOperation &op) {
     // Wait until the workers stop using the lost primary. It may only have been frozen, and clients must not see its
     // later results. The standbys are surveyed afterwards, so the survey covers every commit reported to a client.
-    const auto let_go = [&] { return (bench.shared.hold() & kHoldFailover) != 0 && bench.shared.all_held(); };
-    if (!await(let_go, kLetGoTime, 1ms)) {
+    const auto workers_held = [&] { return (op.shared.hold() & kHoldFailover) != 0 && op.shared.all_held(); };
+    if (!await(workers_held, kWorkersHeldTime, 1ms)) {
         log_at(LogLevel::warning, "some workers did not stop using the lost primary in time; the failover continues");
     }
-    SecondLook second_look(bench);
-    bench.reporter.progress(10, "asking the standbys for their WAL positions");
-    Succession succession = survey_standbys(bench);
-    if (succession.successor >= 0 && !succession.find(succession.successor)->has_left && !bench.resumes) {
-        if (second_look.finds_it_back()) {
-            return bench.reporter.fail("the primary is back");
+    PrimaryRecheck recheck(op);
+    op.reporter.progress(10, "asking the standbys for their WAL positions");
+    Succession succession = survey_standbys(op);
+    if (succession.successor >= 0 && !succession.find(succession.successor)->already_promoted && !op.resumes) {
+        if (recheck.primary_is_back()) {
+            return op.reporter.fail("the primary is back");
         }
-        succession = fence(bench, std::move(succession));
+        succession = fence(op, std::move(succession));
     }
     const int node = succession.successor;
     if (node < 0) {
-        return bench.reporter.fail(succession.obstacle);
+        return op.reporter.fail(succession.obstacle);
     }
-    if (!succession.find(node)->has_left) {
-        bench.reporter.progress(30, "promoting " + bench.name(node));
-        if (Status promoted = promote(bench, node); !promoted) {
-            return bench.reporter.fail(promoted.error().message);
+    if (!succession.find(node)->already_promoted) {
+        op.reporter.progress(30, "promoting " + op.name(node));
+        if (Status promoted = promote(op, node); !promoted) {
+            return op.reporter.fail(promoted.error().message);
         }
     }
     // With synchronous replication no commit completes until standbys follow, so clients are held until then.
-    const std::vector<int> others = all_followers(bench, succession);
-    const bool synchronous = is_synchronous(bench, node);
+    const std::vector<int> others = all_followers(op, succession);
+    const bool synchronous = is_synchronous(op, node);
     if (!synchronous) {
-        bench.reporter.promoted(node);
+        op.reporter.promoted(node);
     }
-    bench.reporter.progress(70, "pointing the other standbys to " + bench.name(node));
-    const std::string problems = follow(bench, others, node, Cascading::kept);
+    op.reporter.progress(70, "pointing the other standbys to " + op.name(node));
+    const std::string problems = follow(op, others, node, Cascading::kept);
     if (synchronous) {
-        bench.reporter.promoted(node);
+        op.reporter.promoted(node);
     }
-    return bench.reporter.succeed(fmt::format("{} is the primary{}{}", bench.name(node),
-                                              problems.empty() ? "" : "; " + problems, succession.warnings));
+    return op.reporter.succeed(fmt::format("{} is the primary{}{}", op.name(node),
+                                           problems.empty() ? "" : "; " + problems, succession.warnings));
 }
 
 } // namespace pgbalancer

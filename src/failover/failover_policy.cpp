@@ -21,16 +21,16 @@ PrimaryCondition condition_of(const NodeSnapshot &former, bool left_half_way) {
     case NodeStatus::starting: return PrimaryCondition::waited_for;
     case NodeStatus::up:
         if (former.role != NodeRole::standby) {
-            return PrimaryCondition::not_ours;
+            return PrimaryCondition::no_failover;
         }
         return left_half_way ? PrimaryCondition::down : PrimaryCondition::waited_for;
     case NodeStatus::draining:
     case NodeStatus::removed:
-    case NodeStatus::detached: return PrimaryCondition::not_ours;
+    case NodeStatus::detached: return PrimaryCondition::no_failover;
     // A quarantined server runs, but does not count as part of this cluster. So the cluster has no primary.
     case NodeStatus::quarantined: return PrimaryCondition::down;
     }
-    return PrimaryCondition::not_ours;
+    return PrimaryCondition::no_failover;
 }
 
 // For a cluster in which no primary was seen since the start. Any node not known to be a standby may be the primary.
@@ -38,7 +38,7 @@ PrimaryCondition condition_of_unknown(std::span<const NodeSnapshot> nodes) {
     bool down = false;
     for (const NodeSnapshot &node : nodes) {
         if (node.status == NodeStatus::up && node.role != NodeRole::standby) {
-            return PrimaryCondition::not_ours;
+            return PrimaryCondition::no_failover;
         }
         if (node.status == NodeStatus::connecting || node.status == NodeStatus::starting) {
             return PrimaryCondition::waited_for;
@@ -82,7 +82,7 @@ std::optional<std::chrono::nanoseconds> PrimaryWatch::look(const PrimaryView &vi
         retry_delay_ = 0ms;
         retry_at_ = 0ns;
     }
-    if (view.condition == PrimaryCondition::present || view.condition == PrimaryCondition::not_ours) {
+    if (view.condition == PrimaryCondition::present || view.condition == PrimaryCondition::no_failover) {
         lost_since_.reset();
         down_since_.reset();
         return std::nullopt;

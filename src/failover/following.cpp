@@ -10,14 +10,14 @@ namespace {
 
 using ConninfoOptions = std::vector<ConninfoOption>;
 
-Result<ConninfoOptions> conninfo_at(Workbench &bench, int node) {
-    const auto row = bench.ask_row(node, "SELECT current_setting('primary_conninfo')", 1);
+Result<ConninfoOptions> conninfo_at(RunningOperation &op, int node) {
+    const auto row = op.query_row(node, "SELECT current_setting('primary_conninfo')", 1);
     if (!row) {
         return row.error();
     }
     auto options = options_in(row->front());
     if (!options) {
-        return make_error("{}: {}", bench.name(node), options.error().message);
+        return make_error("{}: {}", op.name(node), options.error().message);
     }
     return options;
 }
@@ -32,12 +32,12 @@ void set_option(ConninfoOptions &options, const std::string &keyword, const std:
 
 } // namespace
 
-Result<std::string> replication_login(Workbench &bench, int node, int source) {
-    auto own = conninfo_at(bench, node);
+Result<std::string> replication_login(RunningOperation &op, int node, int source) {
+    auto own = conninfo_at(op, node);
     if (!own) {
         return own.error();
     }
-    auto model = conninfo_at(bench, source);
+    auto model = conninfo_at(op, source);
     if (!model) {
         return model.error();
     }
@@ -47,17 +47,16 @@ Result<std::string> replication_login(Workbench &bench, int node, int source) {
         }
         return conninfo_of(*own);
     }
-    if (!bench.config.replication_user.empty()) {
-        set_option(*model, "user", bench.config.replication_user);
-        set_option(*model, "password", bench.config.replication_password);
+    if (!op.config.replication_user.empty()) {
+        set_option(*model, "user", op.config.replication_user);
+        set_option(*model, "password", op.config.replication_password);
     } else if (model->empty()) {
-        return make_error("{} has no primary_conninfo: set replication_user and replication_password",
-                          bench.name(node));
-    } else if (!may_lend_login(bench.config, conninfo_of(*model))) {
+        return make_error("{} has no primary_conninfo: set replication_user and replication_password", op.name(node));
+    } else if (!may_lend_login(op.config, conninfo_of(*model))) {
         log_at(LogLevel::warning,
                "{} gets the replication login of {}, which contains the password of cluster_admin_user; set "
                "replication_user and replication_password to avoid that",
-               bench.name(node), bench.name(source));
+               op.name(node), op.name(source));
     }
     return conninfo_of(*model);
 }
@@ -67,18 +66,18 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr auto kFollowTime = 10000ms;
-constexpr auto kFollowLook = 10ms;
-constexpr auto kNudge = 250ms;
+constexpr auto kFollowPoll = 10ms;
+constexpr auto kWakeInterval = 250ms;
 
-Status follow_by_command(Workbench &bench, int node, int new_primary) {
-    const int old_primary = bench.operation.old_primary;
-    const BackendConfig source = bench.as_source(new_primary);
-    const auto ended = bench.run({.parameter = "follow_primary_command",
-                                  .text = bench.config.follow_primary_command,
-                                  .nodes = {.node = &bench.backend(node),
-                                            .new_primary = &source,
-                                            .old_primary = old_primary < 0 ? nullptr : &bench.backend(old_primary)},
-                                  .timeout = bench.config.failover_command_timeout});
+Status follow_by_command(RunningOperation &op, int node, int new_primary) {
+    const int old_primary = op.operation.old_primary;
+    const BackendConfig source = op.as_source(new_primary);
+    const auto ended = op.run({.parameter = "follow_primary_command",
+                               .text = op.config.follow_primary_command,
+                               .nodes = {.node = &op.backend(node),
+                                         .new_primary = &source,
+                                         .old_primary = old_primary < 0 ? nullptr : &op.backend(old_primary)},
+                               .timeout = op.config.failover_command_timeout});
     return ended ? Status(Ok{}) : ended.error();
 }
 
@@ -87,52 +86,52 @@ struct Follower {
     RestoreWatch restore;
     bool noticed_hang = false; // a hang in the standby's restore_command has already been handled
     uint64_t received_lsn = 0; // the standby's receive position at the last progress check
-    bool comes_closer = false; // the standby is still catching up on an older timeline
+    bool catching_up = false;  // the standby is still catching up on an older timeline
 };
 
 bool newly_hangs(const Follower &follower) { return follower.restore.hangs() && !follower.noticed_hang; }
 
 // Waits for the standbys in `waiting`, and removes each one that follows. Returns early if a restore_command hangs.
-void await_followers(Workbench &bench, std::vector<Follower> &told, int new_primary) {
-    if (told.empty()) {
+void await_followers(RunningOperation &op, std::vector<Follower> &waiting, int new_primary) {
+    if (waiting.empty()) {
         return;
     }
-    const uint32_t timeline = timeline_of(bench, new_primary);
-    auto looked_at = monotonic_now();
+    const uint32_t timeline = timeline_of(op, new_primary);
+    auto polled_at = monotonic_now();
     const auto all_receive = [&] {
-        const bool nudge = monotonic_now() - looked_at >= kNudge;
-        looked_at = nudge ? monotonic_now() : looked_at;
-        std::erase_if(told, [&](Follower &follower) {
-            const Feed feed = feed_of(bench, follower.node, new_primary);
-            if (nudge) {
-                follower.comes_closer = feed.works && feed.received_lsn > follower.received_lsn;
-                follower.received_lsn = feed.received_lsn;
-                if (!follower.comes_closer) { // a reload wakes a standby that sleeps before its next attempt
-                    (void)bench.execute(follower.node, "SELECT pg_catalog.pg_reload_conf()");
+        const bool wake = monotonic_now() - polled_at >= kWakeInterval;
+        polled_at = wake ? monotonic_now() : polled_at;
+        std::erase_if(waiting, [&](Follower &follower) {
+            const ReceiverState receiver = receiver_state(op, follower.node, new_primary);
+            if (wake) {
+                follower.catching_up = receiver.works && receiver.received_lsn > follower.received_lsn;
+                follower.received_lsn = receiver.received_lsn;
+                if (!follower.catching_up) { // a reload wakes a standby that sleeps before its next attempt
+                    (void)op.execute(follower.node, "SELECT pg_catalog.pg_reload_conf()");
                 }
             }
-            follower.restore.look();
-            return feed.works && feed.timeline >= timeline;
+            follower.restore.poll();
+            return receiver.works && receiver.timeline >= timeline;
         });
-        return told.empty() || std::ranges::any_of(told, newly_hangs) || bench.is_lost(new_primary);
+        return waiting.empty() || std::ranges::any_of(waiting, newly_hangs) || op.is_lost(new_primary);
     };
-    (void)await(all_receive, kFollowTime, kFollowLook);
+    (void)await(all_receive, kFollowTime, kFollowPoll);
 }
 
 // Restarts the standby without its hanging restore_command. A recovery does not, as it may be automatic and repeated.
-void bypass_restore_command(Workbench &bench, Follower &follower) {
+void bypass_restore_command(RunningOperation &op, Follower &follower) {
     follower.noticed_hang = true;
     log_at(LogLevel::warning, "{}, and cannot follow the new primary", follower.restore.cause());
-    if (bench.operation.kind != OperationKind::recovery && follower.restore.can_bypass()) {
+    if (op.operation.kind != OperationKind::recovery && follower.restore.can_bypass()) {
         (void)follower.restore.bypass();
     }
 }
 
 // Returns true if `source` is the address of a node that is up and is not the old primary.
-bool follows_a_standby(const Workbench &bench, const ServerAddress &source) {
-    for (int node = 0; node < bench.node_count(); node++) {
-        const NodeSnapshot seen = bench.snapshot(node);
-        if (bench.address(node) == source && node != bench.operation.old_primary && seen.status == NodeStatus::up) {
+bool follows_a_standby(const RunningOperation &op, const ServerAddress &source) {
+    for (int node = 0; node < op.node_count(); node++) {
+        const NodeSnapshot seen = op.snapshot(node);
+        if (op.address(node) == source && node != op.operation.old_primary && seen.status == NodeStatus::up) {
             return true;
         }
     }
@@ -140,8 +139,8 @@ bool follows_a_standby(const Workbench &bench, const ServerAddress &source) {
 }
 
 // Points the standby to the new primary. Returns false if it is left unchanged: it cascades, or only reads an archive.
-Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascading cascading) {
-    const auto row = bench.ask_row(
+Result<bool> follow_over_sql(RunningOperation &op, int node, int new_primary, Cascading cascading) {
+    const auto row = op.query_row(
         node,
         "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('primary_conninfo'), "
         "pg_catalog.current_setting('restore_command') <> '', pg_catalog.current_setting('primary_slot_name')",
@@ -150,13 +149,13 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         return row.error();
     }
     if (row->front() != "t") {
-        return make_error("{} is not a standby", bench.name(node));
+        return make_error("{} is not a standby", op.name(node));
     }
     const std::string &conninfo = (*row)[1];
-    const bool recovery = bench.operation.kind == OperationKind::recovery;
-    if (conninfo.empty() && (*row)[2] == "t" && !(recovery && bench.force)) {
+    const bool recovery = op.operation.kind == OperationKind::recovery;
+    if (conninfo.empty() && (*row)[2] == "t" && !(recovery && op.force)) {
         const std::string fact =
-            bench.name(node) + " gets its WAL only from the archive, so its configuration is not changed";
+            op.name(node) + " gets its WAL only from the archive, so its configuration is not changed";
         if (recovery) {
             return Error{fact};
         }
@@ -164,67 +163,67 @@ Result<bool> follow_over_sql(Workbench &bench, int node, int new_primary, Cascad
         return false;
     }
     const auto source = address_in(conninfo);
-    if (cascading == Cascading::kept && source && *source != bench.address(new_primary) &&
-        follows_a_standby(bench, *source)) {
+    if (cascading == Cascading::kept && source && *source != op.address(new_primary) &&
+        follows_a_standby(op, *source)) {
         return false;
     }
-    const auto address = bench.address_for(node, new_primary);
+    const auto address = op.address_for(node, new_primary);
     if (!address) {
         return address.error();
     }
-    const auto login = conninfo.empty() ? replication_login(bench, node, new_primary) : Result<std::string>(conninfo);
+    const auto login = conninfo.empty() ? replication_login(op, node, new_primary) : Result<std::string>(conninfo);
     if (!login) {
         return login.error();
     }
     const auto redirected =
-        redirect_conninfo(*login, *address, conninfo.empty() ? bench.backend(node).application_name : "");
+        redirect_conninfo(*login, *address, conninfo.empty() ? op.backend(node).application_name : "");
     if (!redirected) {
-        return make_error("{}: {}", bench.name(node), redirected.error().message);
+        return make_error("{}: {}", op.name(node), redirected.error().message);
     }
-    const std::string slot = provide_slot(bench, node, new_primary, row->back(), HoldWal::now);
-    const Status set = set_primary(bench, node, *redirected, slot);
+    const std::string slot = provide_slot(op, node, new_primary, row->back(), HoldWal::now);
+    const Status set = set_primary(op, node, *redirected, slot);
     return set ? Result(true) : set.error();
 }
 
-bool are_of_one_cluster(const Workbench &bench, int node, int other) {
+bool in_same_cluster(const RunningOperation &op, int node, int other) {
     NodeObservation one;
     NodeObservation two;
-    return bench.shared.read_observation(node, one) && bench.shared.read_observation(other, two) &&
+    return op.shared.read_observation(node, one) && op.shared.read_observation(other, two) &&
            one.system_identifier != 0 && one.system_identifier == two.system_identifier;
 }
 
 } // namespace
 
-std::vector<int> followers(const Workbench &bench, int new_primary) {
+std::vector<int> followers(const RunningOperation &op, int new_primary) {
     std::vector<int> nodes;
-    for (int node = 0; node < bench.node_count(); node++) {
-        const NodeSnapshot seen = bench.snapshot(node);
+    for (int node = 0; node < op.node_count(); node++) {
+        const NodeSnapshot seen = op.snapshot(node);
         const bool answers = seen.status == NodeStatus::up || seen.status == NodeStatus::draining ||
                              seen.status == NodeStatus::detached ||
                              (seen.status == NodeStatus::quarantined && seen.role == NodeRole::standby &&
-                              are_of_one_cluster(bench, node, new_primary));
-        if (answers && node != new_primary && node != bench.operation.old_primary) {
+                              in_same_cluster(op, node, new_primary));
+        if (answers && node != new_primary && node != op.operation.old_primary) {
             nodes.push_back(node);
         }
     }
     return nodes;
 }
 
-Status set_primary(Workbench &bench, int node, const std::string &conninfo, const std::string &slot) {
+Status set_primary(RunningOperation &op, int node, const std::string &conninfo, const std::string &slot) {
     // Each setting needs its own statement, because ALTER SYSTEM cannot run in a transaction block.
-    if (Status set = bench.execute(node, "ALTER SYSTEM SET primary_conninfo = " + sql_literal(conninfo)); !set) {
+    if (Status set = op.execute(node, "ALTER SYSTEM SET primary_conninfo = " + sql_literal(conninfo)); !set) {
         return set;
     }
-    if (Status set = set_slot(bench, node, slot); !set) {
+    if (Status set = set_slot(op, node, slot); !set) {
         return set;
     }
-    return bench.execute(node, "SELECT pg_catalog.pg_reload_conf()");
+    return op.execute(node, "SELECT pg_catalog.pg_reload_conf()");
 }
 
 // A new WAL receiver sets last_msg_send_time equal to last_msg_receipt_time, so equal times mean no message yet.
-Feed feed_of(Workbench &bench, int node, int primary) {
-    const ServerAddress address = bench.address(primary);
-    const auto row = bench.ask_row(
+ReceiverState receiver_state(RunningOperation &op, int node, int primary) {
+    const ServerAddress address = op.address(primary);
+    const auto row = op.query_row(
         node,
         fmt::format(
             "SELECT status = 'streaming' AND last_msg_send_time <> last_msg_receipt_time AND sender_host = {} AND "
@@ -240,49 +239,49 @@ Feed feed_of(Workbench &bench, int node, int primary) {
             .received_lsn = number_or_zero<uint64_t>((*row)[2])};
 }
 
-uint32_t timeline_of(Workbench &bench, int primary) {
+uint32_t timeline_of(RunningOperation &op, int primary) {
     // The first eight hexadecimal digits of a WAL file's name are its timeline.
-    const auto row = bench.ask_row(
+    const auto row = op.query_row(
         primary, "SELECT pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8)", 1);
     return row ? number_or_zero<uint32_t>(row->front(), 16) : 0;
 }
 
-bool receives_from(Workbench &bench, int node, int primary) {
-    const Feed feed = feed_of(bench, node, primary);
-    return feed.works && feed.timeline >= timeline_of(bench, primary);
+bool receives_from(RunningOperation &op, int node, int primary) {
+    const ReceiverState receiver = receiver_state(op, node, primary);
+    return receiver.works && receiver.timeline >= timeline_of(op, primary);
 }
 
-std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary, Cascading cascading) {
+std::string follow(RunningOperation &op, std::span<const int> nodes, int new_primary, Cascading cascading) {
     std::string problems;
-    const auto complain = [&](const std::string &problem) { problems += (problems.empty() ? "" : "; ") + problem; };
-    std::vector<Follower> told;
+    const auto note_problem = [&](const std::string &problem) { problems += (problems.empty() ? "" : "; ") + problem; };
+    std::vector<Follower> waiting;
     std::vector<int> redirected = {new_primary}; // an earlier operation may have disabled its restore_command
     for (const int node : nodes) {
-        if (!bench.config.follow_primary_command.empty()) {
-            if (Status done = follow_by_command(bench, node, new_primary); !done) {
-                complain(done.error().message);
+        if (!op.config.follow_primary_command.empty()) {
+            if (Status done = follow_by_command(op, node, new_primary); !done) {
+                note_problem(done.error().message);
             }
-        } else if (const Result<bool> done = follow_over_sql(bench, node, new_primary, cascading); !done) {
-            complain(done.error().message);
+        } else if (const Result<bool> done = follow_over_sql(op, node, new_primary, cascading); !done) {
+            note_problem(done.error().message);
         } else if (*done) {
             redirected.push_back(node);
-            told.push_back({.node = node, .restore = RestoreWatch(bench, node)});
+            waiting.push_back({.node = node, .restore = RestoreWatch(op, node)});
         }
     }
-    await_followers(bench, told, new_primary);
-    while (std::ranges::any_of(told, newly_hangs)) {
-        Follower &follower = *std::ranges::find_if(told, newly_hangs);
-        bypass_restore_command(bench, follower);
-        await_followers(bench, told, new_primary);
+    await_followers(op, waiting, new_primary);
+    while (std::ranges::any_of(waiting, newly_hangs)) {
+        Follower &follower = *std::ranges::find_if(waiting, newly_hangs);
+        bypass_restore_command(op, follower);
+        await_followers(op, waiting, new_primary);
     }
     for (const int node : redirected) {
-        put_back_restore_command(bench, node);
+        reenable_restore_command(op, node);
     }
-    for (const Follower &follower : told) {
+    for (const Follower &follower : waiting) {
         if (follower.restore.hangs()) {
-            complain(follower.restore.cause());
-        } else if (!follower.comes_closer) {
-            complain(bench.name(follower.node) + " is not streaming from the new primary");
+            note_problem(follower.restore.cause());
+        } else if (!follower.catching_up) {
+            note_problem(op.name(follower.node) + " is not streaming from the new primary");
         }
     }
     return problems;

@@ -17,7 +17,7 @@ namespace {
 using namespace std::chrono_literals;
 
 // A standby counts as keeping up if it had all WAL at most this long before the primary's last sample.
-constexpr int64_t kLevelUs = 1000000;
+constexpr int64_t kCaughtUpUs = 1000000;
 constexpr auto kUsualPromotion = 500ms;
 constexpr uint64_t kReplayBytesPerMs = 64 << 10; // 64 MB/s
 constexpr int kMeasured = 5;
@@ -41,7 +41,7 @@ class Forecaster {
         rules.system_identifier = shared_.system_identifier();
         rules.timeline = shared_.timeline();
         result_.succession = decide_succession(nodes_, rules);
-        result_.obstacle = why_not_begun();
+        result_.obstacle = why_not_started();
         if (result_.obstacle.empty()) {
             result_.obstacle = result_.succession.obstacle;
         }
@@ -97,12 +97,12 @@ class Forecaster {
         NodeFacts facts = facts_of(shared_, config_, node);
         NodeLogins logins;
         if (!shared_.read_logins(node, logins)) {
-            facts.complaint = "the node has not been checked yet";
+            facts.query_error = "the node has not been checked yet";
             return facts;
         }
         NodeSnapshot snapshot;
         if (shared_.read_node(node, snapshot) && snapshot.refuses_logins) {
-            facts.complaint = snapshot.last_error.view();
+            facts.query_error = snapshot.last_error.view();
             return facts;
         }
         const LoginResult &login = logins.of(LoginPurpose::operations);
@@ -110,33 +110,33 @@ class Forecaster {
             logins.standing_monotonic_us != 0 && login.state != LoginVerdict::refused &&
             (facts.status == NodeStatus::up || facts.status == NodeStatus::quarantined || is_taken_out(facts.status));
         if (!facts.answered) {
-            facts.complaint = login.is_bad() ? std::string(login.error.view()) : "the node has not been checked yet";
+            facts.query_error = login.is_bad() ? std::string(login.error.view()) : "the node has not been checked yet";
             return facts;
         }
-        facts.standing = logins.standing;
+        facts.reported = logins.standing;
         if (facts.role != NodeRole::unknown) { // the role may have changed since the server's answer
-            facts.standing.in_recovery = facts.role == NodeRole::standby;
+            facts.reported.in_recovery = facts.role == NodeRole::standby;
         }
         NodePosition position;
         if (shared_.read_position(node, position) && position.lsn != 0 &&
             position.sampled_monotonic_us > logins.standing_monotonic_us) {
-            facts.standing.replayed_lsn = position.lsn;
-            facts.standing.received_lsn = std::max(position.received_lsn, position.lsn);
-            facts.standing.may_have_more = facts.standing.may_have_more && position.received_lsn == 0;
+            facts.reported.replayed_lsn = position.lsn;
+            facts.reported.received_lsn = std::max(position.received_lsn, position.lsn);
+            facts.reported.may_have_more = facts.reported.may_have_more && position.received_lsn == 0;
         }
-        facts.level = is_level(position);
+        facts.caught_up = is_caught_up(position);
         return facts;
     }
 
-    bool is_level(const NodePosition &standby) const {
+    bool is_caught_up(const NodePosition &standby) const {
         NodePosition primary;
         return !result_.lost && result_.primary >= 0 && standby.received_until_us != 0 &&
                shared_.read_position(result_.primary, primary) && standby.epoch == primary.epoch &&
-               primary.sampled_monotonic_us - standby.received_until_us <= kLevelUs;
+               primary.sampled_monotonic_us - standby.received_until_us <= kCaughtUpUs;
     }
 
     // Returns why a failover would not even be started, or an empty text if it would be.
-    std::string why_not_begun() const {
+    std::string why_not_started() const {
         if (!config_.backend_discovery.empty()) {
             return std::string(kOthersDecide);
         }
@@ -157,10 +157,10 @@ class Forecaster {
             return nodes_[static_cast<size_t>(result_.primary)].name +
                    " would not be replaced: its flag is DISALLOW_TO_FAILOVER";
         }
-        if (view.condition == PrimaryCondition::not_ours) {
+        if (view.condition == PrimaryCondition::no_failover) {
             return "the primary was detached by an operator, or its role is unknown";
         }
-        return view.standby ? std::string() : "no standby is available for promotion" + bars();
+        return view.standby ? std::string() : "no standby is available for promotion" + rejections();
     }
 
     // Any eligible standby is promoted if it turns out to have the most WAL, so each of them must be able to take
@@ -188,7 +188,7 @@ class Forecaster {
                                                           : std::string();
     }
 
-    std::string bars() const {
+    std::string rejections() const {
         std::string text;
         for (const Assessment &assessment : result_.succession.nodes) {
             text += fmt::format("{}{}: {}", text.empty() ? ": " : "; ",

@@ -12,20 +12,20 @@ using namespace std::chrono_literals;
 
 // ---- Choosing the standby ----
 
-std::vector<Problem> survey_conditions(Workbench &bench, std::span<const int> nodes) {
-    const bool failover = bench.operation.kind == OperationKind::failover;
+std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int> nodes) {
+    const bool failover = op.operation.kind == OperationKind::failover;
     const auto timeout = failover ? 2000ms : kStatementTime;
-    const auto question = [&](int node, bool superuser) {
-        return conditions_question(bench.backend(node), {.superuser = superuser, .costly = !failover});
+    const auto statement = [&](int node, bool superuser) {
+        return conditions_question(op.backend(node), {.superuser = superuser, .costly = !failover});
     };
-    auto questions = bench.ask_nodes(
-        nodes, [&](int node) { return question(node, true); }, timeout);
-    AskedCluster cluster = last_answers(bench.shared, bench.config);
-    cluster.primary = bench.operation.old_primary;
+    auto queries = op.query_nodes(
+        nodes, [&](int node) { return statement(node, true); }, timeout);
+    AskedCluster cluster = last_answers(op.shared, op.config);
+    cluster.primary = op.operation.old_primary;
     for (size_t i = 0; i < nodes.size(); i++) {
-        Result<Rows> &rows = questions[i].answer;
+        Result<Rows> &rows = queries[i].answer;
         if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
-            rows = bench.server(nodes[i]).ask(question(nodes[i], false), timeout);
+            rows = op.server(nodes[i]).query(statement(nodes[i], false), timeout);
         }
         if (rows) {
             AskedNode &asked = cluster.nodes[static_cast<size_t>(nodes[i])];
@@ -41,34 +41,35 @@ namespace {
 
 constexpr auto kSurveyTime = 2000ms; // a standby that answers more slowly is not promoted
 constexpr auto kPause = 10ms;
-constexpr auto kPauseForReplay = 60ms; // 3 s in total over kMostRounds
-constexpr int kMostRounds = 50;
+constexpr auto kPauseForReplay = 60ms; // 3 s in total over kMaxRounds
+constexpr int kMaxRounds = 50;
 
 // Stores a standby's answer in `facts`. Returns true if its position may still advance, so it must be asked again.
 bool take_answer(const Result<Rows> &answer, NodeFacts &facts) {
-    const auto standing = answer && answer->size() == 1 ? read_standing(answer->front()) : std::nullopt;
-    const uint64_t before = facts.standing.received_lsn;
-    facts.answered = standing.has_value();
-    if (!standing) {
-        facts.complaint = answer ? "the server sent an invalid answer about its WAL position" : answer.error().message;
+    const auto reported = answer && answer->size() == 1 ? read_standing(answer->front()) : std::nullopt;
+    const uint64_t before = facts.reported.received_lsn;
+    facts.answered = reported.has_value();
+    if (!reported) {
+        facts.query_error =
+            answer ? "the server sent an invalid answer about its WAL position" : answer.error().message;
         return false;
     }
-    facts.standing = *standing;
-    return standing->may_have_more || (standing->receives && standing->received_lsn != before);
+    facts.reported = *reported;
+    return reported->may_have_more || (reported->receives && reported->received_lsn != before);
 }
 
 // Queries the standbys until their positions are stable. A standby that fails to answer is not queried again.
-void poll_positions(Workbench &bench, std::vector<NodeFacts> &nodes, std::vector<int> asked) {
+void poll_positions(RunningOperation &op, std::vector<NodeFacts> &nodes, std::vector<int> asked) {
     bool settled = false;
-    for (int round = 0; round < kMostRounds && !settled && !asked.empty(); round++) {
-        const auto questions = bench.ask_nodes(
+    for (int round = 0; round < kMaxRounds && !settled && !asked.empty(); round++) {
+        const auto queries = op.query_nodes(
             asked, [](int) { return kStandingQuestion; }, kSurveyTime);
         settled = round > 0;
         auto pause = kPause;
         for (size_t i = 0; i < asked.size(); i++) {
             NodeFacts &facts = nodes[static_cast<size_t>(asked[i])];
-            settled = !take_answer(questions[i].answer, facts) && settled;
-            pause = facts.answered && facts.standing.may_have_more ? kPauseForReplay : pause;
+            settled = !take_answer(queries[i].answer, facts) && settled;
+            pause = facts.answered && facts.reported.may_have_more ? kPauseForReplay : pause;
         }
         std::erase_if(asked, [&](int node) { return !nodes[static_cast<size_t>(node)].answered; });
         if (!settled) {
@@ -79,12 +80,12 @@ void poll_positions(Workbench &bench, std::vector<NodeFacts> &nodes, std::vector
 
 // Logs the problems that affect this operation, which continues despite them. Returns their messages, each preceded by
 // "; ", for the operation's outcome.
-std::string warn_of(Workbench &bench, std::span<const Problem> problems, int successor, bool orderly) {
+std::string warn_of(RunningOperation &op, std::span<const Problem> problems, int successor, bool orderly) {
     const unsigned of_successor = orderly ? kHindersSwitchoverTo : kHindersFailoverTo | kHindersWritesAfterFailover;
     std::string messages;
     for (const Problem &problem : problems) {
         if ((problem.hinders & (problem.node == successor ? of_successor : kHindersSwitchoverFrom)) != 0) {
-            log_at(LogLevel::warning, "{}: {}", bench.name(problem.node), problem.text());
+            log_at(LogLevel::warning, "{}: {}", op.name(problem.node), problem.text());
             messages += "; " + problem.message;
         }
     }
@@ -93,48 +94,48 @@ std::string warn_of(Workbench &bench, std::span<const Problem> problems, int suc
 
 } // namespace
 
-Succession survey_standbys(Workbench &bench, bool orderly) {
+Succession survey_standbys(RunningOperation &op, bool orderly) {
     std::vector<NodeFacts> nodes;
     std::vector<int> asked;
-    for (int node = 0; node < bench.node_count(); node++) {
-        const NodeFacts &facts = nodes.emplace_back(facts_of(bench.shared, bench.config, node));
-        if (node != bench.operation.old_primary && (may_succeed(facts) || facts.synchronous)) {
+    for (int node = 0; node < op.node_count(); node++) {
+        const NodeFacts &facts = nodes.emplace_back(facts_of(op.shared, op.config, node));
+        if (node != op.operation.old_primary && (is_candidate(facts) || facts.synchronous)) {
             asked.push_back(node);
         }
     }
-    poll_positions(bench, nodes, asked);
+    poll_positions(op, nodes, asked);
     std::vector<int> answering;
     for (const NodeFacts &node : nodes) {
-        if (node.answered || (orderly && node.node == bench.operation.old_primary)) {
+        if (node.answered || (orderly && node.node == op.operation.old_primary)) {
             answering.push_back(node.node);
         }
     }
-    const std::vector<Problem> problems = survey_conditions(bench, answering);
+    const std::vector<Problem> problems = survey_conditions(op, answering);
     for (NodeFacts &node : nodes) {
         note_problems(node, problems, orderly);
     }
-    SuccessionRules rules = rules_of(bench.shared, bench.config, bench.operation.old_primary);
-    rules.system_identifier = bench.system_identifier;
-    rules.timeline = bench.timeline;
+    SuccessionRules rules = rules_of(op.shared, op.config, op.operation.old_primary);
+    rules.system_identifier = op.system_identifier;
+    rules.timeline = op.timeline;
     rules.orderly = orderly;
-    rules.wanted = bench.operation.node;
-    rules.force = bench.force;
+    rules.wanted = op.operation.node;
+    rules.force = op.force;
     Succession succession = decide_succession(nodes, rules);
     for (const Assessment &assessment : succession.nodes) {
-        log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "{}: {}{}", bench.name(assessment.node),
+        log_at(assessment.uncertain ? LogLevel::warning : LogLevel::info, "{}: {}{}", op.name(assessment.node),
                assessment.reason,
                assessment.uncertain
                    ? "; the standby may have more WAL than it reports, because it has not started streaming yet"
                    : "");
     }
-    if (orderly && !bench.force) {
-        const int primary = bench.operation.old_primary;
+    if (orderly && !op.force) {
+        const int primary = op.operation.old_primary;
         if (const std::string obstacle = obstacle_of(problems, primary, kHindersSwitchoverFrom); !obstacle.empty()) {
-            return {.obstacle = fmt::format("{} cannot become a standby: {}", bench.name(primary), obstacle)};
+            return {.obstacle = fmt::format("{} cannot become a standby: {}", op.name(primary), obstacle)};
         }
     }
     if (succession.successor >= 0) {
-        succession.warnings = warn_of(bench, problems, succession.successor, orderly);
+        succession.warnings = warn_of(op, problems, succession.successor, orderly);
     }
     return succession;
 }
@@ -143,34 +144,34 @@ Succession survey_standbys(Workbench &bench, bool orderly) {
 
 namespace {
 
-constexpr auto kPromotionLook = 2ms; // short polling interval, because clients are waiting
-constexpr int kLooksPerNudge = 10;
+constexpr auto kPromotionPoll = 2ms; // short polling interval, because clients are waiting
+constexpr int kPollsPerWake = 10;
 constexpr auto kBriefRestore = 500ms; // a working restore_command may take this long
 constexpr auto kRejoinTime = 10000ms;
 constexpr auto kClockMargin = 10ms; // subtracted from the lease, in case a clock is adjusted meanwhile
 
 // Whether to reload the standby while waiting. Right after the primary's crash the standby may sleep for
 // wal_retrieve_retry_interval, and would see the promotion request only afterwards. A reload wakes it.
-enum class Nudge { no, yes };
+enum class Wake { no, yes };
 
-Error lost_lead(Workbench &bench, int node) {
-    return make_error("{} was not promoted: this pgbalancer is no longer the leader", bench.name(node));
+Error leadership_lost(RunningOperation &op, int node) {
+    return make_error("{} was not promoted: this pgbalancer is no longer the leader", op.name(node));
 }
 
 // Requests the promotion only within the leader's lease, while no other pgbalancer can lead. The server checks the
 // deadline against its own clock, because the request may be delayed in transit for any length of time.
-Status ask_within_lease(Workbench &bench, int node) {
-    while (bench.leads()) {
-        const auto clock = bench.ask_row(node, "SELECT extract(epoch FROM pg_catalog.clock_timestamp())", 1);
+Status promote_within_lease(RunningOperation &op, int node) {
+    while (op.leads()) {
+        const auto clock = op.query_row(node, "SELECT extract(epoch FROM pg_catalog.clock_timestamp())", 1);
         if (!clock) {
             return clock.error();
         }
-        const auto left = std::chrono::duration<double>(bench.lease_left() - kClockMargin);
+        const auto left = std::chrono::duration<double>(op.lease_left() - kClockMargin);
         const auto asked =
-            bench.ask_row(node,
-                          "SELECT CASE WHEN extract(epoch FROM pg_catalog.clock_timestamp()) < " + clock->front() +
-                              " + " + std::to_string(left.count()) + " THEN pg_catalog.pg_promote(false) END",
-                          1);
+            op.query_row(node,
+                         "SELECT CASE WHEN extract(epoch FROM pg_catalog.clock_timestamp()) < " + clock->front() +
+                             " + " + std::to_string(left.count()) + " THEN pg_catalog.pg_promote(false) END",
+                         1);
         if (!asked) {
             return asked.error();
         }
@@ -178,12 +179,12 @@ Status ask_within_lease(Workbench &bench, int node) {
             return Ok{};
         }
     }
-    return lost_lead(bench, node);
+    return leadership_lost(op, node);
 }
 
-Status ask_to_promote(Workbench &bench, int node) {
+Status request_promotion(RunningOperation &op, int node) {
     const Status asked =
-        bench.asks_leave ? ask_within_lease(bench, node) : bench.execute(node, "SELECT pg_catalog.pg_promote(false)");
+        op.asks_leave ? promote_within_lease(op, node) : op.execute(node, "SELECT pg_catalog.pg_promote(false)");
     if (!asked) {
         return Error{.message = fmt::format("{} (see cluster_admin_user)", asked.error().message),
                      .sqlstate = asked.error().sqlstate};
@@ -194,13 +195,13 @@ Status ask_to_promote(Workbench &bench, int node) {
 // Waits until a standby that was asked to promote has left recovery.
 class PromotionWait {
   public:
-    PromotionWait(Workbench &bench, int node, std::chrono::milliseconds timeout, Nudge nudge)
-        : bench_(bench), node_(node), timeout_(timeout), nudge_(nudge), restore_(bench, node) {}
+    PromotionWait(RunningOperation &op, int node, std::chrono::milliseconds timeout, Wake wake)
+        : op_(op), node_(node), timeout_(timeout), wake_(wake), restore_(op, node) {}
 
     Status run() {
         Status promoted = await_end();
         if (noticed_hang_) {
-            put_back_restore_command(bench_, node_);
+            reenable_restore_command(op_, node_);
         }
         return promoted;
     }
@@ -213,7 +214,7 @@ class PromotionWait {
         if (event == Event::hangs) {
             noticed_hang_ = true;
             log_at(LogLevel::warning, "{}, and cannot leave recovery", restore_.cause());
-            bench_.reporter.progress(restore_.cause());
+            op_.reporter.progress(restore_.cause());
             if (Status asked = bypass_command(); !asked) {
                 return asked;
             }
@@ -226,7 +227,7 @@ class PromotionWait {
             return withdraw();
         }
         // No withdrawal is needed for a lost standby: it has forgotten the request when it comes back.
-        return make_error("{} was asked to become the primary, but {}", bench_.name(node_),
+        return make_error("{} was asked to become the primary, but {}", op_.name(node_),
                           event == Event::lost ? "stopped responding"
                                                : fmt::format("did not finish within {} ms", timeout_.count()));
     }
@@ -238,34 +239,34 @@ class PromotionWait {
                 event = Event::promoted;
                 return true;
             }
-            restore_.look();
-            event = bench_.is_lost(node_)                      ? Event::lost
+            restore_.poll();
+            event = op_.is_lost(node_)                         ? Event::lost
                     : waits_for_command() && primary_is_back() ? Event::primary_is_back
                     : restore_.hangs() && !noticed_hang_       ? Event::hangs
                                                                : Event::timeout;
             return event != Event::timeout;
         };
-        (void)await(happened, timeout_, kPromotionLook);
+        (void)await(happened, timeout_, kPromotionPoll);
         return event;
     }
 
     bool has_left_recovery() {
-        const bool nudges = nudge_ == Nudge::yes && looks_++ % kLooksPerNudge == 0;
-        const auto row = bench_.ask_row(node_,
-                                        nudges ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
-                                               : "SELECT pg_catalog.pg_is_in_recovery()",
-                                        1);
+        const bool wakes = wake_ == Wake::yes && polls_++ % kPollsPerWake == 0;
+        const auto row = op_.query_row(node_,
+                                       wakes ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
+                                             : "SELECT pg_catalog.pg_is_in_recovery()",
+                                       1);
         return row && row->front() == "f";
     }
 
     bool waits_for_command() const { return restore_.running_for() >= kBriefRestore; }
 
     bool primary_is_back() const {
-        const int old_primary = bench_.operation.old_primary;
-        if (bench_.operation.kind != OperationKind::failover || old_primary < 0 || old_primary == node_) {
+        const int old_primary = op_.operation.old_primary;
+        if (op_.operation.kind != OperationKind::failover || old_primary < 0 || old_primary == node_) {
             return false;
         }
-        const NodeSnapshot seen = bench_.snapshot(old_primary);
+        const NodeSnapshot seen = op_.snapshot(old_primary);
         return seen.status == NodeStatus::up && seen.role == NodeRole::primary;
     }
 
@@ -273,7 +274,7 @@ class PromotionWait {
     Status bypass_command() {
         if (!restore_.can_bypass()) {
             log_at(LogLevel::warning, "cannot restart {} to bypass its restore_command: restart_command is not set",
-                   bench_.name(node_));
+                   op_.name(node_));
             return Ok{};
         }
         const Status restarted = restore_.bypass();
@@ -281,10 +282,10 @@ class PromotionWait {
             return Ok{};
         }
         if (restarted && primary_is_back()) {
-            bench_.reporter.release();
+            op_.reporter.release();
             return withdrawn(true);
         }
-        if (const Status asked = ask_to_promote(bench_, node_); !asked) {
+        if (const Status asked = request_promotion(op_, node_); !asked) {
             return make_error("{}; {}", restore_.cause(), (restarted ? asked : restarted).error().message);
         }
         return Ok{};
@@ -296,7 +297,7 @@ class PromotionWait {
         noticed_hang_ = true;
         const bool back = primary_is_back();
         if (back) {
-            bench_.reporter.release();
+            op_.reporter.release();
             (void)restore_.set_aside(); // lets the restarted standby connect to the primary
         }
         if (const Status restarted = restore_.restart(); !restarted) {
@@ -309,58 +310,58 @@ class PromotionWait {
 
     Error withdrawn(bool primary_is_back) {
         if (primary_is_back) {
-            const auto receives = [this] { return receives_from(bench_, node_, bench_.operation.old_primary); };
-            (void)await(receives, kRejoinTime, kPromotionLook);
+            const auto receives = [this] { return receives_from(op_, node_, op_.operation.old_primary); };
+            (void)await(receives, kRejoinTime, kPromotionPoll);
         }
         return {.message = fmt::format("{}, and was not promoted{}", restore_.cause(),
                                        primary_is_back ? "; the primary is back" : ""),
                 .sqlstate = std::string(kPromotionWithdrawn)};
     }
 
-    Workbench &bench_;
+    RunningOperation &op_;
     int node_;
     std::chrono::milliseconds timeout_;
-    Nudge nudge_;
+    Wake wake_;
     RestoreWatch restore_;
-    int looks_ = 0;
+    int polls_ = 0;
     bool noticed_hang_ = false;
 };
 
-Status promote_by_command(Workbench &bench, int node) {
-    if (bench.asks_leave && (!bench.reporter.await_leave(node) || !bench.leads())) {
-        return lost_lead(bench, node);
+Status promote_by_command(RunningOperation &op, int node) {
+    if (op.asks_leave && (!op.reporter.await_permission(node) || !op.leads())) {
+        return leadership_lost(op, node);
     }
-    const int old_primary = bench.operation.old_primary;
-    const BackendConfig *old = old_primary < 0 ? nullptr : &bench.backend(old_primary);
-    const auto timeout = bench.config.failover_command_timeout;
-    RestoreWatch restore(bench, node);
-    const auto ended = bench.run({.parameter = "failover_command",
-                                  .text = bench.config.failover_command,
-                                  .nodes = {.node = old, .new_primary = &bench.backend(node), .old_primary = old},
-                                  .timeout = timeout,
-                                  .meanwhile = [&] { restore.look(); }});
+    const int old_primary = op.operation.old_primary;
+    const BackendConfig *old = old_primary < 0 ? nullptr : &op.backend(old_primary);
+    const auto timeout = op.config.failover_command_timeout;
+    RestoreWatch restore(op, node);
+    const auto ended = op.run({.parameter = "failover_command",
+                               .text = op.config.failover_command,
+                               .nodes = {.node = old, .new_primary = &op.backend(node), .old_primary = old},
+                               .timeout = timeout,
+                               .on_tick = [&] { restore.poll(); }});
     // A command such as pg_ctl promote waits for the promotion, and fails when it gives up.
     if (!ended && !restore.hangs()) {
         return ended.error();
     }
-    return PromotionWait(bench, node, timeout, Nudge::no).run();
+    return PromotionWait(op, node, timeout, Wake::no).run();
 }
 
 } // namespace
 
-Status promote_over_sql(Workbench &bench, int node, std::chrono::milliseconds timeout) {
-    if (bench.asks_leave && !bench.reporter.await_leave(node)) {
-        return lost_lead(bench, node);
+Status promote_over_sql(RunningOperation &op, int node, std::chrono::milliseconds timeout) {
+    if (op.asks_leave && !op.reporter.await_permission(node)) {
+        return leadership_lost(op, node);
     }
-    if (Status asked = ask_to_promote(bench, node); !asked) {
+    if (Status asked = request_promotion(op, node); !asked) {
         return asked;
     }
-    return PromotionWait(bench, node, timeout, Nudge::yes).run();
+    return PromotionWait(op, node, timeout, Wake::yes).run();
 }
 
-Status promote(Workbench &bench, int node) {
-    return bench.config.failover_command.empty() ? promote_over_sql(bench, node, bench.config.failover_command_timeout)
-                                                 : promote_by_command(bench, node);
+Status promote(RunningOperation &op, int node) {
+    return op.config.failover_command.empty() ? promote_over_sql(op, node, op.config.failover_command_timeout)
+                                              : promote_by_command(op, node);
 }
 
 } // namespace pgbalancer

@@ -32,14 +32,14 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kRestartLook = 5ms; // short polling interval, because clients are waiting
+constexpr auto kRestartPoll = 5ms; // short polling interval, because clients are waiting
 constexpr std::chrono::milliseconds kFirstAnswerTime = 100ms;
 // How long to wait for the restart to begin after restart_command ends. The command may only have requested it.
 constexpr auto kBeginTime = 5s;
 // A worker may still start a transaction on the standby until the current turn of its event loop ends.
 constexpr auto kTurnTime = 25ms;
 
-constexpr const char *kFactsQuestion =
+constexpr const char *kFactsQuery =
     "SELECT pg_catalog.pg_is_in_recovery(), pg_catalog.current_setting('server_version_num'), "
     "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE pending_restart), "
     "extract(epoch FROM pg_catalog.pg_postmaster_start_time())";
@@ -51,25 +51,25 @@ struct ServerState {
 
 class Restart {
   public:
-    explicit Restart(Workbench &bench)
-        : bench_(bench), node_(bench.operation.node), is_primary_(node_ == bench.operation.old_primary) {}
+    explicit Restart(RunningOperation &op)
+        : op_(op), node_(op.operation.node), is_primary_(node_ == op.operation.old_primary) {}
 
     int run() {
-        bench_.reporter.progress(5, "checking " + bench_.name(node_));
-        const Result<ServerState> before = ask(kStatementTime);
+        op_.reporter.progress(5, "checking " + op_.name(node_));
+        const Result<ServerState> before = query_state(kStatementTime);
         if (const std::string why = why_not(before); !why.empty()) {
-            return bench_.reporter.fail("not restarted: " + why);
+            return op_.reporter.fail("not restarted: " + why);
         }
         if (before) {
             start_time_ = before->start_time;
-            bench_.reporter.progress(10, "preparing " + bench_.name(node_));
+            op_.reporter.progress(10, "preparing " + op_.name(node_));
             if (const Status ready = prepare(); !ready) {
-                return bench_.reporter.fail("not restarted: " + ready.error().message);
+                return op_.reporter.fail("not restarted: " + ready.error().message);
             }
         }
         const int exit_code = hold_and_restart();
         if (before && is_primary_ && exit_code != 0) {
-            (void)reload_server(bench_, node_); // re-enables the archive_command that prepare() may have disabled
+            (void)reload_server(op_, node_); // re-enables the archive_command that prepare() may have disabled
         }
         return exit_code;
     }
@@ -79,32 +79,32 @@ class Restart {
     // paused and the restart is not forced. Other failures just make the stop take longer.
     Status prepare() {
         if (is_primary_) {
-            if (Status paused = pause_slow_archiver(bench_, node_); !paused && !bench_.force) {
+            if (Status paused = pause_slow_archiver(op_, node_); !paused && !op_.force) {
                 return paused;
             }
         }
-        (void)bench_.execute(node_, "CHECKPOINT", bench_.config.failover_command_timeout);
+        (void)op_.execute(node_, "CHECKPOINT", op_.config.failover_command_timeout);
         if (is_primary_) {
-            limit_senders_at_shutdown(bench_, node_);
+            limit_senders_at_shutdown(op_, node_);
         }
         return Ok{};
     }
 
     int hold_and_restart() {
-        bench_.reporter.hold(30, "waiting for transactions to end");
-        if (!await_idle() && !bench_.force) {
-            return bench_.reporter.fail(fmt::format(
-                "not restarted: transactions on {} did not end within switchover_drain_timeout", bench_.name(node_)));
+        op_.reporter.hold(30, "waiting for transactions to end");
+        if (!await_idle() && !op_.force) {
+            return op_.reporter.fail(fmt::format(
+                "not restarted: transactions on {} did not end within switchover_drain_timeout", op_.name(node_)));
         }
-        if (!bench_.reporter.supervisor_lives()) {
-            return bench_.reporter.fail("not restarted: the supervisor has exited");
+        if (!op_.reporter.supervisor_alive()) {
+            return op_.reporter.fail("not restarted: the supervisor has exited");
         }
-        bench_.reporter.progress(50, "restarting " + bench_.name(node_));
+        op_.reporter.progress(50, "restarting " + op_.name(node_));
         return restart();
     }
 
-    Result<ServerState> ask(std::chrono::milliseconds patience) {
-        const auto row = bench_.ask_row(node_, kFactsQuestion, 4, patience);
+    Result<ServerState> query_state(std::chrono::milliseconds patience) {
+        const auto row = op_.query_row(node_, kFactsQuery, 4, patience);
         if (!row) {
             return row.error();
         }
@@ -116,14 +116,14 @@ class Restart {
 
     // Returns why the restart is refused, or "". A server that is down is restarted only if no conditions are given.
     std::string why_not(const Result<ServerState> &state) {
-        const RestartConditions &conditions = bench_.restart.conditions;
+        const RestartConditions &conditions = op_.restart.conditions;
         if (!state && conditions != RestartConditions{}) {
             return state.error().message;
         }
         if (std::string unmet = state ? unmet_condition(conditions, state->facts) : ""; !unmet.empty()) {
             return unmet;
         }
-        std::vector<Problem> problems = survey_conditions(bench_, std::span(&node_, state ? 1 : 0));
+        std::vector<Problem> problems = survey_conditions(op_, std::span(&node_, state ? 1 : 0));
         for (const Problem &problem : problems) {
             if (problem.node == node_ && problem.warning && (problem.hinders & kHindersRestart) != 0) {
                 warnings_ += "; " + problem.text();
@@ -131,7 +131,7 @@ class Restart {
         }
         // Force may stop a server that cannot start again, but never a server in the wrong data directory.
         std::erase_if(problems, [&](const Problem &problem) {
-            return (bench_.force || !state) && problem.condition != "restart_directory";
+            return (op_.force || !state) && problem.condition != "restart_directory";
         });
         return obstacle_of(problems, node_, kHindersRestart);
     }
@@ -141,34 +141,32 @@ class Restart {
         // The standby gets no new reads here, and the other pgbalancers have finished their reads on it.
         const auto is_drained_elsewhere = [&] {
             NodeSnapshot node;
-            return bench_.shared.read_node(node_, node) && node.status != NodeStatus::up && bench_.shared.all_comply();
+            return op_.shared.read_node(node_, node) && node.status != NodeStatus::up && op_.shared.all_comply();
         };
         const auto idle = [&] {
-            return is_primary_ ? (bench_.shared.hold() & kHoldRestart) != 0 && bench_.shared.all_held()
+            return is_primary_ ? (op_.shared.hold() & kHoldRestart) != 0 && op_.shared.all_held()
                                : monotonic_now() - began >= kTurnTime && is_drained_elsewhere() &&
-                                     bench_.shared.leases(node_).none();
+                                     op_.shared.leases(node_).none();
         };
         // Idle sessions that keep a connection to the standby do not prevent the restart. They lose it in any case.
-        return await(idle, bench_.config.switchover_drain_timeout, kRestartLook) ||
-               (!is_primary_ && is_drained_elsewhere() && bench_.shared.leases(node_).active == 0);
+        return await(idle, op_.config.switchover_drain_timeout, kRestartPoll) ||
+               (!is_primary_ && is_drained_elsewhere() && op_.shared.leases(node_).active == 0);
     }
 
     int restart() {
         const auto began = monotonic_now();
-        const int primary = bench_.operation.old_primary;
-        const std::optional<BackendConfig> source =
-            primary < 0 ? std::nullopt : std::optional(bench_.as_source(primary));
-        const auto ended =
-            bench_.run({.parameter = "restart_command",
-                        .text = bench_.config.restart_command,
-                        .nodes = {.node = &bench_.backend(node_), .new_primary = source ? &*source : nullptr},
-                        .timeout = bench_.restart.patience});
+        const int primary = op_.operation.old_primary;
+        const std::optional<BackendConfig> source = primary < 0 ? std::nullopt : std::optional(op_.as_source(primary));
+        const auto ended = op_.run({.parameter = "restart_command",
+                                    .text = op_.config.restart_command,
+                                    .nodes = {.node = &op_.backend(node_), .new_primary = source ? &*source : nullptr},
+                                    .timeout = op_.restart.patience});
         if (!ended) {
-            return bench_.reporter.fail(ended.error().message);
+            return op_.reporter.fail(ended.error().message);
         }
-        bench_.reporter.progress(80, fmt::format("waiting for {} to accept connections", bench_.name(node_)));
+        op_.reporter.progress(80, fmt::format("waiting for {} to accept connections", op_.name(node_)));
         const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
-        return finish(await_return(std::max(bench_.restart.patience - passed, 0ms)));
+        return finish(await_return(std::max(op_.restart.patience - passed, 0ms)));
     }
 
     // Waits until the server has restarted. Returns the result of the last query, which may be an error.
@@ -178,31 +176,31 @@ class Restart {
         const auto is_back = [&] {
             // A login during a server restart may never be answered, so the first attempts use a short timeout.
             const auto waited = std::chrono::duration_cast<std::chrono::milliseconds>(monotonic_now() - began);
-            now = ask(std::clamp(waited / 4, kFirstAnswerTime, kStatementTime));
+            now = query_state(std::clamp(waited / 4, kFirstAnswerTime, kStatementTime));
             return (now && (now->start_time != start_time_ || waited >= kBeginTime)) ||
-                   !bench_.reporter.supervisor_lives();
+                   !op_.reporter.supervisor_alive();
         };
-        (void)await(is_back, patience, kRestartLook);
+        (void)await(is_back, patience, kRestartPoll);
         return now;
     }
 
     int finish(const Result<ServerState> &now) {
-        const std::string name = bench_.name(node_);
+        const std::string name = op_.name(node_);
         if (!now || now->start_time == start_time_) {
-            return bench_.reporter.fail(
+            return op_.reporter.fail(
                 now ? name + " was not restarted, although restart_command succeeded"
                     : fmt::format("{} does not accept connections after the restart: {}", name, now.error().message));
         }
         if (is_primary_) {
             if (now->facts.role != NodeRole::primary) {
-                return bench_.reporter.fail(name + " was the primary, and has come back as a standby");
+                return op_.reporter.fail(name + " was the primary, and has come back as a standby");
             }
-            bench_.reporter.promoted(node_);
+            op_.reporter.promoted(node_);
         }
-        return bench_.reporter.succeed(fmt::format("{} was restarted{}", name, warnings_));
+        return op_.reporter.succeed(fmt::format("{} was restarted{}", name, warnings_));
     }
 
-    Workbench &bench_;
+    RunningOperation &op_;
     int node_;
     bool is_primary_;
     std::string warnings_;   // each warning is preceded by "; "
@@ -211,6 +209,6 @@ class Restart {
 
 } // namespace
 
-int run_restart(Workbench &bench) { return Restart(bench).run(); }
+int run_restart(RunningOperation &op) { return Restart(op).run(); }
 
 } // namespace pgbalancer

@@ -11,9 +11,9 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kRestoreLook = 100ms;
+constexpr auto kRestorePoll = 100ms;
 constexpr auto kRestoreHangTime = 5s;
-constexpr auto kRestoreRestartLook = 10ms;
+constexpr auto kRestoreRestartPoll = 10ms;
 constexpr auto kRestoreAnswerTime = 1000ms; // short, because a login during a restart may never be answered
 
 // The replacement for restore_command. If postgresql.auto.conf already sets the parameter, that value is appended after
@@ -22,79 +22,79 @@ constexpr std::string_view kSetAside = "exit 1 # set aside by pgbalancer";
 constexpr std::string_view kFormerEntry = ", was: ";
 
 // The RestoreCommand wait event exists from PostgreSQL 15 on. Older versions show no wait event while the command runs.
-constexpr const char *kStartupQuestion =
+constexpr const char *kStartupQuery =
     "SELECT pid, current_setting('restore_command') <> '' AND coalesce(wait_event = 'RestoreCommand', "
     "current_setting('server_version_num')::int < 150000), pg_last_wal_replay_lsn(), "
     "current_setting('server_version_num'), current_setting('restart_after_crash') "
     "FROM pg_stat_activity WHERE backend_type = 'startup'";
 
 // Returns the IDs of the child processes of `pid`, or nullopt if the server's /proc does not provide them.
-std::optional<std::string> children_of(Workbench &bench, int node, const std::string &pid) {
-    const auto row = bench.ask_row(node,
-                                   fmt::format("SELECT list IS NOT NULL, list FROM pg_read_file({}, 0, 100, true) list",
-                                               sql_literal(fmt::format("/proc/{}/task/{}/children", pid, pid))),
-                                   2);
+std::optional<std::string> children_of(RunningOperation &op, int node, const std::string &pid) {
+    const auto row = op.query_row(node,
+                                  fmt::format("SELECT list IS NOT NULL, list FROM pg_read_file({}, 0, 100, true) list",
+                                              sql_literal(fmt::format("/proc/{}/task/{}/children", pid, pid))),
+                                  2);
     return row && row->front() == "t" ? std::optional(row->back()) : std::nullopt;
 }
 
 } // namespace
 
-void RestoreWatch::look() {
-    if (monotonic_now() - looked_at_ < kRestoreLook) {
+void RestoreWatch::poll() {
+    if (monotonic_now() - polled_at_ < kRestorePoll) {
         return;
     }
     std::string run;
-    if (const auto row = bench_->ask_row(node_, kStartupQuestion, 5); row && (*row)[1] == "t") {
+    if (const auto row = op_->query_row(node_, kStartupQuery, 5); row && (*row)[1] == "t") {
         startup_pid_ = (*row)[0];
         server_version_ = number_or_zero<int>((*row)[3]);
         restarts_after_crash_ = (*row)[4] == "on";
-        const std::string command = children_of(*bench_, node_, startup_pid_).value_or("unknown");
+        const std::string command = children_of(*op_, node_, startup_pid_).value_or("unknown");
         run = command.empty() ? "" : fmt::format("{} {}", (*row)[2], command);
     }
-    looked_at_ = monotonic_now();
+    polled_at_ = monotonic_now();
     if (run.empty() || run != run_) {
-        running_since_ = looked_at_;
+        running_since_ = polled_at_;
     }
     run_ = std::move(run);
 }
 
 bool RestoreWatch::hangs() const { return running_for() >= kRestoreHangTime; }
 
-std::string RestoreWatch::cause() const { return bench_->name(node_) + " hangs in its restore_command"; }
+std::string RestoreWatch::cause() const { return op_->name(node_) + " hangs in its restore_command"; }
 
 // PostgreSQL 13 reads restore_command only when the postmaster starts.
 bool RestoreWatch::can_bypass() const {
-    return !bench_->config.restart_command.empty() || (restarts_after_crash_ && server_version_ >= 140000);
+    return !op_->config.restart_command.empty() || (restarts_after_crash_ && server_version_ >= 140000);
 }
 
 Status RestoreWatch::set_aside() {
-    const Result<AlteredValue> entry = altered_value(*bench_, node_, "restore_command");
+    const Result<AlteredValue> entry = altered_value(*op_, node_, "restore_command");
     if (!entry) {
         return entry.error();
     }
     if (!entry->value_or("").starts_with(kSetAside)) {
         const std::string command = std::string(kSetAside) + (*entry ? std::string(kFormerEntry) + **entry : "");
-        if (Status set = alter_setting(*bench_, node_, "restore_command", command); !set) {
+        if (Status set = alter_setting(*op_, node_, "restore_command", command); !set) {
             return set;
         }
     }
     log_at(LogLevel::warning, "{}: restore_command is disabled in postgresql.auto.conf for this operation",
-           bench_->name(node_));
+           op_->name(node_));
     // Wait for the reload, because a crash restart keeps the postmaster's loaded settings. The postmaster reads the
     // files before it signals its children, so a new value in this session proves that the postmaster has it.
     const auto reloaded = [this] {
-        const auto row = bench_->ask_row(node_, "SELECT current_setting('restore_command')", 1);
+        const auto row = op_->query_row(node_, "SELECT current_setting('restore_command')", 1);
         return !row || row->front().starts_with(kSetAside);
     };
-    if (reload_server(*bench_, node_) && server_version_ >= 140000) {
-        (void)await(reloaded, kStatementTime, kRestoreRestartLook);
+    if (reload_server(*op_, node_) && server_version_ >= 140000) {
+        (void)await(reloaded, kStatementTime, kRestoreRestartPoll);
     }
     return Ok{};
 }
 
 Status RestoreWatch::begin_restart() {
     // Late in a promotion standby.signal is gone, and the server would restart as a primary on its old timeline.
-    const auto is_standby = bench_->ask_row(node_, "SELECT (pg_stat_file('standby.signal', true)).size IS NOT NULL", 1);
+    const auto is_standby = op_->query_row(node_, "SELECT (pg_stat_file('standby.signal', true)).size IS NOT NULL", 1);
     if (!is_standby) {
         return is_standby.error();
     }
@@ -102,20 +102,20 @@ Status RestoreWatch::begin_restart() {
         return Error{"cannot restart the server: its promotion is almost complete"};
     }
     // pg_promote() leaves its request in the file `promote` until the startup process looks for it.
-    (void)bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f promote'");
-    if (!bench_->config.restart_command.empty()) {
-        const auto ended = bench_->run({.parameter = "restart_command",
-                                        .text = bench_->config.restart_command,
-                                        .nodes = {.node = &bench_->backend(node_)},
-                                        .timeout = bench_->config.failover_command_timeout});
+    (void)op_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'rm -f promote'");
+    if (!op_->config.restart_command.empty()) {
+        const auto ended = op_->run({.parameter = "restart_command",
+                                     .text = op_->config.restart_command,
+                                     .nodes = {.node = &op_->backend(node_)},
+                                     .timeout = op_->config.failover_command_timeout});
         return ended ? Status(Ok{}) : ended.error();
     }
     if (!restarts_after_crash_) {
         return Error{"cannot restart the server: restart_command is not set"};
     }
     log_at(LogLevel::warning, "restarting {} by terminating one of its processes; its log will report a crash",
-           bench_->name(node_));
-    const Status ended = bench_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'kill -QUIT $PPID'");
+           op_->name(node_));
+    const Status ended = op_->execute(node_, "COPY (SELECT WHERE false) TO PROGRAM 'kill -QUIT $PPID'");
     // A lost connection, which has no SQLSTATE, is the expected result.
     return ended || ended.error().sqlstate.empty() ? Status(Ok{}) : ended;
 }
@@ -125,15 +125,15 @@ Status RestoreWatch::restart() {
         return begun;
     }
     const auto is_back = [this] {
-        const auto row = bench_->ask_row(node_, "SELECT max(pid) FROM pg_stat_activity WHERE backend_type = 'startup'",
-                                         1, kRestoreAnswerTime);
+        const auto row = op_->query_row(node_, "SELECT max(pid) FROM pg_stat_activity WHERE backend_type = 'startup'",
+                                        1, kRestoreAnswerTime);
         return row && row->front() != startup_pid_;
     };
-    if (!await(is_back, bench_->config.failover_command_timeout, kRestoreRestartLook)) {
+    if (!await(is_back, op_->config.failover_command_timeout, kRestoreRestartPoll)) {
         return Error{"the server does not accept connections after its restart"};
     }
     run_.clear();
-    running_since_ = looked_at_;
+    running_since_ = polled_at_;
     return Ok{};
 }
 
@@ -146,21 +146,21 @@ Status RestoreWatch::bypass() {
     return restarted;
 }
 
-void put_back_restore_command(Workbench &bench, int node) {
-    const Result<AlteredValue> entry = altered_value(bench, node, "restore_command");
+void reenable_restore_command(RunningOperation &op, int node) {
+    const Result<AlteredValue> entry = altered_value(op, node, "restore_command");
     const std::string command = entry ? entry->value_or("") : "";
     if (!command.starts_with(kSetAside)) {
         return;
     }
     const std::string rest = command.substr(kSetAside.size());
     const AlteredValue former = rest.starts_with(kFormerEntry) ? rest.substr(kFormerEntry.size()) : AlteredValue();
-    if (const Status restored = alter_setting(bench, node, "restore_command", former); !restored) {
+    if (const Status restored = alter_setting(op, node, "restore_command", former); !restored) {
         log_at(LogLevel::error, "could not re-enable restore_command in postgresql.auto.conf of {}",
                restored.error().message);
         return;
     }
-    (void)reload_server(bench, node);
-    log_at(LogLevel::notice, "{}: restore_command is enabled again", bench.name(node));
+    (void)reload_server(op, node);
+    log_at(LogLevel::notice, "{}: restore_command is enabled again", op.name(node));
 }
 
 } // namespace pgbalancer

@@ -35,23 +35,23 @@ ServerSession::ServerSession(const BackendConfig &server, std::string address, c
     target_.addresses = std::move(address);
 }
 
-Result<Rows> ServerSession::ask(const std::string &statement, std::chrono::milliseconds timeout) {
-    Question question{.server = this, .statement = statement};
-    ask_all(std::span(&question, 1), timeout);
-    return std::move(question.answer);
+Result<Rows> ServerSession::query(const std::string &statement, std::chrono::milliseconds timeout) {
+    Query query{.server = this, .statement = statement};
+    query_in_parallel(std::span(&query, 1), timeout);
+    return std::move(query.answer);
 }
 
-void ServerSession::ask_all(std::span<Question> questions, std::chrono::milliseconds timeout) {
+void ServerSession::query_in_parallel(std::span<Query> queries, std::chrono::milliseconds timeout) {
     const auto deadline = monotonic_now() + timeout;
-    for (Question &question : questions) {
-        question.server->begin(question);
+    for (Query &query : queries) {
+        query.server->begin(query);
     }
     std::vector<pollfd> watched;
     for (;;) {
         watched.clear();
-        for (const Question &question : questions) {
-            const ServerSession &server = *question.server;
-            if (server.question_ != nullptr) {
+        for (const Query &query : queries) {
+            const ServerSession &server = *query.server;
+            if (server.query_ != nullptr) {
                 watched.push_back(server.awaited());
             }
         }
@@ -65,21 +65,21 @@ void ServerSession::ask_all(std::span<Question> questions, std::chrono::millisec
         heartbeat();
         poll(watched.data(), watched.size(), closed ? 0 : static_cast<int>(std::min(left, kHeartbeatPeriod).count()));
         size_t at = 0;
-        for (Question &question : questions) {
-            if (question.server->question_ == nullptr) {
+        for (Query &query : queries) {
+            if (query.server->query_ == nullptr) {
                 continue;
             }
             const pollfd &one = watched[at++];
             if (one.fd < 0 || one.revents != 0) {
-                question.server->advance();
+                query.server->advance();
             }
         }
     }
-    for (Question &question : questions) {
-        if (question.server->question_ != nullptr) {
-            question.server->close();
-            question.answer = Error{"the server did not answer in time"};
-            question.server->finish();
+    for (Query &query : queries) {
+        if (query.server->query_ != nullptr) {
+            query.server->close();
+            query.answer = Error{"the server did not answer in time"};
+            query.server->finish();
         }
     }
 }
@@ -92,9 +92,9 @@ pollfd ServerSession::awaited() const {
     return {.fd = connection_.socket(), .events = events, .revents = 0};
 }
 
-void ServerSession::begin(Question &question) {
-    question.answer = Error{"no answer"};
-    question_ = &question;
+void ServerSession::begin(Query &query) {
+    query.answer = Error{"no answer"};
+    query_ = &query;
     if (connection_.state() == PgConnection::State::open) {
         send();
         return;
@@ -115,7 +115,7 @@ void ServerSession::read_password() {
         return;
     }
     if (!*answer) {
-        question_->answer = answer->error();
+        query_->answer = answer->error();
         finish();
         return;
     }
@@ -161,13 +161,13 @@ void ServerSession::continue_login() {
 // Reconnects with the session options that suit this server.
 void ServerSession::log_in_again() {
     close();
-    begin(*question_);
+    begin(*query_);
 }
 
 // Sending does not block, because the statements are short enough for the socket's buffer.
 void ServerSession::send() {
     stage_ = Stage::asking;
-    if (PQsendQuery(connection_.get(), question_->statement.c_str()) == 0) {
+    if (PQsendQuery(connection_.get(), query_->statement.c_str()) == 0) {
         fail();
     }
 }
@@ -179,7 +179,7 @@ void ServerSession::read_answer() {
         return;
     }
     // The end of the response may arrive later than its result, so the result is stored until then.
-    Result<Rows> &result = question_->answer;
+    Result<Rows> &result = query_->answer;
     while (PQisBusy(connection) == 0) {
         const LibpqAnswer answer(PQgetResult(connection));
         if (!answer) {
@@ -209,11 +209,11 @@ void ServerSession::read_answer() {
 
 void ServerSession::finish() {
     stage_ = Stage::idle;
-    question_ = nullptr;
+    query_ = nullptr;
 }
 
 void ServerSession::fail() {
-    question_->answer = Error{first_line(connection_.error())};
+    query_->answer = Error{first_line(connection_.error())};
     close();
     finish();
 }
@@ -240,9 +240,9 @@ int Reporter::fail(std::string_view why) {
     return 1;
 }
 
-bool Reporter::await_leave(int node) {
+bool Reporter::await_permission(int node) {
     report(OperationStep::promoting, percent_, node, {});
-    while (supervisor_lives()) {
+    while (supervisor_alive()) {
         pollfd readable{.fd = control_.fd(), .events = POLLIN, .revents = 0};
         heartbeat();
         poll(&readable, 1, static_cast<int>(kHeartbeatPeriod.count()));
@@ -260,29 +260,29 @@ void Reporter::report(OperationStep step, int percent, int node, std::string_vie
         .id = operation_, .step = step, .percent = static_cast<uint8_t>(percent), .node = node, .text = {}};
     shortened(text, sizeof body.text - 1).copy(body.text, sizeof body.text - 1);
     // The supervisor never blocks. So if the control channel stays full this long, the supervisor no longer reads it.
-    constexpr int kPatienceMs = 5000;
+    constexpr int kSendTimeoutMs = 5000;
     while (!control_.send_body(ControlType::operation_report, body)) {
         const BlockingCall waiting;
         pollfd writable{.fd = control_.fd(), .events = POLLOUT, .revents = 0};
-        if (!supervisor_lives() || poll(&writable, 1, kPatienceMs) <= 0) {
-            alone_ = true;
+        if (!supervisor_alive() || poll(&writable, 1, kSendTimeoutMs) <= 0) {
+            supervisor_gone_ = true;
             return;
         }
     }
 }
 
-bool Reporter::supervisor_lives() {
+bool Reporter::supervisor_alive() {
     char byte = 0;
     const ssize_t n = recv(control_.fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);
     if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR)) {
-        if (!alone_) {
+        if (!supervisor_gone_) {
             log_at(
                 LogLevel::warning,
                 "the supervisor has canceled the operation or has exited; the operation stops at the next safe point");
         }
-        alone_ = true;
+        supervisor_gone_ = true;
     }
-    return !alone_;
+    return !supervisor_gone_;
 }
 
 // ---- RunningOperation ----
@@ -309,10 +309,10 @@ void report_output(Reporter &reporter, std::string_view parameter, std::string_v
 }
 
 // The last answers of `server`, which may be null.
-Answers answers_of(const Workbench &bench, const BackendConfig *server) {
-    for (int node = 0; node < bench.node_count() && server != nullptr; node++) {
-        if (&bench.backend(node) == server) {
-            return last_answers(bench.shared, node);
+Answers answers_of(const RunningOperation &op, const BackendConfig *server) {
+    for (int node = 0; node < op.node_count() && server != nullptr; node++) {
+        if (&op.backend(node) == server) {
+            return last_answers(op.shared, node);
         }
     }
     return {};
@@ -320,7 +320,7 @@ Answers answers_of(const Workbench &bench, const BackendConfig *server) {
 
 } // namespace
 
-Workbench::Workbench(OperationContext &context)
+RunningOperation::RunningOperation(OperationContext &context)
     : config(context.config), shared(*context.shared), reporter(std::move(context.control), context.operation.id),
       operation(context.operation), force(context.force), system_identifier(context.system_identifier),
       timeline(context.timeline), restart(context.restart), asks_leave(context.asks_leave), resumes(context.resumes),
@@ -332,12 +332,12 @@ Workbench::Workbench(OperationContext &context)
     }
 }
 
-std::chrono::microseconds Workbench::lease_left() const {
+std::chrono::microseconds RunningOperation::lease_left() const {
     return std::chrono::microseconds(asks_leave ? shared.watchdog().promotes_until_us() - monotonic_now_us()
                                                 : kForEver);
 }
 
-Result<ServerAddress> Workbench::address_for(int node, int source) const {
+Result<ServerAddress> RunningOperation::address_for(int node, int source) const {
     const std::string &host = backend(node).hostname;
     const bool here = names_own_machine(host) || is_own_address(std::string(snapshot(node).where()));
     const BackendConfig &server = backend(source);
@@ -349,7 +349,7 @@ Result<ServerAddress> Workbench::address_for(int node, int source) const {
     return address(source);
 }
 
-BackendConfig Workbench::as_source(int node) const {
+BackendConfig RunningOperation::as_source(int node) const {
     BackendConfig server = backend(node);
     const auto [host, port] = address(node);
     server.hostname = host;
@@ -357,22 +357,22 @@ BackendConfig Workbench::as_source(int node) const {
     return server;
 }
 
-bool Workbench::is_lost(int node) {
+bool RunningOperation::is_lost(int node) {
     const NodeSnapshot seen = snapshot(node);
     return seen.status == NodeStatus::down && wall_now_us() - seen.last_status_change_us >= kLostUs &&
-           !ask_row(node, "SELECT 1", 1);
+           !query_row(node, "SELECT 1", 1);
 }
 
-Result<Rows> Workbench::query(int node, const std::string &statement, std::chrono::milliseconds timeout) {
-    auto answer = server(node).ask(statement, timeout);
+Result<Rows> RunningOperation::query(int node, const std::string &statement, std::chrono::milliseconds timeout) {
+    auto answer = server(node).query(statement, timeout);
     if (!answer) {
         return Error{fmt::format("{}: {}", name(node), answer.error().message), answer.error().sqlstate};
     }
     return answer;
 }
 
-Result<std::vector<std::string>> Workbench::ask_row(int node, const std::string &statement, size_t columns,
-                                                    std::chrono::milliseconds timeout) {
+Result<std::vector<std::string>> RunningOperation::query_row(int node, const std::string &statement, size_t columns,
+                                                             std::chrono::milliseconds timeout) {
     auto answer = query(node, statement, timeout);
     if (!answer) {
         return answer.error();
@@ -383,24 +383,24 @@ Result<std::vector<std::string>> Workbench::ask_row(int node, const std::string 
     return std::move(answer->front());
 }
 
-Status Workbench::execute(int node, const std::string &statement, std::chrono::milliseconds timeout) {
+Status RunningOperation::execute(int node, const std::string &statement, std::chrono::milliseconds timeout) {
     const auto answer = query(node, statement, timeout);
     return answer ? Status(Ok{}) : answer.error();
 }
 
-std::vector<ServerSession::Question> Workbench::ask_nodes(std::span<const int> nodes,
-                                                          const std::function<std::string(int)> &statement,
-                                                          std::chrono::milliseconds timeout) {
-    std::vector<ServerSession::Question> questions;
-    questions.reserve(nodes.size());
+std::vector<ServerSession::Query> RunningOperation::query_nodes(std::span<const int> nodes,
+                                                                const std::function<std::string(int)> &statement,
+                                                                std::chrono::milliseconds timeout) {
+    std::vector<ServerSession::Query> queries;
+    queries.reserve(nodes.size());
     for (const int node : nodes) {
-        questions.push_back({.server = &server(node), .statement = statement(node)});
+        queries.push_back({.server = &server(node), .statement = statement(node)});
     }
-    ServerSession::ask_all(questions, timeout);
-    return questions;
+    ServerSession::query_in_parallel(queries, timeout);
+    return queries;
 }
 
-Result<std::vector<std::string>> Workbench::run(const Command &command) {
+Result<std::vector<std::string>> RunningOperation::run(const Command &command) {
     const ShellCommand filled = fill_in(command.text, command.nodes, command.action);
     const std::string name(command.parameter);
     Answers answers = answers_of(*this, command.nodes.node);
@@ -436,10 +436,10 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
         report_output(reporter, name, line);
     };
     const auto keep_running = [&] {
-        if (command.meanwhile) {
-            command.meanwhile();
+        if (command.on_tick) {
+            command.on_tick();
         }
-        return command.worth_ending || reporter.supervisor_lives();
+        return command.outlives_supervisor || reporter.supervisor_alive();
     };
     const Status ended = commands_({.text = filled.text,
                                     .environment = std::move(environment),
@@ -455,48 +455,48 @@ Result<std::vector<std::string>> Workbench::run(const Command &command) {
     return lines;
 }
 
-Result<std::vector<std::string>> Workbench::run_demote_command(int successor, std::string_view action,
-                                                               std::function<void()> meanwhile) {
+Result<std::vector<std::string>> RunningOperation::run_demote_command(int successor, std::string_view action,
+                                                                      std::function<void()> on_tick) {
     const BackendConfig &primary = backend(operation.old_primary);
     return run({.parameter = "demote_command",
                 .text = config.demote_command,
                 .nodes = {.node = &primary, .new_primary = &backend(successor), .old_primary = &primary},
                 .action = action,
                 .timeout = config.failover_command_timeout,
-                .meanwhile = std::move(meanwhile)});
+                .on_tick = std::move(on_tick)});
 }
 
-Result<AlteredValue> altered_value(Workbench &bench, int node, const std::string &name) {
-    const auto row = bench.ask_row(node,
-                                   "SELECT count(*), (array_agg(setting ORDER BY seqno DESC))[1] FROM pg_file_settings "
-                                   "WHERE sourcefile LIKE '%/postgresql.auto.conf' AND lower(name) = " +
-                                       sql_literal(name),
-                                   2);
+Result<AlteredValue> altered_value(RunningOperation &op, int node, const std::string &name) {
+    const auto row = op.query_row(node,
+                                  "SELECT count(*), (array_agg(setting ORDER BY seqno DESC))[1] FROM pg_file_settings "
+                                  "WHERE sourcefile LIKE '%/postgresql.auto.conf' AND lower(name) = " +
+                                      sql_literal(name),
+                                  2);
     if (!row) {
         return row.error();
     }
     return row->front() == "0" ? AlteredValue() : AlteredValue(row->back());
 }
 
-Status alter_setting(Workbench &bench, int node, const std::string &name, const AlteredValue &value) {
-    return bench.execute(node, value ? fmt::format("ALTER SYSTEM SET {} = {}", name, sql_literal(*value))
-                                     : "ALTER SYSTEM RESET " + name);
+Status alter_setting(RunningOperation &op, int node, const std::string &name, const AlteredValue &value) {
+    return op.execute(node, value ? fmt::format("ALTER SYSTEM SET {} = {}", name, sql_literal(*value))
+                                  : "ALTER SYSTEM RESET " + name);
 }
 
-Status reload_server(Workbench &bench, int node) { return bench.execute(node, "SELECT pg_reload_conf()"); }
+Status reload_server(RunningOperation &op, int node) { return op.execute(node, "SELECT pg_reload_conf()"); }
 
 int run_operation(OperationContext context) {
-    Workbench bench(context);
+    RunningOperation op(context);
     if (!context.obstacle.empty()) {
-        return bench.reporter.fail(context.obstacle);
+        return op.reporter.fail(context.obstacle);
     }
     switch (context.operation.kind) {
-    case OperationKind::failover: return run_failover(bench);
-    case OperationKind::switchover: return run_switchover(bench);
-    case OperationKind::recovery: return run_recovery(bench);
-    case OperationKind::restart: return run_restart(bench);
+    case OperationKind::failover: return run_failover(op);
+    case OperationKind::switchover: return run_switchover(op);
+    case OperationKind::recovery: return run_recovery(op);
+    case OperationKind::restart: return run_restart(op);
     }
-    return bench.reporter.fail("unknown kind of operation");
+    return op.reporter.fail("unknown kind of operation");
 }
 
 } // namespace pgbalancer

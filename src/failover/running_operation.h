@@ -38,9 +38,9 @@ class ServerSession {
     ServerSession(const BackendConfig &server, std::string address, const ServerLogin &login, int server_version = 0);
 
     // Runs the statement, and connects first if necessary. A timeout or a connection failure closes the connection.
-    Result<Rows> ask(const std::string &statement, std::chrono::milliseconds timeout);
+    Result<Rows> query(const std::string &statement, std::chrono::milliseconds timeout);
 
-    struct Question {
+    struct Query {
         ServerSession *server;
         std::string statement;
         Result<Rows> answer = Error{};
@@ -51,14 +51,14 @@ class ServerSession {
         }
     };
     // Runs all statements in parallel. A statement that is not answered within `timeout` gets an error as its answer.
-    static void ask_all(std::span<Question> questions, std::chrono::milliseconds timeout);
+    static void query_in_parallel(std::span<Query> queries, std::chrono::milliseconds timeout);
 
     void close() { connection_.close(); }
 
   private:
     enum class Stage { idle, awaiting_password, connecting, asking };
 
-    void begin(Question &question);
+    void begin(Query &query);
     void read_password();
     void log_in(std::string_view password);
     void advance();
@@ -76,7 +76,7 @@ class ServerSession {
     SessionOptions options_;
     PgConnection connection_;
     Stage stage_ = Stage::idle;
-    Question *question_ = nullptr;
+    Query *query_ = nullptr;
 };
 
 // Reports an operation's progress and outcome to the supervisor, and detects when the supervisor is gone.
@@ -91,13 +91,13 @@ class Reporter {
     void promoted(int node) { report(OperationStep::promoted, percent_, node, {}); }
     // Asks the other pgbalancers for permission to promote `node`, and blocks. Returns true when they have agreed, and
     // false if the supervisor has exited or canceled the operation, for example after losing the leadership.
-    bool await_leave(int node);
+    bool await_permission(int node);
     void release() { report(OperationStep::release, percent_, -1, {}); }
     // These report the operation's outcome, which also appears in the log. They return the process's exit code.
     int succeed(std::string_view outcome);
     int fail(std::string_view why);
 
-    bool supervisor_lives();
+    bool supervisor_alive();
 
   private:
     void report(OperationStep step, int percent, int node, std::string_view text);
@@ -105,15 +105,15 @@ class Reporter {
     ControlChannel control_;
     uint64_t operation_;
     int percent_ = 0;
-    bool alone_ = false;
+    bool supervisor_gone_ = false;
 };
 
 // Timeout for a single statement on a server that is expected to answer.
 inline constexpr std::chrono::milliseconds kStatementTime{5000};
 
-class Workbench {
+class RunningOperation {
   public:
-    explicit Workbench(OperationContext &context);
+    explicit RunningOperation(OperationContext &context);
 
     const Config &config;
     const SharedState &shared;
@@ -149,13 +149,13 @@ class Workbench {
     // These run one statement. An error message begins with the node's name.
     Result<Rows> query(int node, const std::string &statement, std::chrono::milliseconds timeout = kStatementTime);
     // The statement must return one row with `columns` columns.
-    Result<std::vector<std::string>> ask_row(int node, const std::string &statement, size_t columns,
-                                             std::chrono::milliseconds timeout = kStatementTime);
+    Result<std::vector<std::string>> query_row(int node, const std::string &statement, size_t columns,
+                                               std::chrono::milliseconds timeout = kStatementTime);
     Status execute(int node, const std::string &statement, std::chrono::milliseconds timeout = kStatementTime);
     // Runs a statement on all `nodes` in parallel. Returns the results in the same order; errors do not name the node.
-    std::vector<ServerSession::Question> ask_nodes(std::span<const int> nodes,
-                                                   const std::function<std::string(int node)> &statement,
-                                                   std::chrono::milliseconds timeout);
+    std::vector<ServerSession::Query> query_nodes(std::span<const int> nodes,
+                                                  const std::function<std::string(int node)> &statement,
+                                                  std::chrono::milliseconds timeout);
 
     struct Command {
         std::string_view parameter; // name of the configuration parameter that holds the command
@@ -163,15 +163,15 @@ class Workbench {
         CommandNodes nodes;
         std::string_view action = {};
         std::chrono::milliseconds timeout{0}; // 0 means no limit
-        bool worth_ending = true;             // if true, the command may finish even if the supervisor has died
+        bool outlives_supervisor = true;      // if true, the command may finish even if the supervisor has died
         std::string standby_conninfo = {};    // see CommandSubject
-        std::function<void()> meanwhile = {}; // called about ten times a second while the command runs
+        std::function<void()> on_tick = {};   // called about ten times a second while the command runs
     };
     // Runs the command and returns the last lines of its output. The output is also logged and reported as progress.
     Result<std::vector<std::string>> run(const Command &command);
     // Runs demote_command on the old primary.
     Result<std::vector<std::string>> run_demote_command(int successor, std::string_view action,
-                                                        std::function<void()> meanwhile = {});
+                                                        std::function<void()> on_tick = {});
 
   private:
     const Environment environment_; // libpq's PG… variables, removed from this process but passed to commands
@@ -200,11 +200,11 @@ bool await(Condition done, std::chrono::milliseconds timeout, std::chrono::milli
 
 using AlteredValue = std::optional<std::string>; // nullopt if the file has no entry for the setting
 
-Result<AlteredValue> altered_value(Workbench &bench, int node, const std::string &name);
+Result<AlteredValue> altered_value(RunningOperation &op, int node, const std::string &name);
 
 // Writes the entry, or removes it if `value` is nullopt. Does not reload the server.
-Status alter_setting(Workbench &bench, int node, const std::string &name, const AlteredValue &value);
+Status alter_setting(RunningOperation &op, int node, const std::string &name, const AlteredValue &value);
 
-Status reload_server(Workbench &bench, int node);
+Status reload_server(RunningOperation &op, int node);
 
 } // namespace pgbalancer

@@ -12,7 +12,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kArchiverLook = 20ms;
+constexpr auto kArchiverPoll = 20ms;
 constexpr auto kQuickArchiver = 1000ms;
 constexpr auto kArchiverReloadTime = 200ms;
 constexpr uint64_t kArchiverAttempts = 3; // PostgreSQL gives up on a segment after this many failures
@@ -32,16 +32,16 @@ struct ArchiverState {
 
 // Switches to a new WAL segment, so that the archiver has to show whether it works. Returns nullopt if the server does
 // not archive, or if its archiving state cannot be read.
-std::optional<Archiving> start_archiving(Workbench &bench, int primary) {
-    const auto settings = bench.ask_row(primary,
-                                        "SELECT current_setting('archive_mode'), current_setting('archive_command'), "
-                                        "current_setting('archive_library', true)",
-                                        3);
+std::optional<Archiving> start_archiving(RunningOperation &op, int primary) {
+    const auto settings = op.query_row(primary,
+                                       "SELECT current_setting('archive_mode'), current_setting('archive_command'), "
+                                       "current_setting('archive_library', true)",
+                                       3);
     if (!settings || (*settings)[0] == "off" || ((*settings)[1].empty() && (*settings)[2].empty())) {
         return std::nullopt;
     }
-    (void)bench.execute(primary, "SELECT pg_switch_wal()");
-    const auto newest = bench.ask_row(
+    (void)op.execute(primary, "SELECT pg_switch_wal()");
+    const auto newest = op.query_row(
         primary, "SELECT max(name COLLATE \"C\") FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", 1);
     if (!newest) {
         return std::nullopt;
@@ -51,8 +51,8 @@ std::optional<Archiving> start_archiving(Workbench &bench, int primary) {
 }
 
 // PostgreSQL 13 omits the archiver from pg_stat_activity. There it counts as idle if its last attempt failed.
-Result<ArchiverState> ask_archiver(Workbench &bench, int primary, const Archiving &archiving) {
-    const auto row = bench.ask_row(
+Result<ArchiverState> query_archiver(RunningOperation &op, int primary, const Archiving &archiving) {
+    const auto row = op.query_row(
         primary,
         fmt::format("SELECT (SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name COLLATE "
                     "\"C\" <= {}), archived_count, failed_count, coalesce((SELECT bool_and(wait_event IS NOT DISTINCT "
@@ -69,49 +69,49 @@ Result<ArchiverState> ask_archiver(Workbench &bench, int primary, const Archivin
                          .idle = (*row)[3] == "t"};
 }
 
-Error archiver_error(const Workbench &bench, int primary, const std::string &what) {
-    return make_error("the WAL archiver of {} {}", bench.name(primary), what);
+Error archiver_error(const RunningOperation &op, int primary, const std::string &what) {
+    return make_error("the WAL archiver of {} {}", op.name(primary), what);
 }
 
 // Waits until the pending segments are archived. Fails after kArchiverAttempts failures, or after
 // failover_command_timeout, without progress.
-Status await_backlog(Workbench &bench, int primary, const Archiving &archiving) {
-    Result<ArchiverState> now = ask_archiver(bench, primary, archiving);
+Status await_backlog(RunningOperation &op, int primary, const Archiving &archiving) {
+    Result<ArchiverState> now = query_archiver(op, primary, archiving);
     while (now && now->waiting > 0) {
         const ArchiverState before = *now;
-        bench.reporter.progress(
-            fmt::format("waiting for the archiver of {}, segments left: {}", bench.name(primary), before.waiting));
+        op.reporter.progress(
+            fmt::format("waiting for the archiver of {}, segments left: {}", op.name(primary), before.waiting));
         const auto fails = [&] { return now->failed >= before.failed + kArchiverAttempts; };
         const auto changed = [&] {
-            now = ask_archiver(bench, primary, archiving);
-            return !now || now->waiting < before.waiting || fails() || !bench.reporter.supervisor_lives();
+            now = query_archiver(op, primary, archiving);
+            return !now || now->waiting < before.waiting || fails() || !op.reporter.supervisor_alive();
         };
-        if (!await(changed, bench.config.failover_command_timeout, kArchiverLook)) {
-            return archiver_error(bench, primary, "did not archive a segment within failover_command_timeout");
+        if (!await(changed, op.config.failover_command_timeout, kArchiverPoll)) {
+            return archiver_error(op, primary, "did not archive a segment within failover_command_timeout");
         }
-        if (!bench.reporter.supervisor_lives()) {
+        if (!op.reporter.supervisor_alive()) {
             return Error{"the supervisor has exited"};
         }
         if (now && now->waiting >= before.waiting) {
-            return archiver_error(bench, primary, "keeps failing");
+            return archiver_error(op, primary, "keeps failing");
         }
     }
     return now ? Status(Ok{}) : now.error();
 }
 
 // Waits for the running archive_command to end, because the archiver rereads its settings only between commands.
-Status await_present_command(Workbench &bench, int primary, const Archiving &archiving) {
-    const Result<ArchiverState> before = ask_archiver(bench, primary, archiving);
+Status await_running_command(RunningOperation &op, int primary, const Archiving &archiving) {
+    const Result<ArchiverState> before = query_archiver(op, primary, archiving);
     if (!before) {
         return before.error();
     }
     const auto ended = [&] {
-        const Result<ArchiverState> now = ask_archiver(bench, primary, archiving);
+        const Result<ArchiverState> now = query_archiver(op, primary, archiving);
         return !now || now->idle || now->waiting == 0 || now->archived != before->archived ||
-               now->failed != before->failed || !bench.reporter.supervisor_lives();
+               now->failed != before->failed || !op.reporter.supervisor_alive();
     };
-    if (!await(ended, bench.config.failover_command_timeout, kArchiverLook)) {
-        return archiver_error(bench, primary, "hangs in archive_command, and the shutdown would wait for it");
+    if (!await(ended, op.config.failover_command_timeout, kArchiverPoll)) {
+        return archiver_error(op, primary, "hangs in archive_command, and the shutdown would wait for it");
     }
     std::this_thread::sleep_for(kArchiverReloadTime);
     return Ok{};
@@ -119,40 +119,40 @@ Status await_present_command(Workbench &bench, int primary, const Archiving &arc
 
 } // namespace
 
-Status await_archiver(Workbench &bench, int primary) {
-    const std::optional<Archiving> archiving = start_archiving(bench, primary);
-    return !archiving || archiving->by_standby_too ? Status(Ok{}) : await_backlog(bench, primary, *archiving);
+Status await_archiver(RunningOperation &op, int primary) {
+    const std::optional<Archiving> archiving = start_archiving(op, primary);
+    return !archiving || archiving->by_standby_too ? Status(Ok{}) : await_backlog(op, primary, *archiving);
 }
 
 // postgresql.auto.conf is restored before the restart, without a reload. So the pause ends when the server restarts,
 // even if the operation fails.
-Status pause_slow_archiver(Workbench &bench, int primary) {
-    const std::optional<Archiving> archiving = start_archiving(bench, primary);
+Status pause_slow_archiver(RunningOperation &op, int primary) {
+    const std::optional<Archiving> archiving = start_archiving(op, primary);
     const auto through = [&] {
-        const Result<ArchiverState> now = ask_archiver(bench, primary, *archiving);
+        const Result<ArchiverState> now = query_archiver(op, primary, *archiving);
         return !now || now->waiting == 0;
     };
-    if (!archiving || await(through, kQuickArchiver, kArchiverLook)) {
+    if (!archiving || await(through, kQuickArchiver, kArchiverPoll)) {
         return Ok{};
     }
     const std::string name = "archive_command";
-    const Result<AlteredValue> original = altered_value(bench, primary, name);
-    if (!archiving->by_command || !original || !alter_setting(bench, primary, name, "")) {
-        (void)await_backlog(bench, primary, *archiving); // leaves fewer segments for the shutdown to wait for
+    const Result<AlteredValue> original = altered_value(op, primary, name);
+    if (!archiving->by_command || !original || !alter_setting(op, primary, name, "")) {
+        (void)await_backlog(op, primary, *archiving); // leaves fewer segments for the shutdown to wait for
         return Ok{};
     }
     log_at(LogLevel::notice,
            "{} archives WAL slowly or not at all; archive_command is disabled until the server has restarted",
-           bench.name(primary));
-    (void)reload_server(bench, primary);
-    Status paused = await_present_command(bench, primary, *archiving);
-    if (Status restored = alter_setting(bench, primary, name, *original); !restored) {
+           op.name(primary));
+    (void)reload_server(op, primary);
+    Status paused = await_running_command(op, primary, *archiving);
+    if (Status restored = alter_setting(op, primary, name, *original); !restored) {
         log_at(LogLevel::error, "{} archives no WAL until you correct archive_command in its postgresql.auto.conf: {}",
-               bench.name(primary), restored.error().message);
-        return archiver_error(bench, primary, "is left with an empty archive_command in postgresql.auto.conf");
+               op.name(primary), restored.error().message);
+        return archiver_error(op, primary, "is left with an empty archive_command in postgresql.auto.conf");
     }
     if (!paused) {
-        (void)reload_server(bench, primary);
+        (void)reload_server(op, primary);
     }
     return paused;
 }
@@ -161,7 +161,7 @@ Status pause_slow_archiver(Workbench &bench, int primary) {
 
 namespace {
 
-constexpr auto kSenderLook = 5ms;
+constexpr auto kSenderPoll = 5ms;
 constexpr auto kConfirmTime = 1000ms;
 constexpr auto kDecodingTime = 10000ms;
 
@@ -188,35 +188,36 @@ done' sh $PPID ')sh" +
 }
 
 // Waits up to `time` until no receiver meets the SQL condition `behind`. Returns the names of those that still do.
-std::string await_senders(Workbench &bench, int primary, const std::string &behind, std::chrono::milliseconds time) {
+std::string await_senders(RunningOperation &op, int primary, const std::string &behind,
+                          std::chrono::milliseconds time) {
     std::string names;
     const auto none = [&] {
-        const auto row = bench.ask_row(
+        const auto row = op.query_row(
             primary, fmt::format("SELECT string_agg('\"' || r.application_name || '\"', ', '){}{}", kSenders, behind),
             1);
         names = row ? row->front() : "";
         return names.empty();
     };
-    (void)await(none, time, kSenderLook);
+    (void)await(none, time, kSenderPoll);
     return names;
 }
 
 } // namespace
 
-void limit_senders_at_shutdown(Workbench &bench, int primary) {
-    const auto flushed = bench.ask_row(primary, "SELECT pg_current_wal_flush_lsn()", 1);
+void limit_senders_at_shutdown(RunningOperation &op, int primary) {
+    const auto flushed = op.query_row(primary, "SELECT pg_current_wal_flush_lsn()", 1);
     if (!flushed) {
         return;
     }
     const std::string position = sql_literal(flushed->front());
     const std::string behind =
-        await_senders(bench, primary, "a.datid IS NOT NULL AND r.sent_lsn < " + position, kDecodingTime);
+        await_senders(op, primary, "a.datid IS NOT NULL AND r.sent_lsn < " + position, kDecodingTime);
     if (!behind.empty()) {
         log_at(LogLevel::warning, "{} will be stopped before these logical consumers have all changes: {}",
-               bench.name(primary), behind);
+               op.name(primary), behind);
     }
-    (void)await_senders(bench, primary, "a.datid IS NULL AND r.flush_lsn < " + position, kConfirmTime);
-    const auto row = bench.ask_row(
+    (void)await_senders(op, primary, "a.datid IS NULL AND r.flush_lsn < " + position, kConfirmTime);
+    const auto row = op.query_row(
         primary,
         fmt::format(
             "SELECT string_agg(pid::text, ' '), count(*) < (SELECT count(*) FROM pg_stat_replication) OR EXISTS "
@@ -227,9 +228,9 @@ void limit_senders_at_shutdown(Workbench &bench, int primary) {
         return;
     }
     const Status started =
-        bench.execute(primary, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(sender_script(row->front())));
+        op.execute(primary, "COPY (SELECT WHERE false) TO PROGRAM " + sql_literal(sender_script(row->front())));
     if (started) {
-        log_at(LogLevel::info, "{}: WAL receivers that delay the shutdown will be disconnected", bench.name(primary));
+        log_at(LogLevel::info, "{}: WAL receivers that delay the shutdown will be disconnected", op.name(primary));
     } else {
         log_at(LogLevel::warning, "WAL receivers may delay the shutdown of {}", started.error().message);
     }

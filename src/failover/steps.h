@@ -17,31 +17,31 @@ namespace pgbalancer {
 
 // ---- The operations, each in the source of its name. They return the process's exit code ----
 
-int run_failover(Workbench &bench);
-int run_switchover(Workbench &bench);
-int run_recovery(Workbench &bench);
-int run_restart(Workbench &bench);
+int run_failover(RunningOperation &op);
+int run_switchover(RunningOperation &op);
+int run_recovery(RunningOperation &op);
+int run_restart(RunningOperation &op);
 
 // ---- promotion.cpp: choosing a standby, and promoting it ----
 
 // Returns the problems of all nodes (conditions.h). Queries `nodes` now, in parallel. For other nodes, and nodes that
 // do not answer, it uses the health process's last answers. A failover skips the costly queries.
-std::vector<Problem> survey_conditions(Workbench &bench, std::span<const int> nodes);
+std::vector<Problem> survey_conditions(RunningOperation &op, std::span<const int> nodes);
 
 // Queries the standbys that may be promoted, and all synchronous standbys. Repeats until their positions stop changing,
 // because WAL from a primary that has just died may still be in transit. A restarted standby gets 3 s to replay its
 // WAL, since it cannot report the end position before that. Then chooses the standby to promote. `orderly` is true for
 // a switchover.
-Succession survey_standbys(Workbench &bench, bool orderly = false);
+Succession survey_standbys(RunningOperation &op, bool orderly = false);
 
 // The SQLSTATE of an error that means the promotion request was withdrawn: the standby is known to stay in recovery.
 inline constexpr std::string_view kPromotionWithdrawn = "57014";
 
 // Promotes with failover_command if it is set, else with SQL. Waits until the server has left recovery. For a standby
 // that hangs in its restore_command, see RestoreWatch.
-Status promote(Workbench &bench, int node);
+Status promote(RunningOperation &op, int node);
 // Promotes with pg_promote(), even if failover_command is set.
-Status promote_over_sql(Workbench &bench, int node, std::chrono::milliseconds timeout);
+Status promote_over_sql(RunningOperation &op, int node, std::chrono::milliseconds timeout);
 
 // ---- demotion.cpp: the old primary's part of a switchover ----
 
@@ -68,15 +68,15 @@ bool ends_with_shutdown(std::span<const unsigned char> bytes, uint64_t end, cons
 // running, and only pgbalancer's hold on its clients prevents writes.
 class Demotion {
   public:
-    Demotion(Workbench &bench, int primary, int successor);
+    Demotion(RunningOperation &op, int primary, int successor);
 
     // Points the old primary's primary_conninfo to the successor, and clears its recovery targets. Neither change has
     // an effect until the server is a standby.
     Status prepare();
     // Starts the restart script in advance (with SQL), so that clients need not wait for that. Call it after a
-    // checkpoint that the successor has received. Then call either stop() or call_off().
-    Status get_ready();
-    void call_off();
+    // checkpoint that the successor has received. Then call either stop() or cancel().
+    Status prepare_stop();
+    void cancel();
     // Stops the old primary and waits until it writes no more WAL. Returns the LSN, as text, that the successor must
     // receive past. The text is empty if the successor already has all WAL, or if the LSN is unknown. demote_command
     // may run long after the server's last WAL, mostly because of the archiver. If the command has run for a second and
@@ -89,29 +89,29 @@ class Demotion {
     // Makes the old primary the primary again, from any state. For use before the promotion, or after it has failed.
     Status resume();
 
-    bool leaves_it_running() const { return means_ == Means::none; }
+    bool leaves_primary_running() const { return method_ == StopMethod::none; }
 
   private:
-    enum class Means { none, command, sql };
+    enum class StopMethod { none, command, sql };
     enum class Role { unknown, primary, standby };
 
-    Status ask_wal_layout();
+    Status query_wal_layout();
     Result<std::string> flushed_position();
     Result<std::string> stop_by_command(const std::function<void()> &successor_is_ready);
     Error stop_second_primary();
-    Status give_order(const std::string &text);
+    Status send_order(const std::string &text);
     Result<std::string> restart_as_standby();
     bool successor_has_all();
-    Role ask_role();
+    Role query_role();
 
-    Workbench &bench_;
+    RunningOperation &op_;
     int primary_;
     int successor_;
-    Means means_;
+    StopMethod method_;
 
     std::string order_; // with SQL: path of the file in which the restart script expects "stop" or "stay"
     WalLayout wal_;
-    uint64_t looked_up_to_ = 0; // the successor's receive position that successor_has_all() examined last
+    uint64_t examined_lsn_ = 0; // the successor's receive position that successor_has_all() examined last
 
     std::string checkpoint_; // LSN of the last checkpoint, as the old primary reported it
     std::chrono::nanoseconds asked_since_{0};
@@ -122,7 +122,7 @@ class Demotion {
 
 // Returns the nodes that may have to follow a new primary: all nodes that answer, except the old and the new primary.
 // This includes nodes that an operator has taken out of use, and quarantined standbys of this cluster.
-std::vector<int> followers(const Workbench &bench, int new_primary);
+std::vector<int> followers(const RunningOperation &op, int new_primary);
 
 // Whether a standby that receives from another standby keeps that source. Not used with follow_primary_command.
 enum class Cascading : bool { ended, kept };
@@ -130,30 +130,30 @@ enum class Cascading : bool { ended, kept };
 // Points `nodes` to the new primary, with follow_primary_command if it is set, else with SQL. With SQL, it waits a
 // limited time until they receive on the primary's timeline. Returns a message that names the nodes that neither follow
 // nor catch up, with the reasons. The message is empty if there is no such node.
-std::string follow(Workbench &bench, std::span<const int> nodes, int new_primary, Cascading cascading);
+std::string follow(RunningOperation &op, std::span<const int> nodes, int new_primary, Cascading cascading);
 
 // Sets primary_conninfo and primary_slot_name, and reloads the server. The slot must already exist.
-Status set_primary(Workbench &bench, int node, const std::string &conninfo, const std::string &slot);
+Status set_primary(RunningOperation &op, int node, const std::string &conninfo, const std::string &slot);
 
 // State of a standby's WAL receiver. A receiver that the primary rejects also appears to work for a moment.
-struct Feed {
+struct ReceiverState {
     bool works = false;    // the receiver streams from the given primary and has received a message
     uint32_t timeline = 0; // the timeline being received
     uint64_t received_lsn = 0;
 };
-Feed feed_of(Workbench &bench, int node, int primary);
+ReceiverState receiver_state(RunningOperation &op, int node, int primary);
 
 // Returns the timeline that the primary writes, or 0 if the query fails.
-uint32_t timeline_of(Workbench &bench, int primary);
+uint32_t timeline_of(RunningOperation &op, int primary);
 
 // Returns true if the node now receives WAL from `primary`, and has reached the primary's timeline.
-bool receives_from(Workbench &bench, int node, int primary);
+bool receives_from(RunningOperation &op, int node, int primary);
 
 // Returns the connection string for `node` as a standby of `source`; the caller sets the address. It is the first of:
 //   - the node's own primary_conninfo,
 //   - the source's, with replication_user and replication_password,
 //   - the source's as it is, with a warning if it holds the password of cluster_admin_user.
-Result<std::string> replication_login(Workbench &bench, int node, int source);
+Result<std::string> replication_login(RunningOperation &op, int node, int source);
 
 // ---- restore_command.cpp: a restore_command that hangs, for example when the archive's machine is lost ----
 
@@ -163,12 +163,12 @@ Result<std::string> replication_login(Workbench &bench, int node, int source);
 // keeps all WAL that it has received.
 class RestoreWatch {
   public:
-    RestoreWatch(Workbench &bench, int node) : bench_(&bench), node_(node) {}
+    RestoreWatch(RunningOperation &op, int node) : op_(&op), node_(node) {}
 
     // Call this in a loop that waits for the standby. Queries it at most every 100 ms, and not in the first 100 ms.
-    void look();
+    void poll();
     // Returns how long the current run of restore_command has been observed, or 0 if the command is not running.
-    std::chrono::nanoseconds running_for() const { return looked_at_ - running_since_; }
+    std::chrono::nanoseconds running_for() const { return polled_at_ - running_since_; }
     bool hangs() const;
     // Returns a message such as "node 1 (db2:5432) hangs in its restore_command".
     std::string cause() const;
@@ -184,10 +184,10 @@ class RestoreWatch {
   private:
     Status begin_restart();
 
-    Workbench *bench_;
+    RunningOperation *op_;
     int node_;
-    std::chrono::nanoseconds looked_at_ = monotonic_now();
-    std::chrono::nanoseconds running_since_ = looked_at_;
+    std::chrono::nanoseconds polled_at_ = monotonic_now();
+    std::chrono::nanoseconds running_since_ = polled_at_;
     std::string run_;         // identifies the current run of restore_command; empty if it is not running
     std::string startup_pid_; // process ID of the standby's startup process
     int server_version_ = 0;
@@ -195,7 +195,7 @@ class RestoreWatch {
 };
 
 // Re-enables a restore_command that this operation or an earlier one has set aside. Otherwise does nothing.
-void put_back_restore_command(Workbench &bench, int node);
+void reenable_restore_command(RunningOperation &op, int node);
 
 // ---- replication_slots.cpp ----
 
@@ -203,32 +203,32 @@ void put_back_restore_command(Workbench &bench, int node);
 // A standby that uses a slot keeps the slot's name (primary_slot_name). A standby without a slot gets none.
 
 // Returns the server's primary_slot_name: the slot that it uses, or would use as a standby.
-Result<std::string> slot_name(Workbench &bench, int node);
+Result<std::string> slot_name(RunningOperation &op, int node);
 // Returns the slot name for a primary that becomes a standby of `successor`. This is its own primary_slot_name, if that
 // is set and the primary has no slot of that name. Otherwise it is the successor's primary_slot_name, which the
 // successor no longer needs.
-Result<std::string> slot_after_demotion(Workbench &bench, int primary, int successor);
+Result<std::string> slot_after_demotion(RunningOperation &op, int primary, int successor);
 
 enum class HoldWal : bool { when_used, now };
 
 // Creates the slot on `source` unless it exists, and returns the name that `node` must use. The name differs from
 // `name` if another standby uses that slot. It is empty, with a logged warning, if the slot cannot be created.
-std::string provide_slot(Workbench &bench, int node, int source, const std::string &name, HoldWal hold);
+std::string provide_slot(RunningOperation &op, int node, int source, const std::string &name, HoldWal hold);
 
 // Sets primary_slot_name with ALTER SYSTEM. The value takes effect at the server's next reload.
-Status set_slot(Workbench &bench, int node, const std::string &name);
+Status set_slot(RunningOperation &op, int node, const std::string &name);
 
 // Drops a slot that was created with HoldWal::when_used, if no standby has ever used it.
-void drop_unused_slot(Workbench &bench, int source, const std::string &name);
+void drop_unused_slot(RunningOperation &op, int source, const std::string &name);
 
 // Cleans up inactive slots on standbys, which only retain WAL. Drops the slots of servers that now receive from the
 // primary, and logs a warning about the others. Also drops a former primary's failover slots.
-void tidy_slots(Workbench &bench, int primary);
+void clean_up_slots(RunningOperation &op, int primary);
 
 // Failover slots are logical slots that standbys keep copies of (failover = true). Servers before 17 have none.
 // Waits until the successor's copies of the slots are usable and include what the consumers have confirmed so far. A
 // slot is ignored if the successor has no copy and sync_replication_slots is off there.
-Status await_failover_slots(Workbench &bench, int primary, int successor, std::chrono::milliseconds timeout);
+Status await_failover_slots(RunningOperation &op, int primary, int successor, std::chrono::milliseconds timeout);
 
 // ---- shutdown_delays.cpp: keeping a primary's shutdown short while clients wait ----
 
@@ -239,11 +239,11 @@ Status await_failover_slots(Workbench &bench, int primary, int successor, std::c
 // For a switchover: waits until the segments written so far are archived. Fails if the archiver fails, or finishes no
 // segment within failover_command_timeout. The archive would then keep a gap, because a standby does not archive. With
 // archive_mode = always it does, so the function does not wait.
-Status await_archiver(Workbench &bench, int primary);
+Status await_archiver(RunningOperation &op, int primary);
 
 // For a restart: disables a slow or failing archive_command until the server is restarted or reloaded. Returns an error
 // if the command that is already running does not end within failover_command_timeout.
-Status pause_slow_archiver(Workbench &bench, int primary);
+Status pause_slow_archiver(RunningOperation &op, int primary);
 
 // A primary's shutdown also ends only when every receiver has confirmed all WAL. A logical consumer may confirm minutes
 // later, and a hanging receiver never does. Ending the WAL senders beforehand does not help, because receivers
@@ -252,6 +252,6 @@ Status pause_slow_archiver(Workbench &bench, int primary);
 // Call this after a checkpoint, before clients are held. Waits a limited time for the receivers to catch up. If the
 // server is then stopped while this operation is connected, its WAL senders are ended after one second. Senders are
 // spared if their physical receiver has confirmed the checkpoint, as standbys do at once.
-void limit_senders_at_shutdown(Workbench &bench, int primary);
+void limit_senders_at_shutdown(RunningOperation &op, int primary);
 
 } // namespace pgbalancer

@@ -21,7 +21,7 @@ uint64_t missing_bytes(uint64_t received_lsn, uint64_t primary_lsn) {
     return primary_lsn > received_lsn ? primary_lsn - received_lsn : 0;
 }
 
-struct Contender {
+struct Candidate {
     const NodeFacts *facts;
     uint32_t timeline;
     uint64_t received_lsn;
@@ -30,59 +30,59 @@ struct Contender {
 
 // A CommitHolder is a synchronous node, which may have commits that other nodes lack. If it has not answered, or has
 // not replayed all its WAL, it keeps the maximum position.
-struct Holder {
+struct CommitHolder {
     const NodeFacts *facts;
     uint32_t timeline = UINT32_MAX;
     uint64_t received_lsn = UINT64_MAX;
 };
 
-bool is_ahead(const Holder &one, const Contender &other) {
+bool is_ahead(const CommitHolder &one, const Candidate &other) {
     return std::tuple(one.timeline, one.received_lsn) > std::tuple(other.timeline, other.received_lsn);
 }
 
 // Returns why a quarantined node may not be promoted, or an empty text if it has the cluster's history after all.
-std::string doubt_of(const NodeFacts &node, const SuccessionRules &rules) {
+std::string why_still_quarantined(const NodeFacts &node, const SuccessionRules &rules) {
     if (node.status != NodeStatus::quarantined) {
         return {};
     }
-    const ServerStanding &standing = node.standing;
-    if (!standing.in_recovery) {
+    const ServerStanding &reported = node.reported;
+    if (!reported.in_recovery) {
         return "the node runs as a primary, but is not this cluster's primary";
     }
-    if (rules.system_identifier != 0 && standing.system_identifier != rules.system_identifier) {
+    if (rules.system_identifier != 0 && reported.system_identifier != rules.system_identifier) {
         return "the node belongs to another cluster";
     }
     if (rules.force && rules.wanted == node.node) {
         return {};
     }
-    if (standing.timeline < rules.timeline) {
-        return fmt::format("the standby is on timeline {}, but the cluster is on timeline {}", standing.timeline,
+    if (reported.timeline < rules.timeline) {
+        return fmt::format("the standby is on timeline {}, but the cluster is on timeline {}", reported.timeline,
                            rules.timeline);
     }
     // The standby may have been disconnected long before the primary was lost. A standby that stayed connected has all
     // WAL up to the primary's last sampled position.
-    const uint64_t missing = missing_bytes(standing.received_lsn, rules.primary_lsn);
+    const uint64_t missing = missing_bytes(reported.received_lsn, rules.primary_lsn);
     return missing <= kWalPageBytes ? std::string()
                                     : fmt::format("the standby lacks {} bytes of the primary's WAL", missing);
 }
 
 // Returns true if the node has diverged. An unconfirmed standby is judged by where the cluster left its timeline.
-bool has_left_history(const NodeFacts &node, const SuccessionRules &rules) {
-    const ServerStanding &standing = node.standing;
-    if (node.diverged || !node.unconfirmed || !node.answered || !standing.in_recovery) {
+bool has_diverged(const NodeFacts &node, const SuccessionRules &rules) {
+    const ServerStanding &reported = node.reported;
+    if (node.diverged || !node.unconfirmed || !node.answered || !reported.in_recovery) {
         return node.diverged;
     }
-    const auto end = std::ranges::find(rules.timeline_ends, standing.timeline, &TimelineEnd::timeline);
-    return standing.timeline < rules.timeline && !rules.timeline_ends.empty() &&
-           (end == rules.timeline_ends.end() || standing.received_lsn > end->lsn);
+    const auto end = std::ranges::find(rules.timeline_ends, reported.timeline, &TimelineEnd::timeline);
+    return reported.timeline < rules.timeline && !rules.timeline_ends.empty() &&
+           (end == rules.timeline_ends.end() || reported.received_lsn > end->lsn);
 }
 
-class Judge {
+class SuccessorChoice {
   public:
-    Judge(std::span<const NodeFacts> nodes, const SuccessionRules &rules) : nodes_(nodes), rules_(rules) {}
+    SuccessorChoice(std::span<const NodeFacts> nodes, const SuccessionRules &rules) : nodes_(nodes), rules_(rules) {}
 
     Succession decide() {
-        find_level();
+        find_caught_up_lsn();
         for (const NodeFacts &node : nodes_) {
             if (node.status == NodeStatus::removed) {
                 continue;
@@ -94,15 +94,15 @@ class Judge {
                 assess(node);
             }
         }
-        const auto left = std::ranges::find_if(result_.nodes, &Assessment::has_left);
+        const auto left = std::ranges::find_if(result_.nodes, &Assessment::already_promoted);
         if (left != result_.nodes.end() && !rules_.orderly) {
             result_.successor = left->node;
-            narrow([](const Contender &) { return false; },
-                   [](const Contender &) { return "another standby has already been promoted"; });
+            narrow([](const Candidate &) { return false; },
+                   [](const Candidate &) { return "another standby has already been promoted"; });
         } else if (candidates_.empty()) {
             result_.obstacle =
                 std::string(rules_.orderly && rules_.wanted >= 0 ? "refused" : "no standby can be promoted") +
-                (complaints_.empty() ? "" : ": " + complaints_);
+                (rejections_.empty() ? "" : ": " + rejections_);
         } else {
             choose();
         }
@@ -110,29 +110,30 @@ class Judge {
     }
 
   private:
-    Assessment &assessment_of(const Contender &candidate) {
+    Assessment &assessment_of(const Candidate &candidate) {
         return *std::ranges::find(result_.nodes, candidate.facts->node, &Assessment::node);
     }
 
-    void find_level() {
+    void find_caught_up_lsn() {
         for (const NodeFacts &node : nodes_) {
-            if (is_level(node)) {
-                level_lsn_ = std::max({level_lsn_, node.standing.received_lsn, rules_.primary_lsn});
+            if (is_caught_up(node)) {
+                caught_up_lsn_ = std::max({caught_up_lsn_, node.reported.received_lsn, rules_.primary_lsn});
             }
         }
     }
-    bool is_level(const NodeFacts &node) const {
-        return node.answered && node.standing.in_recovery && (node.level || (rules_.orderly && node.standing.receives));
+    bool is_caught_up(const NodeFacts &node) const {
+        return node.answered && node.reported.in_recovery &&
+               (node.caught_up || (rules_.orderly && node.reported.receives));
     }
     uint64_t received_by(const NodeFacts &node) const {
-        return is_level(node) ? std::max(level_lsn_, node.standing.received_lsn) : node.standing.received_lsn;
+        return is_caught_up(node) ? std::max(caught_up_lsn_, node.reported.received_lsn) : node.reported.received_lsn;
     }
 
     void note_holder(const NodeFacts &node) {
-        Holder holder{.facts = &node};
+        CommitHolder holder{.facts = &node};
         // The old primary is a holder until its standbys have its WAL. Ignore its answer, which a forecast still has.
-        if (node.answered && !node.standing.may_have_more && node.node != rules_.old_primary) {
-            holder.timeline = node.standing.timeline;
+        if (node.answered && !node.reported.may_have_more && node.node != rules_.old_primary) {
+            holder.timeline = node.reported.timeline;
             holder.received_lsn = received_by(node);
         }
         holders_.push_back(holder);
@@ -140,19 +141,20 @@ class Judge {
 
     void assess(const NodeFacts &node) {
         Assessment &assessment = result_.nodes.emplace_back(Assessment{.node = node.node});
-        const ServerStanding &standing = node.standing;
-        assessment.is_there = node.answered && standing.in_recovery &&
-                              (rules_.system_identifier == 0 || standing.system_identifier == rules_.system_identifier);
+        const ServerStanding &reported = node.reported;
+        assessment.answers_as_standby =
+            node.answered && reported.in_recovery &&
+            (rules_.system_identifier == 0 || reported.system_identifier == rules_.system_identifier);
         const std::string bar = why_not_promotable(node, rules_);
         if (!bar.empty()) {
             assessment.reason = bar;
             if (rules_.wanted < 0 || node.node == rules_.wanted || !rules_.orderly) {
-                complain(node, bar);
+                note_problem(node, bar);
             }
             return;
         }
-        if (!node.standing.in_recovery) {
-            assessment.has_left = true;
+        if (!node.reported.in_recovery) {
+            assessment.already_promoted = true;
             assessment.reason = "the node has already been promoted";
             return;
         }
@@ -161,44 +163,44 @@ class Judge {
             return;
         }
         const uint64_t received = received_by(node);
-        const uint64_t replayed = node.standing.replayed_lsn;
+        const uint64_t replayed = node.reported.replayed_lsn;
         assessment.eligible = true;
-        assessment.uncertain = node.standing.may_have_more;
+        assessment.uncertain = node.reported.may_have_more;
         assessment.lost_bytes = rules_.orderly ? 0 : missing_bytes(received, rules_.primary_lsn);
         assessment.replay_bytes =
-            node.standing.received_lsn > replayed && replayed != 0 ? node.standing.received_lsn - replayed : 0;
+            node.reported.received_lsn > replayed && replayed != 0 ? node.reported.received_lsn - replayed : 0;
         if (assessment.uncertain) {
-            complain(node, "the standby may have more WAL than it reports");
+            note_problem(node, "the standby may have more WAL than it reports");
         }
         // An uncertain standby's backlog is unknown. It counts as the largest, because the standby would already have
         // finished a small backlog.
         candidates_.push_back({.facts = &node,
-                               .timeline = node.standing.timeline,
+                               .timeline = node.reported.timeline,
                                .received_lsn = received,
                                .replay_bytes = assessment.uncertain ? UINT64_MAX : assessment.replay_bytes});
     }
 
-    void complain(const NodeFacts &node, const std::string &why) {
-        complaints_ += fmt::format("{}{}: {}", complaints_.empty() ? "" : "; ", node.name, why);
+    void note_problem(const NodeFacts &node, const std::string &why) {
+        rejections_ += fmt::format("{}{}: {}", rejections_.empty() ? "" : "; ", node.name, why);
     }
 
     // A synchronous commit is acknowledged when any `num_sync` holders have received it. So the candidate has every
     // commit if fewer than `num_sync` holders are ahead of it. Received WAL is enough, because a promotion replays it
     // first.
-    bool has_every_commit(const Contender &candidate) const {
-        const auto ahead = std::ranges::count_if(holders_, [&](const Holder &holder) {
+    bool has_every_commit(const Candidate &candidate) const {
+        const auto ahead = std::ranges::count_if(holders_, [&](const CommitHolder &holder) {
             return holder.facts != candidate.facts && is_ahead(holder, candidate);
         });
         return ahead == 0 || static_cast<uint64_t>(ahead) < rules_.num_sync;
     }
-    bool is_close_enough(const Contender &candidate) const {
+    bool is_close_enough(const Candidate &candidate) const {
         return rules_.require_lag_below == 0 ||
                missing_bytes(candidate.received_lsn, rules_.primary_lsn) <= rules_.require_lag_below;
     }
 
     // Keeps the candidates for which `stays` is true. For each other candidate, records `why` as the reason.
     template <class Stays, class Why> void narrow(Stays stays, Why why) {
-        std::erase_if(candidates_, [&](const Contender &candidate) {
+        std::erase_if(candidates_, [&](const Candidate &candidate) {
             const bool out = !stays(candidate);
             if (out) {
                 assessment_of(candidate).reason = why(candidate);
@@ -209,88 +211,88 @@ class Judge {
 
     void choose() {
         const bool alone = candidates_.size() == 1;
-        const uint32_t timeline = std::ranges::max_element(candidates_, {}, &Contender::timeline)->timeline;
-        narrow([&](const Contender &c) { return c.timeline == timeline; },
-               [&](const Contender &c) {
+        const uint32_t timeline = std::ranges::max_element(candidates_, {}, &Candidate::timeline)->timeline;
+        narrow([&](const Candidate &c) { return c.timeline == timeline; },
+               [&](const Candidate &c) {
                    return fmt::format("the standby is on timeline {}, but another standby is on timeline {}",
                                       c.timeline, timeline);
                });
-        spare_long_replay();
+        avoid_long_replay();
         const uint64_t received = most_received();
-        narrow([&](const Contender &c) { return c.received_lsn == received; },
-               [&](const Contender &c) {
+        narrow([&](const Candidate &c) { return c.received_lsn == received; },
+               [&](const Candidate &c) {
                    return fmt::format("the standby has received {} bytes less WAL than another standby",
                                       received - c.received_lsn);
                });
-        const std::string merit = alone                    ? "the only standby that can be promoted"
-                                  : candidates_.size() > 1 ? choose_of_equals()
-                                                           : "the standby has received the most WAL";
-        const Contender &chosen = candidates_.front();
+        const std::string reason = alone                    ? "the only standby that can be promoted"
+                                   : candidates_.size() > 1 ? break_tie()
+                                                            : "the standby has received the most WAL";
+        const Candidate &chosen = candidates_.front();
         accept(chosen);
-        assessment_of(chosen).reason = result_.successor < 0 ? result_.obstacle : merit;
+        assessment_of(chosen).reason = result_.successor < 0 ? result_.obstacle : reason;
     }
 
     // Reduces candidates with equal received WAL to a single one. Returns the reason why that standby was chosen.
-    std::string choose_of_equals() {
-        std::string merit = "tied with another standby, and listed first";
+    std::string break_tie() {
+        std::string reason = "tied with another standby, and listed first";
         const auto decide_by = [&](const char *by, auto stays, auto why) {
             const size_t before = candidates_.size();
             narrow(stays, why);
-            merit = candidates_.size() < before ? fmt::format("the standby has as much WAL as any other, and {}", by)
-                                                : merit;
+            reason = candidates_.size() < before ? fmt::format("the standby has as much WAL as any other, and {}", by)
+                                                 : reason;
         };
         const auto decide_by_replay = [&](uint64_t tolerance) {
-            const uint64_t least = std::ranges::min_element(candidates_, {}, &Contender::replay_bytes)->replay_bytes;
+            const uint64_t least = std::ranges::min_element(candidates_, {}, &Candidate::replay_bytes)->replay_bytes;
             decide_by(
-                "has less WAL left to replay", [=](const Contender &c) { return c.replay_bytes - least <= tolerance; },
-                [](const Contender &) { return "the standby has more WAL left to replay than another standby"; });
+                "has less WAL left to replay", [=](const Candidate &c) { return c.replay_bytes - least <= tolerance; },
+                [](const Candidate &) { return "the standby has more WAL left to replay than another standby"; });
         };
-        const auto takes_writes = [](const Contender &c) { return c.facts->no_writes.empty(); };
+        const auto takes_writes = [](const Candidate &c) { return c.facts->no_writes.empty(); };
         if (std::ranges::any_of(candidates_, takes_writes)) {
-            decide_by("would accept writes", takes_writes, [](const Contender &c) { return c.facts->no_writes; });
+            decide_by("would accept writes", takes_writes, [](const Candidate &c) { return c.facts->no_writes; });
         }
         decide_by_replay(kShortReplayBytes);
-        const auto weight_of = [](const Contender &c) { return c.facts->weight; };
+        const auto weight_of = [](const Candidate &c) { return c.facts->weight; };
         const double weight = weight_of(*std::ranges::max_element(candidates_, {}, weight_of));
         decide_by(
-            "has the higher weight", [&](const Contender &c) { return weight_of(c) == weight; },
-            [](const Contender &) { return "another standby has as much WAL and a higher weight"; });
+            "has the higher weight", [&](const Candidate &c) { return weight_of(c) == weight; },
+            [](const Candidate &) { return "another standby has as much WAL and a higher weight"; });
         decide_by_replay(kReplayNoiseBytes);
         const NodeFacts *first = candidates_.front().facts;
-        narrow([&](const Contender &c) { return c.facts == first; },
-               [&](const Contender &) { return fmt::format("tied with node {}, which is listed first", first->id); });
-        return merit;
+        narrow([&](const Candidate &c) { return c.facts == first; },
+               [&](const Candidate &) { return fmt::format("tied with node {}, which is listed first", first->id); });
+        return reason;
     }
 
     uint64_t most_received() const {
-        return std::ranges::max_element(candidates_, {}, &Contender::received_lsn)->received_lsn;
+        return std::ranges::max_element(candidates_, {}, &Candidate::received_lsn)->received_lsn;
     }
 
     // Prefers a standby with less WAL if it has every acknowledged commit and much less to replay. The standby with
     // more WAL may then be unable to follow, but that is better than making all clients wait for its replay. A nosync
     // standby is never preferred in this way. It still counts as a holder, because it may be the only one with a
     // commit.
-    void spare_long_replay() {
+    void avoid_long_replay() {
         if (rules_.num_sync == 0 || rules_.doubt != SynchronousDoubt::none || holders_.empty() || rules_.orderly) {
             return;
         }
         const uint64_t received = most_received();
         uint64_t least = UINT64_MAX;
-        for (const Contender &c : candidates_) {
+        for (const Candidate &c : candidates_) {
             least = c.received_lsn == received ? std::min(least, c.replay_bytes) : least;
         }
-        const auto spares = [&](const Contender &c) {
+        const auto spares = [&](const Candidate &c) {
             return !c.facts->nosync && c.received_lsn < received && c.replay_bytes < least &&
                    least - c.replay_bytes > kShortReplayBytes && has_every_commit(c) && is_close_enough(c);
         };
         if (std::ranges::any_of(candidates_, spares)) {
-            narrow(spares, [](const Contender &) {
+            narrow(spares, [](const Candidate &) {
                 return "another standby has every acknowledged commit and much less WAL left to replay";
             });
         }
     }
 
-    void accept(const Contender &chosen) {
+    void accept(const Candidate &chosen) {
         const std::string &name = chosen.facts->name;
         const bool careful = !rules_.force && !rules_.orderly;
         if (careful && !is_close_enough(chosen)) {
@@ -300,7 +302,7 @@ class Judge {
                             name, missing_bytes(chosen.received_lsn, rules_.primary_lsn), rules_.require_lag_below);
         } else if (careful && !has_every_commit(chosen)) {
             std::string others;
-            for (const Holder &holder : holders_) {
+            for (const CommitHolder &holder : holders_) {
                 if (holder.facts != chosen.facts && is_ahead(holder, chosen)) {
                     others += (others.empty() ? "" : ", ") + holder.facts->name;
                 }
@@ -308,7 +310,7 @@ class Judge {
             result_.obstacle = fmt::format("{} may lack commits that were confirmed only by {}; to accept their loss, "
                                            "run pgbalancer ctl promote {} --force{}",
                                            name, others, chosen.facts->id,
-                                           complaints_.empty() ? "" : fmt::format(" ({})", complaints_));
+                                           rejections_.empty() ? "" : fmt::format(" ({})", rejections_));
         } else {
             result_.successor = chosen.facts->node;
         }
@@ -316,10 +318,10 @@ class Judge {
 
     std::span<const NodeFacts> nodes_;
     const SuccessionRules &rules_;
-    uint64_t level_lsn_ = 0;
-    std::vector<Contender> candidates_;
-    std::vector<Holder> holders_;
-    std::string complaints_; // the rejected or uncertain nodes with their reasons, for the obstacle message
+    uint64_t caught_up_lsn_ = 0;
+    std::vector<Candidate> candidates_;
+    std::vector<CommitHolder> holders_;
+    std::string rejections_; // the rejected or uncertain nodes with their reasons, for the obstacle message
     Succession result_;
 };
 
@@ -344,26 +346,26 @@ NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig
             .unconfirmed = snapshot.unconfirmed};
 }
 
-bool may_succeed(const NodeFacts &node) {
+bool is_candidate(const NodeFacts &node) {
     return (node.status == NodeStatus::up && node.role != NodeRole::primary) ||
            (node.status == NodeStatus::quarantined && node.role == NodeRole::standby);
 }
 
 std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rules) {
     const bool wanted = node.node == rules.wanted;
-    if (!may_succeed(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
+    if (!is_candidate(node) || (node.status == NodeStatus::quarantined && rules.orderly)) {
         return "the node is " + (node.status == NodeStatus::up ? "a primary" : std::string(name_of(node.status)));
     }
-    if (has_left_history(node, rules) && !(wanted && rules.force)) {
+    if (has_diverged(node, rules) && !(wanted && rules.force)) {
         return "the node has diverged from the cluster's history";
     }
     if (node.answered) {
         // A server that has left recovery needs no promotion, so the checks below do not apply.
-        if (std::string doubt = doubt_of(node, rules); !doubt.empty() || !node.standing.in_recovery) {
+        if (std::string doubt = why_still_quarantined(node, rules); !doubt.empty() || !node.reported.in_recovery) {
             return doubt;
         }
-    } else if (!node.complaint.empty()) {
-        return node.complaint;
+    } else if (!node.query_error.empty()) {
+        return node.query_error;
     } else if (node.refuses_logins || node.role != NodeRole::standby) {
         return node.refuses_logins ? "the node refuses new connections" : "the node is not known to be a standby";
     } else if (node.status == NodeStatus::quarantined && wanted && !rules.force) {
@@ -375,7 +377,7 @@ std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rul
     if (node.nofailover && !(wanted && rules.force)) {
         return "the node has the tag nofailover";
     }
-    if (node.answered && !node.standing.may_promote && !rules.by_command) {
+    if (node.answered && !node.reported.may_promote && !rules.by_command) {
         return "permission denied for function pg_promote (see cluster_admin_user)";
     }
     return wanted && rules.force ? std::string() : node.obstacle;
@@ -387,7 +389,7 @@ const Assessment *Succession::find(int node) const {
 }
 
 Succession decide_succession(std::span<const NodeFacts> nodes, const SuccessionRules &rules) {
-    return Judge(nodes, rules).decide();
+    return SuccessorChoice(nodes, rules).decide();
 }
 
 NodeSnapshot current_snapshot(const SharedState &shared, int node) {

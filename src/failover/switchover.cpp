@@ -14,7 +14,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kSwitchoverLook = 1ms; // short polling interval, because clients are waiting
+constexpr auto kSwitchoverPoll = 1ms; // short polling interval, because clients are waiting
 constexpr auto kCatchUpTime = 10000ms;
 constexpr auto kSlotCopyTime = 15000ms;    // a slot sync worker that has failed is started again after 10 s
 constexpr auto kLastSlotCopyTime = 1000ms; // short, because clients are waiting
@@ -22,24 +22,24 @@ constexpr auto kLastSlotCopyTime = 1000ms; // short, because clients are waiting
 // The steps of one switchover. A step returns an error if the switchover must not continue.
 class Switchover {
   public:
-    Switchover(Workbench &bench, const Succession &succession)
-        : bench_(bench), primary_(bench.operation.old_primary), successor_(succession.successor),
-          warnings_(succession.warnings), demotion_(bench, primary_, successor_) {}
+    Switchover(RunningOperation &op, const Succession &succession)
+        : op_(op), primary_(op.operation.old_primary), successor_(succession.successor), warnings_(succession.warnings),
+          demotion_(op, primary_, successor_) {}
 
     int run() {
-        bench_.reporter.progress(10, "preparing " + bench_.name(successor_));
+        op_.reporter.progress(10, "preparing " + op_.name(successor_));
         if (Status ready = prepare(); !ready) {
-            return call_off(ready.error().message);
+            return cancel(ready.error().message);
         }
-        bench_.reporter.hold(30, "waiting for transactions to end");
+        op_.reporter.hold(30, "waiting for transactions to end");
         if (Status idle = await_idle(); !idle) {
-            bench_.reporter.release();
-            return call_off(idle.error().message);
+            op_.reporter.release();
+            return cancel(idle.error().message);
         }
         copy_last_confirmations();
-        bench_.reporter.progress(50, "stopping " + bench_.name(primary_));
-        if (Status changed = change_places(); !changed) {
-            return go_back(changed.error().message);
+        op_.reporter.progress(50, "stopping " + op_.name(primary_));
+        if (Status changed = swap_roles(); !changed) {
+            return roll_back(changed.error().message);
         }
         return finish();
     }
@@ -47,16 +47,16 @@ class Switchover {
   private:
     // Does as much as possible before clients are held, to shorten their wait.
     Status prepare() {
-        if (Status told = demotion_.prepare(); !told) {
-            return told;
+        if (Status prepared = demotion_.prepare(); !prepared) {
+            return prepared;
         }
-        if (!demotion_.leaves_it_running()) {
-            if (Status archived = unless_forced(await_archiver(bench_, primary_), "the WAL archive would have a gap");
+        if (!demotion_.leaves_primary_running()) {
+            if (Status archived = unless_forced(await_archiver(op_, primary_), "the WAL archive would have a gap");
                 !archived) {
                 return archived;
             }
         }
-        if (Status copied = unless_forced(await_failover_slots(bench_, primary_, successor_, kSlotCopyTime),
+        if (Status copied = unless_forced(await_failover_slots(op_, primary_, successor_, kSlotCopyTime),
                                           "the slot's consumer would lose its position");
             !copied) {
             return copied;
@@ -64,17 +64,17 @@ class Switchover {
         if (Status done = checkpoint(); !done) {
             return done;
         }
-        const auto written = bench_.ask_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn()", 1);
+        const auto written = op_.query_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn()", 1);
         if (!written) {
             return written.error();
         }
         if (Status replayed = await_position("pg_last_wal_replay_lsn() >= ", written->front()); !replayed) {
             return replayed;
         }
-        if (!demotion_.leaves_it_running()) {
-            limit_senders_at_shutdown(bench_, primary_);
+        if (!demotion_.leaves_primary_running()) {
+            limit_senders_at_shutdown(op_, primary_);
         }
-        if (Status ready = demotion_.get_ready(); !ready) {
+        if (Status ready = demotion_.prepare_stop(); !ready) {
             return ready;
         }
         // A second checkpoint writes what changed since the first, so that the shutdown checkpoint has less to do.
@@ -86,7 +86,7 @@ class Switchover {
             return Ok{};
         }
         const std::string problem = fmt::format("{}, so {}", checked.error().message, consequence);
-        if (!bench_.force) {
+        if (!op_.force) {
             return make_error("{}; correct this, or force the switchover", problem);
         }
         log_at(LogLevel::warning, "{}; the switchover is forced", problem);
@@ -95,23 +95,23 @@ class Switchover {
 
     // Copies to the successor the slot positions that logical consumers confirmed while transactions were ending.
     void copy_last_confirmations() {
-        if (const Status copied = await_failover_slots(bench_, primary_, successor_, kLastSlotCopyTime); !copied) {
+        if (const Status copied = await_failover_slots(op_, primary_, successor_, kLastSlotCopyTime); !copied) {
             log_at(LogLevel::warning, "{}; the slot's consumer may receive some changes twice", copied.error().message);
         }
     }
 
-    Status checkpoint() { return bench_.execute(primary_, "CHECKPOINT", bench_.config.failover_command_timeout); }
+    Status checkpoint() { return op_.execute(primary_, "CHECKPOINT", op_.config.failover_command_timeout); }
 
     Status await_idle() {
-        const auto held = [&] { return (bench_.shared.hold() & kHoldSwitchover) != 0 && bench_.shared.all_held(); };
-        if (!await(held, bench_.config.switchover_drain_timeout, kSwitchoverLook)) {
+        const auto held = [&] { return (op_.shared.hold() & kHoldSwitchover) != 0 && op_.shared.all_held(); };
+        if (!await(held, op_.config.switchover_drain_timeout, kSwitchoverPoll)) {
             return Error{"transactions on the primary did not end within switchover_drain_timeout"};
         }
         return Ok{};
     }
 
-    Status change_places() {
-        if (!bench_.leads()) {
+    Status swap_roles() {
+        if (!op_.leads()) {
             return Error{"this pgbalancer is no longer the leader"}; // the new leader decides how to continue
         }
         std::optional<Status> taken_over;
@@ -135,80 +135,80 @@ class Switchover {
 
     // Promotes the successor and redirects the other standbys. The successor must have all WAL of the old primary.
     Status take_over() {
-        if (!bench_.reporter.supervisor_lives()) {
+        if (!op_.reporter.supervisor_alive()) {
             return Error{"the supervisor has exited"};
         }
-        bench_.reporter.progress(60, "promoting " + bench_.name(successor_));
-        Status promoted = promote(bench_, successor_);
+        op_.reporter.progress(60, "promoting " + op_.name(successor_));
+        Status promoted = promote(op_, successor_);
         // Retry while the successor answers: once asked to promote it will leave recovery, so there is no way back.
-        while (!promoted && promoted.error().sqlstate != kPromotionWithdrawn && bench_.leads() &&
-               bench_.ask_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()", 1) &&
-               bench_.config.failover_command.empty()) {
-            promoted = promote(bench_, successor_);
+        while (!promoted && promoted.error().sqlstate != kPromotionWithdrawn && op_.leads() &&
+               op_.query_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()", 1) &&
+               op_.config.failover_command.empty()) {
+            promoted = promote(op_, successor_);
         }
         if (!promoted) {
             return promoted;
         }
-        const std::vector<int> others = followers(bench_, successor_);
-        bench_.reporter.promoted(successor_);
-        bench_.reporter.progress(80, "pointing the other standbys to " + bench_.name(successor_));
-        problems_of_followers_ = follow(bench_, others, successor_, Cascading::kept);
+        const std::vector<int> others = followers(op_, successor_);
+        op_.reporter.promoted(successor_);
+        op_.reporter.progress(80, "pointing the other standbys to " + op_.name(successor_));
+        problems_of_followers_ = follow(op_, others, successor_, Cascading::kept);
         return Ok{};
     }
 
     Status await_position(const std::string &condition, const std::string &lsn) {
         bool answered = false;
         const auto there = [&] {
-            const auto row = bench_.ask_row(
+            const auto row = op_.query_row(
                 successor_, fmt::format("SELECT pg_catalog.{}{}::pg_catalog.pg_lsn", condition, sql_literal(lsn)), 1);
             answered = row.operator bool();
             return !answered || row->front() == "t";
         };
-        if (!await(there, kCatchUpTime, kSwitchoverLook)) {
-            return make_error("{} lags too far behind: it did not reach WAL position {} in time",
-                              bench_.name(successor_), lsn);
+        if (!await(there, kCatchUpTime, kSwitchoverPoll)) {
+            return make_error("{} lags too far behind: it did not reach WAL position {} in time", op_.name(successor_),
+                              lsn);
         }
-        return answered ? Status(Ok{}) : make_error("{} does not answer", bench_.name(successor_));
+        return answered ? Status(Ok{}) : make_error("{} does not answer", op_.name(successor_));
     }
 
-    int call_off(const std::string &why) {
-        demotion_.call_off();
-        tidy_slots(bench_, primary_);
-        return bench_.reporter.fail(why);
+    int cancel(const std::string &why) {
+        demotion_.cancel();
+        clean_up_slots(op_, primary_);
+        return op_.reporter.fail(why);
     }
 
-    int go_back(const std::string &why) {
-        if (!bench_.leads()) {
-            return bench_.reporter.fail(why + "; another pgbalancer decides which node is the primary");
+    int roll_back(const std::string &why) {
+        if (!op_.leads()) {
+            return op_.reporter.fail(why + "; another pgbalancer decides which node is the primary");
         }
-        bench_.reporter.progress(50, "undoing the switchover: returning to " + bench_.name(primary_));
+        op_.reporter.progress(50, "undoing the switchover: returning to " + op_.name(primary_));
         const Status resumed = demotion_.resume();
-        bench_.reporter.release();
+        op_.reporter.release();
         // Wake the standbys with a reload. They may sleep before reconnecting, and synchronous commits wait for them.
-        for (const int node : followers(bench_, primary_)) {
-            (void)bench_.execute(node, "SELECT pg_catalog.pg_reload_conf()");
+        for (const int node : followers(op_, primary_)) {
+            (void)op_.execute(node, "SELECT pg_catalog.pg_reload_conf()");
         }
-        tidy_slots(bench_, primary_);
-        return bench_.reporter.fail(why + (resumed ? fmt::format("; {} remains the primary", bench_.name(primary_))
-                                                   : "; " + resumed.error().message));
+        clean_up_slots(op_, primary_);
+        return op_.reporter.fail(why + (resumed ? fmt::format("; {} remains the primary", op_.name(primary_))
+                                                : "; " + resumed.error().message));
     }
 
     int finish() {
-        std::string outcome = bench_.name(successor_) + " is the primary";
-        if (demotion_.leaves_it_running()) {
-            outcome += fmt::format("; {} was left running and needs recovery", bench_.name(primary_));
+        std::string outcome = op_.name(successor_) + " is the primary";
+        if (demotion_.leaves_primary_running()) {
+            outcome += fmt::format("; {} was left running and needs recovery", op_.name(primary_));
         } else if (Status started = demotion_.start(); !started) {
             outcome += "; " + started.error().message;
         }
         if (!problems_of_followers_.empty()) {
             outcome += "; " + problems_of_followers_;
         }
-        tidy_slots(bench_, successor_);
+        clean_up_slots(op_, successor_);
         outcome += warnings_;
-        return demotion_.came_back_as_primary() ? bench_.reporter.fail(outcome) : bench_.reporter.succeed(outcome);
+        return demotion_.came_back_as_primary() ? op_.reporter.fail(outcome) : op_.reporter.succeed(outcome);
     }
 
-    Workbench &bench_;
+    RunningOperation &op_;
     int primary_;
     int successor_;
     std::string warnings_;
@@ -218,12 +218,12 @@ class Switchover {
 
 } // namespace
 
-int run_switchover(Workbench &bench) {
-    const Succession succession = survey_standbys(bench, true);
+int run_switchover(RunningOperation &op) {
+    const Succession succession = survey_standbys(op, true);
     if (succession.successor < 0) {
-        return bench.reporter.fail(succession.obstacle);
+        return op.reporter.fail(succession.obstacle);
     }
-    return Switchover(bench, succession).run();
+    return Switchover(op, succession).run();
 }
 
 } // namespace pgbalancer

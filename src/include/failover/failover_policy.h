@@ -25,11 +25,11 @@ enum class PrimaryCondition : uint8_t {
     waited_for, // the server answers, but is starting up or is now a standby
     // No standby may be promoted: an operator has taken the primary out of use, or its flags forbid a failover, or the
     // server answers without showing its role.
-    not_ours,
+    no_failover,
 };
 
 struct PrimaryView {
-    PrimaryCondition condition = PrimaryCondition::not_ours;
+    PrimaryCondition condition = PrimaryCondition::no_failover;
     bool known = false;   // a primary has been seen since the start
     bool standby = false; // at least one standby may be promoted
     int answering = 0;    // number of nodes that are up or quarantined, in any role

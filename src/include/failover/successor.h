@@ -36,10 +36,10 @@ struct NodeFacts {
     bool diverged = false;    // the node has diverged from the primary's history, now or earlier
     bool unconfirmed = false; // see NodeSnapshot
     bool answered = false;
-    std::string complaint = {}; // why the server has not answered; empty if it has not been asked
+    std::string query_error = {}; // why the server has not answered; empty if it has not been asked
     // The standby keeps up with the primary, so it is assumed to have all WAL when the failover happens.
-    bool level = false;
-    ServerStanding standing = {}; // valid only if `answered`
+    bool caught_up = false;
+    ServerStanding reported = {}; // valid only if `answered`
     // The next two are messages from the table of conditions (conditions.h). They are empty if there is no problem.
     std::string obstacle = {};  // what prevents the node's promotion
     std::string no_writes = {}; // what would keep clients from writing after the node's promotion
@@ -52,7 +52,7 @@ std::string node_label(const BackendConfig &backend);
 NodeFacts node_facts(int node, const NodeSnapshot &snapshot, const BackendConfig &backend);
 
 // Returns true if the node's status and role allow a promotion, so that the node is worth querying.
-bool may_succeed(const NodeFacts &node);
+bool is_candidate(const NodeFacts &node);
 
 struct SuccessionRules {
     int old_primary = -1;           // index of the primary to replace
@@ -76,13 +76,13 @@ std::string why_not_promotable(const NodeFacts &node, const SuccessionRules &rul
 // The verdict on one node as a candidate for promotion.
 struct Assessment {
     int node = -1;
-    bool eligible = false;     // the node may be promoted, although another node may be better
-    bool has_left = false;     // the node has already left recovery
-    bool is_there = false;     // the node has answered as a standby of this cluster, whatever its recorded status
-    bool uncertain = false;    // the standby may have received more WAL than it can report yet
-    std::string reason = {};   // why the node was chosen or rejected
-    uint64_t lost_bytes = 0;   // WAL of the primary that the node lacks; set only if `eligible`
-    uint64_t replay_bytes = 0; // WAL that the node must replay before it becomes a primary
+    bool eligible = false;           // the node may be promoted, although another node may be better
+    bool already_promoted = false;   // the node has already left recovery
+    bool answers_as_standby = false; // the node has answered as a standby of this cluster, whatever its recorded status
+    bool uncertain = false;          // the standby may have received more WAL than it can report yet
+    std::string reason = {};         // why the node was chosen or rejected
+    uint64_t lost_bytes = 0;         // WAL of the primary that the node lacks; set only if `eligible`
+    uint64_t replay_bytes = 0;       // WAL that the node must replay before it becomes a primary
 };
 
 struct Succession {

@@ -17,7 +17,7 @@ BackendConfig node(int id, const char *host, uint16_t port, const char *director
     return config;
 }
 
-TEST(placeholders) {
+TEST(placeholders_get_the_nodes_values) {
     const BackendConfig lost = node(0, "db0", 5432, "/data/0", "server0");
     const BackendConfig next = node(3, "db3", 5433, "", "server3");
     const CommandNodes failover{.node = &lost, .new_primary = &next, .old_primary = &lost};
@@ -40,7 +40,7 @@ TEST(placeholders) {
     }
 }
 
-TEST(progress) {
+TEST(the_last_percentage_is_the_progress) {
     const struct {
         const char *line;
         int percent;
@@ -63,7 +63,6 @@ TEST(progress) {
     }
 }
 
-// PART
 // Which commands `init` and `check --online` may run with the action "check".
 
 TEST(only_the_installed_command_is_tried) {

@@ -1,4 +1,4 @@
-// The last words of a server that was stopped in order.
+// Recognising the shutdown checkpoint at the end of a stopped server's WAL.
 #include "failover/steps.h"
 
 #include <cstring>
@@ -51,7 +51,7 @@ std::pair<std::vector<unsigned char>, uint64_t> log_with(const Record &record) {
     return {std::vector<unsigned char>(log.end() - 256, log.end()), at};
 }
 
-TEST(the_last_record) {
+TEST(only_a_shutdown_checkpoint_ends_the_wal) {
     const struct {
         const char *what;
         Record record;
@@ -75,25 +75,19 @@ TEST(the_last_record) {
     }
 }
 
-TEST(nothing_comes_after_it) {
+TEST(the_checkpoint_must_be_the_last_record) {
     auto [bytes, end] = log_with({.begin = 3 * kSegment + 80});
     const std::string next = text_of({.begin = end, .type = 0x10});
     bytes.insert(bytes.end(), next.begin(), next.end());
-    const bool followed = ends_with_shutdown(bytes, end + next.size(), kLayout);
-    const bool nothing = ends_with_shutdown({}, end, kLayout);
-    const bool little = ends_with_shutdown(std::span(bytes).first(16), end, kLayout);
-    assert_false(followed);
-    assert_false(nothing);
-    assert_false(little);
+    assert_false(ends_with_shutdown(bytes, end + next.size(), kLayout));
+    assert_false(ends_with_shutdown({}, end, kLayout));
+    assert_false(ends_with_shutdown(std::span(bytes).first(16), end, kLayout));
 }
 
-TEST(files) {
-    const std::string first = wal_file_before(1, kLayout);
-    const std::string full = wal_file_before(5 * kSegment, kLayout);
-    const std::string next = wal_file_before(5 * kSegment + 1, kLayout);
+TEST(wal_files_are_named_as_in_postgresql) {
+    assert_string_equal(wal_file_before(1, kLayout).c_str(), "0000001A0000000000000000");
+    assert_string_equal(wal_file_before(5 * kSegment, kLayout).c_str(), "0000001A0000000000000004");
+    assert_string_equal(wal_file_before(5 * kSegment + 1, kLayout).c_str(), "0000001A0000000000000005");
     const std::string far = wal_file_before((uint64_t{7} << 32) + 3 * kSegment + 1, kLayout);
-    assert_string_equal(first.c_str(), "0000001A0000000000000000");
-    assert_string_equal(full.c_str(), "0000001A0000000000000004");
-    assert_string_equal(next.c_str(), "0000001A0000000000000005");
     assert_string_equal(far.c_str(), "0000001A0000000700000003");
 }

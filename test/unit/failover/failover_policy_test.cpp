@@ -16,15 +16,17 @@ struct Seen {
     NodeStatus status;
     NodeRole role;
     bool refuses_logins = false;
+    NodeFault fault = NodeFault::none;
 };
 
 std::vector<NodeSnapshot> snapshots(const std::vector<Seen> &seen) {
     std::vector<NodeSnapshot> nodes;
     for (const Seen &s : seen) {
-        nodes.emplace_back();
-        nodes.back().status = s.status;
-        nodes.back().role = s.role;
-        nodes.back().refuses_logins = s.refuses_logins;
+        NodeSnapshot &node = nodes.emplace_back();
+        node.status = s.status;
+        node.role = s.role;
+        node.fault = s.fault;
+        node.refuses_logins = s.refuses_logins;
     }
     return nodes;
 }
@@ -53,62 +55,51 @@ struct ViewCase {
     bool left_half_way = false;
 };
 
-TEST(views) {
+TEST(the_primary_is_classified_by_status_and_flags) {
     using Is = PrimaryCondition;
     const std::vector<Flag> all{kAllowed, kAllowed};
     const ViewCase cases[] = {
         {"all is well", {{up, primary}, {up, standby}}, all, 0, 0, Is::present, true},
         {"it takes no new connections", {{up, primary, true}, {up, standby}}, all, 0, 0, Is::present, true},
-        {"nor does the standby, now that it is lost",
-         {{down, primary}, {quarantined, standby, true}},
+        {"nor does the standby", {{down, primary}, {quarantined, standby, true}}, all, -1, 0, Is::down, false},
+        {"a diverged standby counts",
+         {{down, primary}, {quarantined, standby, false, NodeFault::diverged}},
          all,
          -1,
          0,
          Is::down,
-         false},
+         true},
         {"nobody answers there", {{down, primary}, {up, standby}}, all, -1, 0, Is::down, true},
         {"it starts up", {{starting, primary}, {up, standby}}, all, -1, 0, Is::waited_for, true},
-        {"it is a standby now, and nobody else is the primary",
-         {{up, standby}, {up, standby}},
-         all,
-         -1,
-         0,
-         Is::waited_for,
-         true},
+        {"it is a standby now", {{up, standby}, {up, standby}}, all, -1, 0, Is::waited_for, true},
         {"we have made it one, and got no further", {{up, standby}, {up, standby}}, all, -1, 0, Is::down, true, true},
-        {"it answers, but not what it is", {{up, unknown}, {up, standby}}, all, -1, 0, Is::not_ours, true},
-        {"an operator has taken it out", {{detached, primary}, {up, standby}}, all, -1, 0, Is::not_ours, true},
-        {"it is being taken out", {{draining, primary}, {up, standby}}, all, -1, 0, Is::not_ours, true},
-        {"what is there now belongs to another cluster",
-         {{quarantined, primary}, {up, standby}},
-         all,
-         -1,
-         0,
-         Is::down,
-         true},
+        {"it answers, but not what it is", {{up, unknown}, {up, standby}}, all, -1, 0, Is::no_failover, true},
+        {"an operator has taken it out", {{detached, primary}, {up, standby}}, all, -1, 0, Is::no_failover, true},
+        {"it is being taken out", {{draining, primary}, {up, standby}}, all, -1, 0, Is::no_failover, true},
+        {"it is quarantined", {{quarantined, primary}, {up, standby}}, all, -1, 0, Is::down, true},
         {"no standby is left", {{down, primary}, {down, standby}}, all, -1, 0, Is::down, false},
         {"the standby is doubted", {{down, primary}, {quarantined, standby}}, all, -1, 0, Is::down, true},
         {"the standby is detached", {{down, primary}, {detached, standby}}, all, -1, 0, Is::down, false},
         {"the standby may not", {{down, primary}, {up, standby}}, {kAllowed, kDisallowed}, -1, 0, Is::down, false},
         {"the standby has the tag", {{down, primary}, {up, standby}}, {kAllowed, kNoFailover}, -1, 0, Is::down, false},
         {"the primary has it", {{down, primary}, {up, standby}}, {kNoFailover, kAllowed}, -1, 0, Is::down, true},
-        {"the primary may not", {{down, primary}, {up, standby}}, {kDisallowed, kAllowed}, -1, 0, Is::not_ours, true},
-        {"somebody else says who the primary is",
+        {"the primary may not",
          {{down, primary}, {up, standby}},
-         {kAlways, kAllowed},
+         {kDisallowed, kAllowed},
          -1,
          0,
-         Is::not_ours,
-         false},
+         Is::no_failover,
+         true},
+        {"ALWAYS_PRIMARY", {{down, primary}, {up, standby}}, {kAlways, kAllowed}, -1, 0, Is::no_failover, false},
         {"just started, one is down", {{down, unknown}, {up, standby}}, all, -1, -1, Is::down, true},
-        {"just started, one was not asked yet",
-         {{connecting, unknown}, {up, standby}},
+        {"just started, one is unchecked", {{connecting, unknown}, {up, standby}}, all, -1, -1, Is::waited_for, true},
+        {"just started, one does not say what it is",
+         {{up, unknown}, {up, standby}},
          all,
          -1,
          -1,
-         Is::waited_for,
+         Is::no_failover,
          true},
-        {"just started, one does not say what it is", {{up, unknown}, {up, standby}}, all, -1, -1, Is::not_ours, true},
         {"just started, standbys only", {{up, standby}, {up, standby}}, all, -1, -1, Is::waited_for, true},
     };
     for (const ViewCase &c : cases) {
@@ -136,7 +127,7 @@ struct WatchCase {
     std::chrono::milliseconds confirm_time = 3s;
 };
 
-TEST(watches) {
+TEST(a_failover_is_due_after_the_confirm_time) {
     using Is = PrimaryCondition;
     const WatchCase cases[] = {
         {"gone",
@@ -158,7 +149,10 @@ TEST(watches) {
          true,
          true,
          {{11s, Is::waited_for, 71s}, {70s, Is::down, 71s}, {71s, Is::waited_for, 71s}}},
-        {"an operator's matter", true, true, {{11s, Is::down, 14s}, {13s, Is::not_ours, kNever}, {14s, Is::down, 17s}}},
+        {"an operator's matter",
+         true,
+         true,
+         {{11s, Is::down, 14s}, {13s, Is::no_failover, kNever}, {14s, Is::down, 17s}}},
         {"nobody to promote", true, false, {{11s, Is::down, kNever}, {60s, Is::down, kNever}}},
         {"never seen: it may only be late",
          false,
@@ -183,7 +177,7 @@ TEST(watches) {
     }
 }
 
-TEST(a_standby_that_comes_late_does_not_start_the_clock_anew) {
+TEST(a_late_standby_does_not_restart_the_timer) {
     PrimaryWatch watch;
     const FailoverSettings settings;
     const PrimaryView alone{.condition = PrimaryCondition::down, .known = true, .standby = false};
@@ -228,22 +222,19 @@ TEST(a_node_that_comes_back_is_asked_at_once) {
     assert_true(missing_still == 13s);
 }
 
-// PART
-// How many pgbalancers it takes to find a server lost.
+// ---- How many pgbalancers must find a server lost ----
 
 constexpr PeerVote kLost{.said = true, .lost = true};
 constexpr PeerVote kThere{.said = true, .lost = false};
 constexpr PeerVote kSilent{};
 
-struct Case {
-    const char *what;
-    std::vector<PeerVote> others;
-    bool consensus;
-    bool lost;
-};
-
-TEST(cases) {
-    const Case all[] = {
+TEST(a_majority_must_find_the_server_lost) {
+    const struct {
+        const char *what;
+        std::vector<PeerVote> others;
+        bool consensus;
+        bool lost;
+    } all[] = {
         {"nobody else is asked", {}, true, true},
         {"one of two has not agreed", {kThere}, true, false},
         {"both", {kLost}, true, true},
@@ -255,7 +246,7 @@ TEST(cases) {
         {"three of five", {kLost, kLost, kThere, kSilent}, true, true},
         {"the leader's own view is enough", {kThere, kThere}, false, true},
     };
-    for (const Case &c : all) {
+    for (const auto &c : all) {
         if (is_lost_to_all(c.others, c.consensus) != c.lost) {
             fail_msg("%s", c.what);
         }

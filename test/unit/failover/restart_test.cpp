@@ -5,7 +5,7 @@
 
 using namespace pgbalancer;
 
-TEST(conditions_hold_or_not) {
+TEST(restart_conditions_are_checked) {
     using enum NodeRole;
     constexpr RestartFacts kStandby{.pending = false, .role = standby, .version = 160004};
     constexpr RestartFacts kPending{.pending = true, .role = primary, .version = 150000};

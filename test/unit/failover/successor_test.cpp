@@ -18,7 +18,7 @@ NodeFacts standby(int node, uint64_t received, uint64_t left = 0, double weight 
             .name = "node " + std::to_string(node),
             .weight = weight,
             .answered = true,
-            .standing = {.in_recovery = true,
+            .reported = {.in_recovery = true,
                          .may_promote = true,
                          .timeline = 1,
                          .system_identifier = 7,
@@ -31,7 +31,7 @@ template <class Change> NodeFacts but(NodeFacts facts, Change change) {
     return facts;
 }
 NodeFacts on_timeline(NodeFacts facts, uint32_t timeline) {
-    return but(std::move(facts), [=](NodeFacts &f) { f.standing.timeline = timeline; });
+    return but(std::move(facts), [=](NodeFacts &f) { f.reported.timeline = timeline; });
 }
 NodeFacts synchronous(NodeFacts facts) {
     return but(std::move(facts), [](NodeFacts &f) { f.synchronous = true; });
@@ -39,14 +39,14 @@ NodeFacts synchronous(NodeFacts facts) {
 NodeFacts silent(NodeFacts facts) {
     return but(std::move(facts), [](NodeFacts &f) {
         f.answered = false;
-        f.complaint = "no answer in time";
+        f.query_error = "no answer in time";
     });
 }
 NodeFacts quarantined(NodeFacts facts) {
     return but(std::move(facts), [](NodeFacts &f) { f.status = NodeStatus::quarantined; });
 }
 NodeFacts half_replayed(NodeFacts facts) {
-    return but(std::move(facts), [](NodeFacts &f) { f.standing.may_have_more = true; });
+    return but(std::move(facts), [](NodeFacts &f) { f.reported.may_have_more = true; });
 }
 
 struct SuccessionCase {
@@ -54,7 +54,7 @@ struct SuccessionCase {
     std::vector<NodeFacts> nodes;
     SuccessionRules rules;
     int successor;
-    const char *said; // the obstacle, or why it is the one, has this in it
+    const char *text; // the obstacle, or why it is the one, has this in it
 };
 
 constexpr SuccessionRules kPlain{
@@ -69,16 +69,16 @@ template <class Change> SuccessionRules with(Change change) {
 void check_successions(const std::vector<SuccessionCase> &cases) {
     for (const SuccessionCase &c : cases) {
         const Succession result = decide_succession(c.nodes, c.rules);
-        const std::string said = result.successor < 0 ? result.obstacle : result.find(result.successor)->reason;
+        const std::string text = result.successor < 0 ? result.obstacle : result.find(result.successor)->reason;
         const bool explained = std::ranges::none_of(result.nodes, [](const Assessment &a) { return a.reason.empty(); });
-        if (result.successor != c.successor || said.find(c.said) == std::string::npos || !explained) {
-            fail_msg("%s: %d, \"%s\"%s", c.what, result.successor, said.c_str(),
+        if (result.successor != c.successor || text.find(c.text) == std::string::npos || !explained) {
+            fail_msg("%s: %d, \"%s\"%s", c.what, result.successor, text.c_str(),
                      explained ? "" : ", and nothing is said of some");
         }
     }
 }
 
-TEST(merits) {
+TEST(the_best_standby_is_chosen) {
     check_successions({
         {"nobody", {}, kPlain, -1, "no standby can be promoted"},
         {"the only one", {standby(1, kEnd)}, kPlain, 1, "the only standby"},
@@ -138,24 +138,24 @@ TEST(merits) {
          "less WAL left to replay"},
         {"one with nothing is better than none", {on_timeline(standby(1, 0), 0)}, kPlain, 1, "only standby"},
         {"who keeps up will have the same when it matters",
-         {but(standby(1, kEnd - 100, 0, 2), [](NodeFacts &f) { f.level = true; }),
-          but(standby(2, kEnd), [](NodeFacts &f) { f.level = true; })},
+         {but(standby(1, kEnd - 100, 0, 2), [](NodeFacts &f) { f.caught_up = true; }),
+          but(standby(2, kEnd), [](NodeFacts &f) { f.caught_up = true; })},
          kPlain,
          1,
          "weight"},
         {"in a switchover everybody gets everything",
-         {but(standby(1, kEnd - 100, 0, 2), [](NodeFacts &f) { f.standing.receives = true; }),
-          but(standby(2, kEnd), [](NodeFacts &f) { f.standing.receives = true; })},
+         {but(standby(1, kEnd - 100, 0, 2), [](NodeFacts &f) { f.reported.receives = true; }),
+          but(standby(2, kEnd), [](NodeFacts &f) { f.reported.receives = true; })},
          with([](SuccessionRules &r) { r.orderly = true; }),
          1,
          "weight"},
     });
 }
 
-TEST(bars) {
+TEST(rejections) {
     const auto forbidden = [](NodeFacts &f) { f.allowed = false; };
     const auto tagged = [](NodeFacts &f) { f.nofailover = true; };
-    const auto powerless = [](NodeFacts &f) { f.standing.may_promote = false; };
+    const auto powerless = [](NodeFacts &f) { f.reported.may_promote = false; };
     const auto named = [](SuccessionRules &r) { r.wanted = 2; };
     const auto forced = [](SuccessionRules &r) { r.wanted = 2, r.force = true; };
     check_successions({
@@ -195,7 +195,7 @@ TEST(bars) {
          1,
          "only standby"},
         {"one was promoted already",
-         {standby(1, kEnd), but(standby(2, 9), [](NodeFacts &f) { f.standing.in_recovery = false; })},
+         {standby(1, kEnd), but(standby(2, 9), [](NodeFacts &f) { f.reported.in_recovery = false; })},
          kPlain,
          2,
          "has already been promoted"},
@@ -211,7 +211,7 @@ TEST(bars) {
          "the standby lacks 8193 bytes of the primary's WAL"},
         {"which an operator accepts", {standby(1, kEnd), quarantined(standby(2, 9))}, with(forced), 2, "only standby"},
         {"it is another cluster's",
-         {but(quarantined(standby(1, kEnd)), [](NodeFacts &f) { f.standing.system_identifier = 8; })},
+         {but(quarantined(standby(1, kEnd)), [](NodeFacts &f) { f.reported.system_identifier = 8; })},
          kPlain,
          -1,
          "another cluster"},
@@ -223,7 +223,7 @@ TEST(bars) {
     });
 }
 
-TEST(losses) {
+TEST(a_failover_must_not_lose_acknowledged_commits) {
     const auto limited = [](uint64_t bytes) { return with([=](SuccessionRules &r) { r.require_lag_below = bytes; }); };
     const auto acknowledged_by = [](uint32_t number) { return with([=](SuccessionRules &r) { r.num_sync = number; }); };
     const NodeFacts lost_primary = but(silent(standby(0, 0)), [](NodeFacts &f) { f.status = NodeStatus::down; });
@@ -300,18 +300,18 @@ TEST(losses) {
     });
 }
 
-// Who answers is told of the new primary, also if it was thought to be lost.
-TEST(presence) {
+// A standby that answers must follow the new primary, even if it was considered lost.
+TEST(every_answering_standby_is_noted) {
     const auto down = [](NodeFacts &f) { f.status = NodeStatus::down; };
-    const auto foreign = [](NodeFacts &f) { f.standing.system_identifier = 8; };
+    const auto foreign = [](NodeFacts &f) { f.reported.system_identifier = 8; };
     const Succession result =
         decide_succession(std::vector{standby(1, kEnd), but(standby(2, kEnd), down), silent(standby(3, kEnd)),
                                       but(quarantined(standby(4, kEnd)), foreign),
-                                      but(standby(5, kEnd), [](NodeFacts &f) { f.standing.in_recovery = false; })},
+                                      but(standby(5, kEnd), [](NodeFacts &f) { f.reported.in_recovery = false; })},
                           kPlain);
     std::vector<int> there;
     for (const Assessment &node : result.nodes) {
-        if (node.is_there) {
+        if (node.answers_as_standby) {
             there.push_back(node.node);
         }
     }
