@@ -7,11 +7,8 @@
 #include <cerrno>
 #include <ldap.h>
 #include <memory>
-#include <optional>
 #include <poll.h>
-#include <string_view>
 #include <utility>
-#include <vector>
 
 namespace pgbalancer {
 

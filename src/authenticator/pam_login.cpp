@@ -6,10 +6,8 @@
 #include <netdb.h>
 #include <pwd.h>
 #include <security/pam_appl.h>
-#include <string>
 #include <sys/socket.h>
 #include <utility>
-#include <vector>
 
 namespace pgbalancer {
 

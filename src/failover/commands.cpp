@@ -1,7 +1,6 @@
 #include "failover/commands.h"
 
 #include "common/words.h"
-#include "pgclient/conninfo.h"
 
 #include <algorithm>
 #include <charconv>

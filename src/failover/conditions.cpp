@@ -10,9 +10,6 @@
 #include "shm/watchdog_report.h"
 
 #include <algorithm>
-#include <span>
-#include <string>
-#include <string_view>
 
 namespace pgbalancer {
 

@@ -1,13 +1,11 @@
 // demotion.cpp: the old primary's part of a switchover. See Demotion in steps.h.
 #include "common/log.h"
 #include "common/number_text.h"
-#include "failover/running_operation.h"
 #include "failover/steps.h"
 #include "pgclient/lsn_text.h"
 
 #include <algorithm>
 #include <cstring>
-#include <vector>
 
 namespace pgbalancer {
 
@@ -84,15 +82,6 @@ constexpr const char *kIsTarget =
     "(name IN ('recovery_target', 'recovery_target_lsn', 'recovery_target_name', 'recovery_target_time', "
     "'recovery_target_xid') AND setting <> '' OR name = 'recovery_target_timeline' AND setting <> 'latest')";
 
-// SQL for the targets that the next start would read. Before PostgreSQL 16, an existing trigger file also promotes.
-std::string targets_in_files() {
-    return fmt::format(
-        "SELECT name, setting FROM (SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting FROM "
-        "pg_file_settings ORDER BY lower(name), seqno DESC) last WHERE {} OR CASE WHEN name = 'promote_trigger_file' "
-        "AND setting <> '' THEN (pg_stat_file(setting, true)).size IS NOT NULL END",
-        kIsTarget);
-}
-
 // Overrides the targets with ALTER SYSTEM for the server's next start, and logs each one. Fails if that is impossible.
 // Only the targets that are set are overridden. Once one target is set, PostgreSQL refuses a later target of another
 // kind, even an empty one.
@@ -110,7 +99,13 @@ Status clear_recovery_targets(RunningOperation &op, int node) {
         }
     }
     // Only a superuser may read pg_file_settings. For other users, the active settings are used instead.
-    const auto in_files = op.query(node, targets_in_files());
+    // The files hold the targets that the next start would read. Before PostgreSQL 16, a trigger file also promotes.
+    const auto in_files = op.query(
+        node,
+        fmt::format("SELECT name, setting FROM (SELECT DISTINCT ON (lower(name)) lower(name) AS name, setting FROM "
+                    "pg_file_settings ORDER BY lower(name), seqno DESC) last WHERE {} OR CASE WHEN name = "
+                    "'promote_trigger_file' AND setting <> '' THEN (pg_stat_file(setting, true)).size IS NOT NULL END",
+                    kIsTarget));
     for (const auto &target : in_files ? *in_files : *in_force) {
         const std::string &name = target.front();
         const std::string harmless = name == "recovery_target_timeline" ? "latest" : "";
@@ -285,7 +280,7 @@ Result<std::string> Demotion::flushed_position() {
     // All clients are held, so only the WAL flushed so far matters. The 1 is subtracted here, because PostgreSQL 13
     // cannot subtract a number from an LSN.
     const auto row =
-        op_.query_row(primary_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_flush_lsn(), '0/0')", 1);
+        op_.query_row(primary_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_current_wal_flush_lsn(), '0/0')");
     return row ? Result<std::string>(lsn_text(number_or_zero<uint64_t>(row->front()) - 1)) : row.error();
 }
 
@@ -315,7 +310,7 @@ Result<std::string> Demotion::restart_as_standby() {
 // cannot come from an earlier shutdown, because an online checkpoint followed prepare().
 bool Demotion::successor_has_all() {
     const auto position =
-        op_.query_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')", 1);
+        op_.query_row(successor_, "SELECT pg_catalog.pg_wal_lsn_diff(pg_catalog.pg_last_wal_receive_lsn(), '0/0')");
     const uint64_t end = position ? number_or_zero<uint64_t>(position->front()) : 0;
     if (end == 0 || end == examined_lsn_ || wal_.segment_bytes == 0 || wal_.page_bytes == 0) {
         return false;
@@ -325,10 +320,8 @@ bool Demotion::successor_has_all() {
     const uint64_t in_file = (end - 1) % wal_.segment_bytes + 1;
     const uint64_t size = std::min(in_file, kEndBytes);
     const auto bytes = op_.query_row(
-        successor_,
-        fmt::format("SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/{}', {}, {}), 'hex')",
-                    wal_file_before(end, wal_), in_file - size, size),
-        1);
+        successor_, fmt::format("SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/{}', {}, {}), 'hex')",
+                                wal_file_before(end, wal_), in_file - size, size));
     return bytes && bytes->front().size() == 2 * size && ends_with_shutdown(from_hex(bytes->front()), end, wal_);
 }
 

@@ -2,9 +2,7 @@
 // run_failover().
 #include "common/log.h"
 #include "common/number_text.h"
-#include "failover/running_operation.h"
 #include "failover/steps.h"
-#include "failover/successor.h"
 
 #include <algorithm>
 #include <atomic>
@@ -128,7 +126,7 @@ constexpr auto kRecheckTime = 300ms; // short, because clients are waiting
 constexpr auto kCheckTime = 1000ms;
 
 bool is_synchronous(RunningOperation &op, int primary) {
-    const auto row = op.query_row(primary, "SELECT pg_catalog.current_setting('synchronous_standby_names')", 1);
+    const auto row = op.query_row(primary, "SELECT pg_catalog.current_setting('synchronous_standby_names')");
     return row && !row->front().empty();
 }
 

@@ -11,7 +11,7 @@ namespace {
 using ConninfoOptions = std::vector<ConninfoOption>;
 
 Result<ConninfoOptions> conninfo_at(RunningOperation &op, int node) {
-    const auto row = op.query_row(node, "SELECT current_setting('primary_conninfo')", 1);
+    const auto row = op.query_row(node, "SELECT current_setting('primary_conninfo')");
     if (!row) {
         return row.error();
     }
@@ -79,6 +79,14 @@ Status follow_by_command(RunningOperation &op, int node, int new_primary) {
                                          .old_primary = old_primary < 0 ? nullptr : &op.backend(old_primary)},
                                .timeout = op.config.failover_command_timeout});
     return ended ? Status(Ok{}) : ended.error();
+}
+
+// Returns the timeline that the primary writes, or 0 if the query fails.
+uint32_t timeline_of(RunningOperation &op, int primary) {
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
+    const auto row = op.query_row(
+        primary, "SELECT pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8)");
+    return row ? number_or_zero<uint32_t>(row->front(), 16) : 0;
 }
 
 struct Follower {
@@ -237,13 +245,6 @@ ReceiverState receiver_state(RunningOperation &op, int node, int primary) {
     return {.works = (*row)[0] == "t",
             .timeline = number_or_zero<uint32_t>((*row)[1]),
             .received_lsn = number_or_zero<uint64_t>((*row)[2])};
-}
-
-uint32_t timeline_of(RunningOperation &op, int primary) {
-    // The first eight hexadecimal digits of a WAL file's name are its timeline.
-    const auto row = op.query_row(
-        primary, "SELECT pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 8)", 1);
-    return row ? number_or_zero<uint32_t>(row->front(), 16) : 0;
 }
 
 bool receives_from(RunningOperation &op, int node, int primary) {

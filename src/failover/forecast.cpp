@@ -4,7 +4,6 @@
 #include "common/system_error.h"
 #include "config/discovery_source.h"
 #include "failover/failover_policy.h"
-#include "failover/successor.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -65,8 +64,7 @@ class Forecaster {
             // A problem that prevents a failover is already reported, with its standby or as the obstacle.
             if (!problem.prevents(kHindersFailoverTo | kHindersEveryFailover) &&
                 (problem.hinders & ~(kHindersRecovery | kHindersRestart)) != 0) {
-                result_.remarks.push_back(
-                    fmt::format("{}: {}", nodes_[static_cast<size_t>(problem.node)].name, problem.text()));
+                add_remark(problem.node, problem.text());
             }
         }
         if (const std::string_view doubt = warning_of(rules.doubt); !doubt.empty()) {
@@ -75,12 +73,8 @@ class Forecaster {
         for (const NodeFacts &node : nodes_) {
             NodeLogins logins;
             const bool known = node.status != NodeStatus::removed && shared_.read_logins(node.node, logins);
-            if (const std::string remark = known ? login_remark(logins) : std::string(); !remark.empty()) {
-                result_.remarks.push_back(fmt::format("{}: {}", node.name, remark));
-            }
-            if (const std::string remark = synchronous_remark(shared_, config_, node.node); !remark.empty()) {
-                result_.remarks.push_back(fmt::format("{}: {}", node.name, remark));
-            }
+            add_remark(node.node, known ? login_remark(logins) : "");
+            add_remark(node.node, synchronous_remark(shared_, config_, node.node));
         }
         Operation last;
         if (shared_.read_operation(shared_.last_operation(), last) && last.kind == OperationKind::failover &&
@@ -92,6 +86,12 @@ class Forecaster {
     }
 
   private:
+    void add_remark(int node, const std::string &text) {
+        if (!text.empty()) {
+            result_.remarks.push_back(fmt::format("{}: {}", nodes_[static_cast<size_t>(node)].name, text));
+        }
+    }
+
     // Returns the node's facts from its last answer about its WAL, updated with newer WAL positions.
     NodeFacts last_seen(int node) {
         NodeFacts facts = facts_of(shared_, config_, node);
@@ -254,11 +254,11 @@ std::string login_remark(const NodeLogins &logins, bool details) {
         const LoginResult &result = logins.of(purpose);
         if (result.is_bad()) {
             const std::string user(name_of(purpose));
-            text += (text.empty() ? "" : "; ") +
-                    (result.state == LoginVerdict::refused
-                         ? "the server refuses the login of " + user
-                         : fmt::format("the server rejects a query that {} needs", user)) +
-                    (details ? fmt::format(": {}", result.error.view()) : std::string());
+            text += text.empty() ? "" : "; ";
+            text += result.state == LoginVerdict::refused
+                        ? fmt::format("the server refuses the login of {}", user)
+                        : fmt::format("the server rejects a query that {} needs", user);
+            text += details ? fmt::format(": {}", result.error.view()) : "";
         }
     }
     return text;

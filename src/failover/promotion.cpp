@@ -1,7 +1,6 @@
 // promotion.cpp: queries the servers, chooses the standby to promote with successor.h, and promotes it.
 #include "common/log.h"
 #include "failover/steps.h"
-#include "failover/successor.h"
 #include "pgclient/standing.h"
 
 #include <algorithm>
@@ -162,16 +161,14 @@ Error leadership_lost(RunningOperation &op, int node) {
 // deadline against its own clock, because the request may be delayed in transit for any length of time.
 Status promote_within_lease(RunningOperation &op, int node) {
     while (op.leads()) {
-        const auto clock = op.query_row(node, "SELECT extract(epoch FROM pg_catalog.clock_timestamp())", 1);
+        const auto clock = op.query_row(node, "SELECT extract(epoch FROM pg_catalog.clock_timestamp())");
         if (!clock) {
             return clock.error();
         }
         const auto left = std::chrono::duration<double>(op.lease_left() - kClockMargin);
         const auto asked =
-            op.query_row(node,
-                         "SELECT CASE WHEN extract(epoch FROM pg_catalog.clock_timestamp()) < " + clock->front() +
-                             " + " + std::to_string(left.count()) + " THEN pg_catalog.pg_promote(false) END",
-                         1);
+            op.query_row(node, "SELECT CASE WHEN extract(epoch FROM pg_catalog.clock_timestamp()) < " + clock->front() +
+                                   " + " + std::to_string(left.count()) + " THEN pg_catalog.pg_promote(false) END");
         if (!asked) {
             return asked.error();
         }
@@ -185,11 +182,7 @@ Status promote_within_lease(RunningOperation &op, int node) {
 Status request_promotion(RunningOperation &op, int node) {
     const Status asked =
         op.asks_leave ? promote_within_lease(op, node) : op.execute(node, "SELECT pg_catalog.pg_promote(false)");
-    if (!asked) {
-        return Error{.message = fmt::format("{} (see cluster_admin_user)", asked.error().message),
-                     .sqlstate = asked.error().sqlstate};
-    }
-    return Ok{};
+    return asked ? asked : Error{asked.error().message + " (see cluster_admin_user)", asked.error().sqlstate};
 }
 
 // Waits until a standby that was asked to promote has left recovery.
@@ -252,10 +245,9 @@ class PromotionWait {
 
     bool has_left_recovery() {
         const bool wakes = wake_ == Wake::yes && polls_++ % kPollsPerWake == 0;
-        const auto row = op_.query_row(node_,
-                                       wakes ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
-                                             : "SELECT pg_catalog.pg_is_in_recovery()",
-                                       1);
+        const auto row =
+            op_.query_row(node_, wakes ? "SELECT pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_reload_conf()"
+                                       : "SELECT pg_catalog.pg_is_in_recovery()");
         return row && row->front() == "f";
     }
 

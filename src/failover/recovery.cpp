@@ -88,7 +88,7 @@ class Recovery {
             if (node == node_ || op_.snapshot(node).status != NodeStatus::up) {
                 continue;
             }
-            const auto row = op_.query_row(node, "SELECT pg_catalog.current_setting('primary_conninfo')", 1);
+            const auto row = op_.query_row(node, "SELECT pg_catalog.current_setting('primary_conninfo')");
             if (row && may_lend_login(op_.config, row->front())) {
                 conninfo = row->front();
                 if (node != primary_) { // prefer a standby's login, which is known to be in use
@@ -116,7 +116,7 @@ class Recovery {
     // primary's own primary_slot_name.
     Status settle_slot() {
         if (!slot_) {
-            const auto row = op_.query_row(node_, kConfiguredSlot, 1);
+            const auto row = op_.query_row(node_, kConfiguredSlot);
             if (!row) {
                 return row.error();
             }

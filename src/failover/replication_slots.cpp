@@ -1,7 +1,6 @@
 // replication_slots.cpp: moves the standbys' physical slots to a new primary, and keeps logical failover slots usable.
 #include "common/log.h"
 #include "common/number_text.h"
-#include "failover/running_operation.h"
 #include "failover/steps.h"
 
 #include <algorithm>
@@ -68,7 +67,7 @@ void drop_stale_failover_slots(RunningOperation &op, int standby, int primary) {
     for (const auto &slot : originals ? *originals : Rows()) {
         const std::string &name = slot.front();
         const auto replaced = op.query_row(
-            primary, fmt::format("SELECT count(*){} AND slot_name = {}", kFailoverSlots, sql_literal(name)), 1);
+            primary, fmt::format("SELECT count(*){} AND slot_name = {}", kFailoverSlots, sql_literal(name)));
         if (!replaced || replaced->front() == "0") {
             continue;
         }
@@ -155,11 +154,9 @@ std::vector<SlotUser> slot_users(RunningOperation &op, int primary) {
 
 // An active slot is not proof of another standby: its WAL sender may not have noticed yet that its standby is gone.
 bool is_used_by_another(RunningOperation &op, int node, int source, const std::string &name) {
-    const auto active =
-        op.query_row(source,
-                     "SELECT pg_catalog.count(*) FROM pg_catalog.pg_replication_slots WHERE active AND slot_name = " +
-                         sql_literal(name),
-                     1);
+    const auto active = op.query_row(
+        source, "SELECT pg_catalog.count(*) FROM pg_catalog.pg_replication_slots WHERE active AND slot_name = " +
+                    sql_literal(name));
     return active && active->front() != "0" && std::ranges::any_of(slot_users(op, source), [&](const SlotUser &user) {
                return user.standby && user.node != node && user.slot == name;
            });
@@ -168,7 +165,7 @@ bool is_used_by_another(RunningOperation &op, int node, int source, const std::s
 } // namespace
 
 Result<std::string> slot_name(RunningOperation &op, int node) {
-    auto row = op.query_row(node, "SELECT pg_catalog.current_setting('primary_slot_name')", 1);
+    auto row = op.query_row(node, "SELECT pg_catalog.current_setting('primary_slot_name')");
     return row ? Result<std::string>(std::move(row->front())) : row.error();
 }
 
@@ -176,8 +173,7 @@ Result<std::string> slot_after_demotion(RunningOperation &op, int primary, int s
     const auto own = op.query_row(
         primary,
         "SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE slot_name = s.name) THEN '' "
-        "ELSE s.name END FROM (SELECT pg_catalog.current_setting('primary_slot_name') AS name) s",
-        1);
+        "ELSE s.name END FROM (SELECT pg_catalog.current_setting('primary_slot_name') AS name) s");
     if (!own) {
         return own.error();
     }

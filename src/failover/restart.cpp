@@ -1,7 +1,6 @@
 // restart.cpp: restarts one server with restart_command, while new transactions are kept away from that server.
 #include "common/number_text.h"
 #include "failover/operation.h"
-#include "failover/running_operation.h"
 #include "failover/steps.h"
 #include "pgclient/server_version.h"
 #include "shm/names.h"

@@ -3,7 +3,6 @@
 
 #include "common/log.h"
 #include "common/number_text.h"
-#include "failover/running_operation.h"
 
 namespace pgbalancer {
 
@@ -83,7 +82,7 @@ Status RestoreWatch::set_aside() {
     // Wait for the reload, because a crash restart keeps the postmaster's loaded settings. The postmaster reads the
     // files before it signals its children, so a new value in this session proves that the postmaster has it.
     const auto reloaded = [this] {
-        const auto row = op_->query_row(node_, "SELECT current_setting('restore_command')", 1);
+        const auto row = op_->query_row(node_, "SELECT current_setting('restore_command')");
         return !row || row->front().starts_with(kSetAside);
     };
     if (reload_server(*op_, node_) && server_version_ >= 140000) {
@@ -94,7 +93,7 @@ Status RestoreWatch::set_aside() {
 
 Status RestoreWatch::begin_restart() {
     // Late in a promotion standby.signal is gone, and the server would restart as a primary on its old timeline.
-    const auto is_standby = op_->query_row(node_, "SELECT (pg_stat_file('standby.signal', true)).size IS NOT NULL", 1);
+    const auto is_standby = op_->query_row(node_, "SELECT (pg_stat_file('standby.signal', true)).size IS NOT NULL");
     if (!is_standby) {
         return is_standby.error();
     }

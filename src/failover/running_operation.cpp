@@ -1,19 +1,12 @@
 #include "failover/running_operation.h"
 
-#include "common/clock.h"
-#include "common/heartbeat.h"
 #include "common/log.h"
 #include "common/number_text.h"
 #include "common/own_machine.h"
 #include "common/words.h"
-#include "failover/commands.h"
-#include "failover/operation.h"
 #include "failover/steps.h"
-#include "failover/successor.h"
 
-#include <algorithm>
 #include <cerrno>
-#include <poll.h>
 #include <sys/socket.h>
 
 namespace pgbalancer {
@@ -150,18 +143,13 @@ void ServerSession::continue_login() {
     const bool is_open = connection_.state() == PgConnection::State::open;
     if (is_open ? options_.note_login(PQserverVersion(connection_.get()))
                 : options_.note_refusal(connection_.error())) {
-        log_in_again();
+        close(); // reconnect with the session options that suit this server
+        begin(*query_);
     } else if (is_open) {
         send();
     } else {
         fail();
     }
-}
-
-// Reconnects with the session options that suit this server.
-void ServerSession::log_in_again() {
-    close();
-    begin(*query_);
 }
 
 // Sending does not block, because the statements are short enough for the socket's buffer.
@@ -360,7 +348,7 @@ BackendConfig RunningOperation::as_source(int node) const {
 bool RunningOperation::is_lost(int node) {
     const NodeSnapshot seen = snapshot(node);
     return seen.status == NodeStatus::down && wall_now_us() - seen.last_status_change_us >= kLostUs &&
-           !query_row(node, "SELECT 1", 1);
+           !query_row(node, "SELECT 1");
 }
 
 Result<Rows> RunningOperation::query(int node, const std::string &statement, std::chrono::milliseconds timeout) {

@@ -65,7 +65,6 @@ class ServerSession {
     // Returns what to wait for. The descriptor is -1 if there is none.
     pollfd awaited() const;
     void continue_login();
-    void log_in_again();
     void send();
     void read_answer();
     void finish();
@@ -149,7 +148,7 @@ class RunningOperation {
     // These run one statement. An error message begins with the node's name.
     Result<Rows> query(int node, const std::string &statement, std::chrono::milliseconds timeout = kStatementTime);
     // The statement must return one row with `columns` columns.
-    Result<std::vector<std::string>> query_row(int node, const std::string &statement, size_t columns,
+    Result<std::vector<std::string>> query_row(int node, const std::string &statement, size_t columns = 1,
                                                std::chrono::milliseconds timeout = kStatementTime);
     Status execute(int node, const std::string &statement, std::chrono::milliseconds timeout = kStatementTime);
     // Runs a statement on all `nodes` in parallel. Returns the results in the same order; errors do not name the node.

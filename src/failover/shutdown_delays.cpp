@@ -1,7 +1,6 @@
 // shutdown_delays.cpp: keeps a primary's WAL archiver and the receivers of its WAL from delaying its shutdown.
 #include "common/log.h"
 #include "common/number_text.h"
-#include "failover/running_operation.h"
 #include "failover/steps.h"
 
 #include <optional>
@@ -42,7 +41,7 @@ std::optional<Archiving> start_archiving(RunningOperation &op, int primary) {
     }
     (void)op.execute(primary, "SELECT pg_switch_wal()");
     const auto newest = op.query_row(
-        primary, "SELECT max(name COLLATE \"C\") FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", 1);
+        primary, "SELECT max(name COLLATE \"C\") FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'");
     if (!newest) {
         return std::nullopt;
     }
@@ -193,8 +192,7 @@ std::string await_senders(RunningOperation &op, int primary, const std::string &
     std::string names;
     const auto none = [&] {
         const auto row = op.query_row(
-            primary, fmt::format("SELECT string_agg('\"' || r.application_name || '\"', ', '){}{}", kSenders, behind),
-            1);
+            primary, fmt::format("SELECT string_agg('\"' || r.application_name || '\"', ', '){}{}", kSenders, behind));
         names = row ? row->front() : "";
         return names.empty();
     };
@@ -205,7 +203,7 @@ std::string await_senders(RunningOperation &op, int primary, const std::string &
 } // namespace
 
 void limit_senders_at_shutdown(RunningOperation &op, int primary) {
-    const auto flushed = op.query_row(primary, "SELECT pg_current_wal_flush_lsn()", 1);
+    const auto flushed = op.query_row(primary, "SELECT pg_current_wal_flush_lsn()");
     if (!flushed) {
         return;
     }

@@ -143,9 +143,6 @@ struct ReceiverState {
 };
 ReceiverState receiver_state(RunningOperation &op, int node, int primary);
 
-// Returns the timeline that the primary writes, or 0 if the query fails.
-uint32_t timeline_of(RunningOperation &op, int primary);
-
 // Returns true if the node now receives WAL from `primary`, and has reached the primary's timeline.
 bool receives_from(RunningOperation &op, int node, int primary);
 

@@ -64,7 +64,7 @@ class Switchover {
         if (Status done = checkpoint(); !done) {
             return done;
         }
-        const auto written = op_.query_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn()", 1);
+        const auto written = op_.query_row(primary_, "SELECT pg_catalog.pg_current_wal_flush_lsn()");
         if (!written) {
             return written.error();
         }
@@ -142,7 +142,7 @@ class Switchover {
         Status promoted = promote(op_, successor_);
         // Retry while the successor answers: once asked to promote it will leave recovery, so there is no way back.
         while (!promoted && promoted.error().sqlstate != kPromotionWithdrawn && op_.leads() &&
-               op_.query_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()", 1) &&
+               op_.query_row(successor_, "SELECT pg_catalog.pg_is_in_recovery()") &&
                op_.config.failover_command.empty()) {
             promoted = promote(op_, successor_);
         }
@@ -160,7 +160,7 @@ class Switchover {
         bool answered = false;
         const auto there = [&] {
             const auto row = op_.query_row(
-                successor_, fmt::format("SELECT pg_catalog.{}{}::pg_catalog.pg_lsn", condition, sql_literal(lsn)), 1);
+                successor_, fmt::format("SELECT pg_catalog.{}{}::pg_catalog.pg_lsn", condition, sql_literal(lsn)));
             answered = row.operator bool();
             return !answered || row->front() == "t";
         };

@@ -12,7 +12,6 @@
 #include <ctime>
 #include <iterator>
 #include <optional>
-#include <string>
 #include <utility>
 
 namespace pgbalancer {

@@ -1,17 +1,17 @@
 #include "child/login/hba.h"
 
+#include "common/c_handle.h"
+
 #include <algorithm>
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
 #include <filesystem>
 #include <ifaddrs.h>
-#include <memory>
 #include <pwd.h>
 #include <strings.h>
 #include <sys/socket.h>
 #include <utility>
-#include <vector>
 
 namespace pgbalancer {
 
@@ -226,10 +226,6 @@ IdentityCheck check_name(const char *kind, std::string_view what, std::string_vi
                                             : fmt::format("which map \"{}\" does not map to this user", rule.map)));
 }
 
-struct CloseFile {
-    void operator()(FILE *file) const { fclose(file); }
-};
-
 } // namespace
 
 IdentityCheck check_certificate(const HbaRule &rule, const HbaRequest &request, const IdentMaps &maps) {
@@ -264,7 +260,7 @@ Result<std::string> peer_os_user(int socket) {
     if (getsockopt(socket, SOL_SOCKET, SO_PEERCRED, &peer, &size) != 0 || size != sizeof peer) {
         return make_error("could not get peer credentials: {}", strerror(errno));
     }
-    const std::unique_ptr<FILE, CloseFile> accounts(fopen("/etc/passwd", "re"));
+    const CHandle<FILE, fclose> accounts(fopen("/etc/passwd", "re"));
     if (accounts == nullptr) {
         return make_error("/etc/passwd: {}", strerror(errno));
     }

@@ -92,12 +92,8 @@ class SyntaxTranslator {
 
 // True if the expression has a non-greedy quantifier. Without one, the longest match wins, as POSIX requires.
 bool has_non_greedy_quantifier(std::string_view expression) {
-    for (const std::string_view quantifier : {"*?", "+?", "??", "}?"}) {
-        if (expression.find(quantifier) != std::string_view::npos) {
-            return true;
-        }
-    }
-    return false;
+    const auto has = [&](std::string_view quantifier) { return expression.find(quantifier) != std::string_view::npos; };
+    return has("*?") || has("+?") || has("??") || has("}?");
 }
 
 } // namespace

@@ -1,5 +1,4 @@
 // hba_parser.cpp: turns the fields of one pool_hba line into a rule, with PostgreSQL's error messages. Pure.
-#include "authenticator/password_check.h"
 #include "child/login/hba.h"
 
 #include <algorithm>
@@ -8,13 +7,7 @@
 #include <cstdint>
 #include <cstdlib>
 #include <iterator>
-#include <memory>
-#include <optional>
-#include <span>
-#include <string>
-#include <string_view>
 #include <utility>
-#include <vector>
 
 namespace pgbalancer {
 
@@ -183,11 +176,6 @@ constexpr OptionEntry kOptions[] = {
     {"delegate_ident_mapping", kOauth, "oauth"},
 };
 
-struct Option {
-    std::string_view name;
-    std::string_view value;
-};
-
 class OptionReader {
   public:
     OptionReader(const MethodEntry &method, HbaRule &rule) : method_(method), rule_(rule) {}
@@ -214,22 +202,22 @@ class OptionReader {
             const bool may_be_secret = method_.bit == kLdap || method_.bit == kRadius;
             return "authentication option not in name=value format" + (may_be_secret ? "" : ": " + token.text);
         }
-        const Option option{.name = std::string_view(token.text).substr(0, equals),
-                            .value = std::string_view(token.text).substr(equals + 1)};
-        const auto *const known = std::ranges::find(kOptions, option.name, &OptionEntry::name);
+        const std::string_view name = std::string_view(token.text).substr(0, equals);
+        const std::string_view value = std::string_view(token.text).substr(equals + 1);
+        const auto *const known = std::ranges::find(kOptions, name, &OptionEntry::name);
         if (known == std::end(kOptions)) {
-            return fmt::format("unrecognized authentication option name: \"{}\"", option.name);
+            return fmt::format("unrecognized authentication option name: \"{}\"", name);
         }
         if (known->methods != kAnyMethod && (known->methods & method_.bit) == 0) {
-            return fmt::format("authentication option \"{}\" is only valid for authentication methods {}", option.name,
+            return fmt::format("authentication option \"{}\" is only valid for authentication methods {}", name,
                                known->method_names);
         }
-        return option.name == "clientcert"   ? set_client_cert(option.value)
-               : option.name == "clientname" ? set_client_name(option.value)
-               : option.name == "map"        ? set_map(option.value)
-               : method_.bit == kLdap        ? ldap_.set(option.name, option.value)
-               : method_.bit == kPam         ? set_pam(option)
-                                             : std::string();
+        return name == "clientcert"   ? set_client_cert(value)
+               : name == "clientname" ? set_client_name(value)
+               : name == "map"        ? set_map(value)
+               : method_.bit == kLdap ? ldap_.set(name, value)
+               : method_.bit == kPam  ? set_pam(name, value)
+                                      : std::string();
     }
 
     std::string set_map(std::string_view value) {
@@ -237,11 +225,11 @@ class OptionReader {
         return {};
     }
 
-    std::string set_pam(const Option &option) {
-        if (option.name == "pam_use_hostname") {
-            pam_.uses_host_name = option.value == "1";
-        } else if (!option.value.empty()) {
-            pam_.service = option.value;
+    std::string set_pam(std::string_view name, std::string_view value) {
+        if (name == "pam_use_hostname") {
+            pam_.uses_host_name = value == "1";
+        } else if (!value.empty()) {
+            pam_.service = value;
         }
         return {};
     }

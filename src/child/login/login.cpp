@@ -1,12 +1,9 @@
 #include "child/login/login.h"
 
-#include "child/login/hba.h"
-#include "child/login/passwords.h"
 #include "child/protocol/wire.h"
 #include "common/random.h"
 
 #include <algorithm>
-#include <utility>
 
 namespace pgbalancer {
 

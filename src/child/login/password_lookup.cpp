@@ -11,10 +11,7 @@ namespace pgbalancer {
 namespace {
 
 std::string key_of_user(std::string_view database, std::string_view user) {
-    std::string key(database);
-    key += '\0';
-    key += user;
-    return key;
+    return std::string(database).append(1, '\0').append(user);
 }
 
 } // namespace
@@ -76,31 +73,30 @@ void FetchedSecrets::ask_again() {
 }
 
 FetchedSecret read_auth_query_answer(const PGresult &answer, std::string_view user) {
-    const auto no_secret = [](std::string why) { return FetchedSecret{.secret = {}, .why_not = std::move(why)}; };
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK) {
         const std::string message = tidy_message(PQresultErrorMessage(&answer));
-        return no_secret("auth_query failed: " +
-                         (message.empty() ? "the statement is not a query that returns rows" : message));
+        return {.why_not = "auth_query failed: " +
+                           (message.empty() ? "the statement is not a query that returns rows" : message)};
     }
     const int columns = PQnfields(&answer);
     if (columns != 2 && columns != 3) {
-        return no_secret(fmt::format("auth_query must return two or three columns, not {}", columns));
+        return {.why_not = fmt::format("auth_query must return two or three columns, not {}", columns)};
     }
     if (PQntuples(&answer) == 0 || (PQntuples(&answer) == 1 && PQgetisnull(&answer, 0, 0) != 0)) {
-        return no_secret("auth_query returned no row for the user");
+        return {.why_not = "auth_query returned no row for the user"};
     }
     if (PQntuples(&answer) > 1 || user != PQgetvalue(&answer, 0, 0)) {
-        return no_secret("auth_query returned a row for a different user, or more than one row");
+        return {.why_not = "auth_query returned a row for a different user, or more than one row"};
     }
     if (PQgetisnull(&answer, 0, 1) != 0) {
-        return no_secret("auth_query returned no password: the user has none, or the password has expired");
+        return {.why_not = "auth_query returned no password: the user has none, or the password has expired"};
     }
     Result<Secret> secret = parse_secret(PQgetvalue(&answer, 0, 1));
     if (!secret) {
-        return no_secret("auth_query returned an unusable password: " + secret.error().message);
+        return {.why_not = "auth_query returned an unusable password: " + secret.error().message};
     }
     const std::string_view may_log_in = columns == 3 ? PQgetvalue(&answer, 0, 2) : "t";
-    return {.secret = std::move(*secret), .why_not = {}, .may_log_in = may_log_in == "t"};
+    return {.secret = std::move(*secret), .may_log_in = may_log_in == "t"};
 }
 
 int choose_lookup_node(std::span<const LookupNode> nodes) {

@@ -17,11 +17,11 @@
 namespace pgbalancer {
 
 struct FetchedSecret {
-    std::optional<Secret> secret; // if unset, the login is refused
-    std::string why_not;          // for the log: why there is no secret
-    bool may_log_in = true;       // if false, the client is refused after it has proved its password
-    bool no_server = false;       // no server was available for the query
-    bool hashes_are_md5 = false;  // the last hash fetched was md5, so an unknown user is asked for md5 too
+    std::optional<Secret> secret = {}; // if unset, the login is refused
+    std::string why_not = {};          // for the log: why there is no secret
+    bool may_log_in = true;            // if false, the client is refused after it has proved its password
+    bool no_server = false;            // no server was available for the query
+    bool hashes_are_md5 = false;       // the last hash fetched was md5, so an unknown user is asked for md5 too
 };
 
 // Caches the results of auth_query, for bursts of client logins and for pgbalancer's own logins to servers. One per

@@ -1,6 +1,5 @@
 #include "child/login/scram.h"
 
-#include "child/login/passwords.h"
 #include "child/protocol/wire.h"
 #include "common/random.h"
 #include "common/words.h"
@@ -8,7 +7,6 @@
 #include <algorithm>
 #include <array>
 #include <charconv>
-#include <optional>
 #include <utility>
 
 namespace pgbalancer {
@@ -211,10 +209,7 @@ Result<ClientFirst, AuthError> parse_client_first(std::string_view message, Scra
         char ignored;
         take_any(rest, ignored, error);
     }
-    if (error) {
-        return *error;
-    }
-    return first;
+    return error ? Result<ClientFirst, AuthError>(*error) : first;
 }
 
 Result<ClientFinal, AuthError> parse_client_final(std::string_view message, char cbind_flag,

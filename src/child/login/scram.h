@@ -11,7 +11,6 @@
 #include "common/result.h"
 
 #include <cstdint>
-#include <optional>
 #include <string>
 #include <string_view>
 

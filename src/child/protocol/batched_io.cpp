@@ -7,7 +7,6 @@
 #include <cerrno>
 #include <cstring>
 #include <liburing.h>
-#include <span>
 #include <sys/socket.h>
 
 namespace pgbalancer {

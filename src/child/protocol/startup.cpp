@@ -3,7 +3,6 @@
 #include "child/protocol/wire.h"
 
 #include <algorithm>
-#include <array>
 
 namespace pgbalancer {
 

@@ -273,6 +273,18 @@ bool name_fits_host(std::string_view name, std::string_view host) {
            same_word(name.substr(1), host.substr(dot));
 }
 
+// Verifies a server's certificate chain, and its name by libpq's rules. OpenSSL's own rules for names differ.
+int verify_chain_and_name(X509_STORE_CTX *chain, void *host) noexcept {
+    if (X509_verify_cert(chain) != 1) {
+        return 0;
+    }
+    if (!certificate_names_host(*X509_STORE_CTX_get0_cert(chain), *static_cast<const std::string *>(host))) {
+        X509_STORE_CTX_set_error(chain, X509_V_ERR_HOSTNAME_MISMATCH);
+        return 0;
+    }
+    return 1;
+}
+
 } // namespace
 
 bool certificate_names_host(const X509 &certificate, const std::string &host) {
@@ -303,22 +315,6 @@ bool certificate_names_host(const X509 &certificate, const std::string &host) {
     const int place = has_kind_of_host ? -1 : X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
     return place >= 0 && name_fits_host(bytes_in(X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, place))), host);
 }
-
-namespace {
-
-// Verifies a server's certificate chain, and its name by libpq's rules. OpenSSL's own rules for names differ.
-int verify_chain_and_name(X509_STORE_CTX *chain, void *host) noexcept {
-    if (X509_verify_cert(chain) != 1) {
-        return 0;
-    }
-    if (!certificate_names_host(*X509_STORE_CTX_get0_cert(chain), *static_cast<const std::string *>(host))) {
-        X509_STORE_CTX_set_error(chain, X509_V_ERR_HOSTNAME_MISMATCH);
-        return 0;
-    }
-    return 1;
-}
-
-} // namespace
 
 TlsConnectorRef TlsConnector::reload(const ServerTls &how, const std::string &host, const TlsConnectorRef &former,
                                      std::vector<std::string> &errors) {

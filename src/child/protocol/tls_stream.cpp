@@ -1,7 +1,6 @@
 #include "child/protocol/tls_stream.h"
 
 #include "child/credentials.h"
-#include "child/protocol/tls_context.h"
 #include "child/protocol/wire.h"
 #include "common/c_handle.h"
 #include "common/system_error.h"
@@ -20,7 +19,6 @@
 #include <openssl/x509v3.h>
 #include <poll.h>
 #include <sys/socket.h>
-#include <utility>
 
 namespace pgbalancer {
 

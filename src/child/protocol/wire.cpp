@@ -3,7 +3,6 @@
 #include "common/words.h"
 
 #include <algorithm>
-#include <cstdint>
 #include <iconv.h>
 
 namespace pgbalancer {
@@ -34,6 +33,20 @@ template <class Take> void for_each_field(std::string_view body, Take take) {
     }
 }
 
+void append_report(std::string &out, char type, std::string_view severity, std::string_view sqlstate,
+                   std::string_view message, std::string_view detail, std::string_view hint) {
+    MessageWriter w(out);
+    w.begin(type);
+    w.u8('S').string(severity).u8('V').string(severity).u8('C').string(sqlstate).u8('M').string(message);
+    if (!detail.empty()) {
+        w.u8('D').string(detail);
+    }
+    if (!hint.empty()) {
+        w.u8('H').string(hint);
+    }
+    w.u8(0).end();
+}
+
 } // namespace
 
 ServerReport read_report(std::string_view body) {
@@ -54,24 +67,6 @@ ServerReport read_report(std::string_view body) {
     }
     return out;
 }
-
-namespace {
-
-void append_report(std::string &out, char type, std::string_view severity, std::string_view sqlstate,
-                   std::string_view message, std::string_view detail, std::string_view hint) {
-    MessageWriter w(out);
-    w.begin(type);
-    w.u8('S').string(severity).u8('V').string(severity).u8('C').string(sqlstate).u8('M').string(message);
-    if (!detail.empty()) {
-        w.u8('D').string(detail);
-    }
-    if (!hint.empty()) {
-        w.u8('H').string(hint);
-    }
-    w.u8(0).end();
-}
-
-} // namespace
 
 void append_error(std::string &out, std::string_view severity, std::string_view sqlstate, std::string_view message,
                   std::string_view detail, std::string_view hint) {

@@ -7,7 +7,6 @@
 #include <cstdint>
 #include <cstring>
 #include <endian.h>
-#include <optional>
 #include <string>
 #include <string_view>
 
