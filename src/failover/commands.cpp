@@ -18,8 +18,6 @@ std::string directory_of(const BackendConfig *node) { return node == nullptr ? "
 // Prefix of the environment variable that carries a placeholder's value. The placeholder's letter is appended.
 constexpr std::string_view kValueVariable = "PGBALANCER_VALUE_";
 
-bool is_digit(char c) { return c >= '0' && c <= '9'; }
-
 } // namespace
 
 ShellCommand fill_in(std::string_view command, const CommandNodes &nodes, std::string_view action) {
@@ -59,7 +57,7 @@ std::string values_for_log(const ShellCommand &command) {
 int percent_in(std::string_view line) {
     for (size_t end = line.rfind('%'); end != std::string_view::npos && end > 0; end = line.rfind('%', end - 1)) {
         size_t begin = end;
-        while (begin > 0 && is_digit(line[begin - 1])) {
+        while (begin > 0 && line[begin - 1] >= '0' && line[begin - 1] <= '9') {
             begin--;
         }
         int value = 0;

@@ -162,6 +162,12 @@ bool is_used_by_another(RunningOperation &op, int node, int source, const std::s
            });
 }
 
+// Drops the inactive physical slots that meet the SQL condition. A failure is ignored: the slots only retain WAL.
+void drop_idle_slots(RunningOperation &op, int node, const std::string &condition) {
+    (void)op.execute(
+        node, fmt::format("SELECT pg_catalog.pg_drop_replication_slot(slot_name){} AND {}", kIdleSlots, condition));
+}
+
 } // namespace
 
 Result<std::string> slot_name(RunningOperation &op, int node) {
@@ -189,9 +195,7 @@ std::string provide_slot(RunningOperation &op, int node, int source, const std::
                           : name;
     const std::string is_it = "slot_name = " + sql_literal(own);
     // Drop an existing slot whose WAL has been removed, because no standby can use it.
-    (void)op.execute(
-        source, fmt::format("SELECT pg_catalog.pg_drop_replication_slot(slot_name){} AND wal_status = 'lost' AND {}",
-                            kIdleSlots, is_it));
+    drop_idle_slots(op, source, "wal_status = 'lost' AND " + is_it);
     const Status made =
         op.execute(source, fmt::format("SELECT pg_catalog.pg_create_physical_replication_slot({}, {}) WHERE NOT "
                                        "EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE {})",
@@ -214,11 +218,7 @@ Status set_slot(RunningOperation &op, int node, const std::string &name) {
 
 void drop_unused_slot(RunningOperation &op, int source, const std::string &name) {
     if (!name.empty()) {
-        (void)op.execute(
-            source,
-            fmt::format(
-                "SELECT pg_catalog.pg_drop_replication_slot(slot_name){} AND restart_lsn IS NULL AND slot_name = {}",
-                kIdleSlots, sql_literal(name)));
+        drop_idle_slots(op, source, "restart_lsn IS NULL AND slot_name = " + sql_literal(name));
     }
 }
 
@@ -238,10 +238,7 @@ void clean_up_slots(RunningOperation &op, int primary) {
         for (const auto &slot : idle ? *idle : Rows()) {
             const std::string &name = slot[0];
             if (std::ranges::find(users, name, &SlotUser::slot) != users.end()) {
-                (void)op.execute(
-                    standby.node,
-                    fmt::format("SELECT pg_catalog.pg_drop_replication_slot(slot_name){} AND slot_name = {}",
-                                kIdleSlots, sql_literal(name)));
+                drop_idle_slots(op, standby.node, "slot_name = " + sql_literal(name));
             } else if (number_or_zero<uint64_t>(slot[1]) > 0) {
                 log_at(LogLevel::warning,
                        "{} keeps {} bytes of WAL for the replication slot \"{}\", which is not in use; drop the slot "

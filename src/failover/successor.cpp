@@ -82,7 +82,11 @@ class SuccessorChoice {
     SuccessorChoice(std::span<const NodeFacts> nodes, const SuccessionRules &rules) : nodes_(nodes), rules_(rules) {}
 
     Succession decide() {
-        find_caught_up_lsn();
+        for (const NodeFacts &node : nodes_) {
+            if (is_caught_up(node)) {
+                caught_up_lsn_ = std::max({caught_up_lsn_, node.reported.received_lsn, rules_.primary_lsn});
+            }
+        }
         for (const NodeFacts &node : nodes_) {
             if (node.status == NodeStatus::removed) {
                 continue;
@@ -114,13 +118,6 @@ class SuccessorChoice {
         return *std::ranges::find(result_.nodes, candidate.facts->node, &Assessment::node);
     }
 
-    void find_caught_up_lsn() {
-        for (const NodeFacts &node : nodes_) {
-            if (is_caught_up(node)) {
-                caught_up_lsn_ = std::max({caught_up_lsn_, node.reported.received_lsn, rules_.primary_lsn});
-            }
-        }
-    }
     bool is_caught_up(const NodeFacts &node) const {
         return node.answered && node.reported.in_recovery &&
                (node.caught_up || (rules_.orderly && node.reported.receives));

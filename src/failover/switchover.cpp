@@ -125,12 +125,8 @@ class Switchover {
         if (!last) {
             return last.error();
         }
-        if (!last->empty()) {
-            if (Status received = await_position("pg_last_wal_receive_lsn() > ", *last); !received) {
-                return received;
-            }
-        }
-        return take_over();
+        const Status received = last->empty() ? Ok{} : await_position("pg_last_wal_receive_lsn() > ", *last);
+        return received ? take_over() : received;
     }
 
     // Promotes the successor and redirects the other standbys. The successor must have all WAL of the old primary.

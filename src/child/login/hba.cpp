@@ -118,7 +118,8 @@ void HbaRules::reload(const Config &config, FileProblems &problems) {
     if (auto loaded = load_rules(config, problems)) {
         rules_ = std::move(loaded->rules_);
     }
-    if (auto maps = uses_map() ? load_maps(config, problems) : IdentMaps()) {
+    const bool uses_map = std::ranges::any_of(rules_, [](const HbaRule &rule) { return !rule.map.empty(); });
+    if (auto maps = uses_map ? load_maps(config, problems) : IdentMaps()) {
         maps_ = std::move(*maps);
     }
 }
@@ -169,10 +170,6 @@ std::optional<HbaRules> HbaRules::parse(std::string_view text, const std::string
         problems.errors.push_back(name + ": contains no entries");
     }
     return problems.errors.size() == errors ? std::optional(std::move(out)) : std::nullopt;
-}
-
-bool HbaRules::uses_map() const {
-    return std::ranges::any_of(rules_, [](const HbaRule &rule) { return !rule.map.empty(); });
 }
 
 bool HbaRules::has_external_rule() const {

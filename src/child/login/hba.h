@@ -96,7 +96,6 @@ class HbaRules {
 
   private:
     static std::optional<HbaRules> load_rules(const Config &config, FileProblems &problems);
-    bool uses_map() const;
 
     std::vector<HbaRule> rules_;
     IdentMaps maps_;

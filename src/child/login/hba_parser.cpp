@@ -212,17 +212,16 @@ class OptionReader {
             return fmt::format("authentication option \"{}\" is only valid for authentication methods {}", name,
                                known->method_names);
         }
+        if (name == "map") {
+            rule_.map = value;
+            return {};
+        }
         return name == "clientcert"   ? set_client_cert(value)
                : name == "clientname" ? set_client_name(value)
-               : name == "map"        ? set_map(value)
+
                : method_.bit == kLdap ? ldap_.set(name, value)
                : method_.bit == kPam  ? set_pam(name, value)
                                       : std::string();
-    }
-
-    std::string set_map(std::string_view value) {
-        rule_.map = value;
-        return {};
     }
 
     std::string set_pam(std::string_view name, std::string_view value) {

@@ -94,9 +94,7 @@ bool is_mapped_only_by_all(const Config &config, const StartupMessage &startup) 
 } // namespace
 
 Login::Outcome Login::refuse(std::string sqlstate, std::string message, std::string log_detail) {
-    refusal_.sqlstate = std::move(sqlstate);
-    refusal_.message = std::move(message);
-    refusal_.log_detail = std::move(log_detail);
+    refusal_ = {{std::move(sqlstate), std::move(message), {}, std::move(log_detail)}};
     return Outcome::refused;
 }
 

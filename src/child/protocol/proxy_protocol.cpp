@@ -2,6 +2,7 @@
 
 #include "child/protocol/wire.h"
 #include "common/number_text.h"
+#include "common/words.h"
 
 #include <algorithm>
 #include <array>
@@ -34,9 +35,7 @@ Result<ProxyHeader> read_line(std::string_view line, size_t size) {
     std::array<std::string_view, 5> words; // family, both addresses, both ports
     size_t count = 0;
     for (std::string_view rest = line; count < words.size(); count++) {
-        const size_t blank = rest.find(' ');
-        words[count] = count + 1 < words.size() ? rest.substr(0, blank) : rest;
-        rest.remove_prefix(blank == std::string_view::npos ? rest.size() : blank + 1);
+        words[count] = count + 1 < words.size() ? take_until(rest, ' ') : rest;
     }
     if (words[0] == "UNKNOWN") {
         return ProxyHeader{.size = size, .client = {}};
