@@ -66,7 +66,7 @@ namespace {
 
 constexpr int kMaxEncryptionRequests = 2; // one for TLS and one for GSSAPI, as in PostgreSQL
 // The codes of the Authentication messages.
-enum AuthenticationCode : uint32_t { kAskCleartext = 3, kAskMd5 = 5, kAskSasl = 10, kSaslContinue, kSaslFinal };
+enum ClientAuthCode : uint32_t { kAskCleartext = 3, kAskMd5 = 5, kAskSasl = 10, kSaslContinue, kSaslFinal };
 constexpr uint32_t kMaxPasswordLength = kMaxPasswordMessageBytes + 4;
 
 void append_authentication(std::string &out, uint32_t code, std::string_view data = {}) {
