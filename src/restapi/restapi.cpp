@@ -6,11 +6,10 @@
 #include "config/config_loader.h"
 #include "ipc/control_loop.h"
 #include "pgclient/environment.h"
-#include "restapi/core/api.h"
-#include "restapi/core/face_ports.h"
+#include "restapi/core/api_server.h"
 #include "restapi/helios/helios_face.h"
-#include "restapi/native/native_face.h"
-#include "restapi/patroni/patroni_face.h"
+#include "restapi/native/native_api.h"
+#include "restapi/patroni/patroni_api.h"
 
 #include <algorithm>
 #include <csignal>

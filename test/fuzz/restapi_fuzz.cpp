@@ -1,9 +1,9 @@
 // A client of the REST API that sends anything, in any pieces: it hears whole HTTP answers, never an invitation to
 // break in, and leaves nothing behind.
 #include "ipc/control_channel.h"
-#include "restapi/core/api.h"
+#include "restapi/core/api_server.h"
 #include "restapi/http/http_parser.h"
-#include "restapi/native/native_face.h"
+#include "restapi/native/native_api.h"
 
 #include <cstdlib>
 #include <cstring>

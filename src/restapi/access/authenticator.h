@@ -8,8 +8,7 @@
 #include "common/auth_secret.h"
 #include "common/result.h"
 #include "config/config.h"
-#include "restapi/access/caller.h"
-#include "restapi/access/credential_file.h"
+#include "restapi/access/credentials.h"
 #include "restapi/http/http_message.h"
 
 #include <functional>

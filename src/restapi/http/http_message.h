@@ -1,14 +1,34 @@
-// http_message.h: requests and responses as values. REST API process; no I/O.
+// http_message.h: the identity of an HTTP client: its address, account and certificate. A plain value.
 #pragma once
+
+#include "common/auth_address.h"
+#include "common/json.h"
 
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
+#include <sys/types.h>
 #include <utility>
 #include <vector>
 
 namespace pgbalancer {
+
+struct HttpPeer : PeerAddress {
+    uint32_t door = 0;            // the `door` of the accepting listener; see HttpServer::listen()
+    std::optional<uid_t> account; // the client's user ID; known only on a Unix-domain socket
+    bool has_certificate = false; // the client was asked for a certificate, and sent a valid one
+
+    HttpPeer() = default;
+    HttpPeer(const PeerAddress &address, std::optional<uid_t> uid = {}) // NOLINT: implicit, an address is a peer
+        : PeerAddress(address), account(uid) {}
+
+    std::string text() const { return account ? "[local], account " + std::to_string(*account) : PeerAddress::text(); }
+};
+
+// PART
+// requests and responses as values. REST API process; no I/O.
 
 enum class HttpMethod : uint8_t { get, head, post, put, patch, delete_, options, other };
 std::string_view method_text(HttpMethod method);
@@ -57,5 +77,73 @@ std::string format_head(const HttpResponse &response, bool keep_alive, int64_t n
 
 // Returns nullopt if a '%' is not followed by two hexadecimal digits.
 std::optional<std::string> percent_decode(std::string_view text, bool plus_is_space);
+
+// PART
+// builds JSON responses and errors in the native API's format.
+
+inline HttpResponse json_response(const Json &body, int status = 200) {
+    return {.status = status, .body = body.dump() + "\n"};
+}
+
+// Builds the standard error body: a message for people, a code for programs, and the HTTP status.
+inline HttpResponse error_response(int status, std::string_view code, std::string_view message) {
+    return json_response(Json::object({{"error", message}, {"code", code}, {"status", status}}), status);
+}
+
+inline HttpResponse too_many_requests(int seconds) {
+    HttpResponse response =
+        error_response(429, "too_many_requests", "too many requests from your address; try again later");
+    response.headers.emplace_back("Retry-After", std::to_string(seconds));
+    return response;
+}
+
+// Parses the body of a request. An error message gives the line and column.
+inline Result<Json> parse_body(std::string_view body) {
+    const auto parsed = Json::parse(body);
+    if (!parsed) {
+        const JsonError &error = parsed.error();
+        return make_error("the body is not JSON: line {}, column {}: {}", error.line, error.column,
+                          valid_utf8(error.message));
+    }
+    return *parsed;
+}
+
+// PART
+// reads and validates the members of a request's JSON object. Pure.
+//
+// Only the first problem is reported to the caller. An invalid member yields a default value.
+
+class BodyFields {
+  public:
+    explicit BodyFields(const HttpRequest &request);
+
+    // These return nullopt (flag: false) if the member is missing, null or invalid.
+    std::optional<double> number(const char *name, double min, double max);
+    std::optional<int> integer(const char *name, int min, int max);
+    bool flag(const char *name);
+    std::optional<std::string> text(const char *name);
+    // Reads an RFC 3339 time with a time zone, and returns microseconds since the Unix epoch.
+    std::optional<int64_t> time(const char *name);
+    // A missing member becomes a problem(). The value returned in that case must not be used.
+    double required_number(const char *name, double min, double max);
+    std::string required_text(const char *name);
+    bool required_flag(const char *name);
+
+    // Returns the first problem recorded so far. Unlike problem(), this accepts unknown members.
+    std::optional<HttpResponse> syntax_problem() { return problem_; }
+    // Returns the error response for the first problem, or else for a member that was never read; nullopt if none.
+    std::optional<HttpResponse> problem();
+    const Json &object() const { return object_; }
+    // Records a problem: the member has the right type, but an invalid value.
+    void complain(const char *name, const std::string &what);
+
+  private:
+    Json take(const char *name);
+    void require(const char *name);
+
+    Json object_;
+    std::set<std::string, std::less<>> known_;
+    std::optional<HttpResponse> problem_;
+};
 
 } // namespace pgbalancer

@@ -7,16 +7,18 @@
 #pragma once
 
 #include "common/event_loop.h"
+#include "common/result.h"
+#include "common/tls_credentials.h"
 #include "common/unique_fd.h"
+#include "config/config.h"
 #include "restapi/http/http_message.h"
 #include "restapi/http/http_parser.h"
-#include "restapi/http/http_peer.h"
-#include "restapi/http/tls_context.h"
 
 #include <chrono>
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <string>
 #include <string_view>
 #include <unordered_map>
 #include <vector>
@@ -127,5 +129,16 @@ class HttpServer {
     TimerEvent tick_;
     uint64_t last_id_ = 0;
 };
+
+// PART
+// certificate and key of the HTTPS listener. REST API process.
+
+// Makes a context for TLS 1.2 or later from the rest_api_ssl_* files; null if TLS is not configured. An error message
+// names the faulty file.
+Result<TlsContext> make_tls_context(const Config &config);
+
+// Like make_tls_context(), for a reload. An unusable file is reported in `errors`, and its previous contents are taken
+// from `former`, which may be null. Returns nullopt if no certificate is available at all.
+std::optional<TlsContext> remake_tls_context(const Config &config, SSL_CTX *former, std::vector<std::string> &errors);
 
 } // namespace pgbalancer

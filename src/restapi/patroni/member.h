@@ -2,12 +2,16 @@
 // shared memory.
 #pragma once
 
+#include "common/json.h"
 #include "config/config.h"
+#include "restapi/http/http_message.h"
 #include "shm/shared_state.h"
 
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 namespace pgbalancer {
@@ -53,5 +57,67 @@ std::optional<ClusterMember> find_member(const Api &api, std::string_view name);
 std::string_view state_of(const Api &api, const ClusterMember &member);
 // Returns "streaming", "in archive recovery" or an empty string.
 std::string_view replication_state_of(const ClusterMember &member);
+
+// PART
+// decides whether a member passes each of Patroni's health checks. Pure.
+//
+// Load balancers and probes read only the HTTP status, and then send statements to the member. So a check passes only
+// if pgbalancer itself would send such a statement there.
+
+enum class MemberCheck : uint8_t {
+    primary,
+    leader,
+    standby_leader, // leader of a standby cluster; this check never passes
+    replica,
+    read_only,
+    synchronous,
+    read_only_synchronous,
+    quorum,
+    read_only_quorum,
+    asynchronous,
+    health,
+};
+// The health checks by URL path.
+inline constexpr std::pair<std::string_view, MemberCheck> kMemberChecks[] = {
+    {"/", MemberCheck::primary},
+    {"/primary", MemberCheck::primary},
+    {"/master", MemberCheck::primary},
+    {"/read-write", MemberCheck::primary},
+    {"/leader", MemberCheck::leader},
+    {"/standby-leader", MemberCheck::standby_leader},
+    {"/standby_leader", MemberCheck::standby_leader},
+    {"/replica", MemberCheck::replica},
+    {"/standby", MemberCheck::replica},
+    {"/read-only", MemberCheck::read_only},
+    {"/synchronous", MemberCheck::synchronous},
+    {"/sync", MemberCheck::synchronous},
+    {"/read-only-sync", MemberCheck::read_only_synchronous},
+    {"/read-only-synchronous", MemberCheck::read_only_synchronous},
+    {"/quorum", MemberCheck::quorum},
+    {"/read-only-quorum", MemberCheck::read_only_quorum},
+    {"/asynchronous", MemberCheck::asynchronous},
+    {"/async", MemberCheck::asynchronous},
+    {"/health", MemberCheck::health},
+};
+std::optional<MemberCheck> check_named(std::string_view path);
+
+// Also applies the query's conditions: tag_NAME, and for reads from a replica also lag and replication_state. A
+// condition that is invalid or cannot be verified fails the check. The primary and leader checks ignore the query.
+bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &request);
+
+// The /readiness check: the member is the leader, or a usable replica within the `lag` parameter. The replay lag
+// counts, or with mode=write the receive lag.
+bool is_ready(const ClusterMember &member, const HttpRequest &request);
+
+// PART
+// a member's status in Patroni's format, returned by each health check and by /patroni.
+
+// The Patroni release that this API is compatible with, as reported to tools.
+inline constexpr std::string_view kPatroniVersion = "3.0.3";
+
+Json status_json(const Api &api, const ClusterMember &member);
+
+// Formats a time like 2019-09-24T10:36:00.123456+00:00. `separator` is ISO 8601's 'T', or a blank.
+std::string iso_time(int64_t wall_us, char separator = 'T');
 
 } // namespace pgbalancer

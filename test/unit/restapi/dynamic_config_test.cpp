@@ -1,7 +1,7 @@
 // Patroni's dynamic configuration: what a patch makes of a document, what of it is pgbalancer's own; and the texts that
 // come with changes.
 #include "restapi/patroni/dynamic_config.h"
-#include "restapi/patroni/patroni_text.h"
+#include "restapi/patroni/patroni_api.h"
 
 #include "unit/test.h"
 

@@ -2,7 +2,6 @@
 #include "restapi/http/http_server.h"
 
 #include "common/event_loop.h"
-#include "restapi/http/tls_context.h"
 
 #include <cstdlib>
 #include <event2/event.h>

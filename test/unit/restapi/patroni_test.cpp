@@ -1,6 +1,5 @@
 // Which of Patroni's health checks says yes of a node in which state, and what nodes are called there.
-#include "restapi/patroni/check_policy.h"
-#include "restapi/patroni/status_json.h"
+#include "restapi/patroni/member.h"
 
 #include "unit/test.h"
 

@@ -1,5 +1,5 @@
 // The dashboard as it is in the binary: whole, and nothing from elsewhere.
-#include "restapi/dashboard/static_files.h"
+#include "restapi/native/native_api.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,5 +1,5 @@
 // Who may do what where nobody is asked for credentials: it depends on where he is, and on whom he speaks for.
-#include "restapi/access/stranger_policy.h"
+#include "restapi/access/access_policy.h"
 
 #include "unit/test.h"
 

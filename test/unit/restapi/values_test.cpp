@@ -1,10 +1,10 @@
 // The small values that answers are made of: JSON, metrics, rates, and which route a path means.
 #include "common/json.h"
-#include "restapi/core/rate_sampler.h"
+#include "restapi/core/reports.h"
 #include "restapi/helios/helios_face.h"
 #include "restapi/http/metrics_text.h"
-#include "restapi/http/responses.h"
-#include "restapi/native/native_face.h"
+#include "restapi/http/http_message.h"
+#include "restapi/native/native_api.h"
 
 #include <cmath>
 #include <set>

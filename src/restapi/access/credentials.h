@@ -1,0 +1,80 @@
+// credentials.h: the identity and the role of a caller of the REST API.
+#pragma once
+
+#include "common/result.h"
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+// The role of a caller. Each role includes the rights of the roles before it.
+enum class Access : uint8_t {
+    anyone,  // without credentials
+    viewer,  // may read
+    operate, // may also change nodes, pause and reload
+    admin,   // may do everything
+};
+
+// Returns the role's name: "anyone", "viewer", "operator" or "admin".
+std::string_view access_name(Access access);
+std::optional<Access> access_named(std::string_view name);
+
+struct Caller {
+    std::string name = {}; // empty if the caller is not authenticated
+    Access access = Access::anyone;
+};
+
+// PART
+// the file format for users and API keys: lines of name:role:secret. Empty lines and lines that
+// begin with '#' are skipped. Works in any process. Only load_credentials() and save_credentials() access the disk.
+
+struct Credential {
+    std::string name; // letters, digits, and any of ._@-
+    Access access = Access::viewer;
+    std::string secret; // a verifier or a hash, never the password or key itself
+    int line = 0;       // line number in the file
+};
+
+bool is_credential_name(std::string_view name);
+
+// Fails as a whole if any line is invalid. Error messages name the line and never quote a secret.
+Result<std::vector<Credential>> parse_credentials(std::string_view text, const std::string &path);
+enum class MissingFile : uint8_t { is_error, is_empty };
+Result<std::vector<Credential>> load_credentials(const std::string &path, MissingFile missing);
+// Return the text of a hand-edited file with one entry added, replaced or removed. All other lines are kept.
+std::string with_credential(std::string_view text, const Credential &credential);
+std::string without_credential(std::string_view text, std::string_view name);
+
+// Replaces the file as a whole; only its owner may read it.
+Status save_credentials(const std::string &path, const std::vector<Credential> &credentials);
+
+// PART
+// the tokens that /auth/login issues: JSON Web Tokens signed with HMAC-SHA256 (RFC 7519, RFC 7515). Pure.
+//
+// A token's contents are parsed only after its signature has been verified, in constant time. HS256 is the only
+// accepted algorithm, whatever the token's header says.
+
+struct TokenClaims {
+    std::string subject;
+    Access access = Access::viewer;
+    int64_t issued_at = 0; // seconds since the epoch
+    int64_t expires_at = 0;
+    // Ties a token from /auth/login to the user's current password. Empty if another program signed the token.
+    std::string login = {};
+};
+
+// If a token has an audience claim (`aud`), the claim must contain this name.
+inline constexpr std::string_view kTokenAudience = "pgbalancer";
+
+// RFC 4648, section 5, without padding.
+std::string base64url_encode(std::string_view data);
+
+std::string sign_token(const TokenClaims &claims, std::string_view key);
+// Returns nullopt if the token has a wrong signature, form or audience, has expired, or is not valid yet.
+std::optional<TokenClaims> verify_token(std::string_view token, std::string_view key, int64_t now);
+
+} // namespace pgbalancer

@@ -1,0 +1,356 @@
+// Handlers for control/*: reload, log rotation, pause, maintenance mode and shutdown.
+#include "common/number_text.h"
+#include "config/config_loader.h"
+#include "ipc/control_channel.h"
+#include "restapi/core/api_server.h"
+#include "restapi/core/reports.h"
+#include "restapi/http/http_message.h"
+#include "restapi/native/native_api.h"
+#include "shm/names.h"
+
+#include <algorithm>
+#include <cstring>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr int kLongestPauseWait = 3600;
+
+Reply ask(Api &api, ApiCall &call, const RequestBody &request) {
+    const auto patience = api.config().rest_api_timeout + std::chrono::seconds(request.seconds);
+    return api.requests().ask(call, request, patience, done_reply);
+}
+
+Reply ask_plainly(Api &api, ApiCall &call, RequestKind kind) {
+    BodyFields body(call.request);
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    return ask(api, call, request_for(kind));
+}
+
+} // namespace
+
+Reply post_reload(Api &api, ApiCall &call) { return ask_plainly(api, call, RequestKind::reload); }
+
+Reply post_logrotate(Api &api, ApiCall &call) { return ask_plainly(api, call, RequestKind::reopen_logs); }
+
+Reply post_resume(Api &api, ApiCall &call) { return ask_plainly(api, call, RequestKind::resume); }
+
+// Responds when no transaction is running any more, or after wait_seconds.
+Reply post_pause(Api &api, ApiCall &call) {
+    constexpr int kWait = 5;
+    BodyFields body(call.request);
+    const int seconds = body.integer("wait_seconds", 0, kLongestPauseWait).value_or(kWait);
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    return ask(api, call, request_for(RequestKind::pause, -1, false, static_cast<uint32_t>(seconds)));
+}
+
+Reply get_maintenance(Api &api, ApiCall &) {
+    return json_response(Json::object(
+        {{"enabled", api.shared().in_maintenance()}, {"since", utc_text(api.shared().maintenance_since_us())}}));
+}
+
+Reply post_maintenance(Api &api, ApiCall &call) {
+    BodyFields body(call.request);
+    const bool enabled = body.required_flag("enabled");
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    call.detail = enabled ? "on" : "off";
+    return ask(api, call, request_for(enabled ? RequestKind::begin_maintenance : RequestKind::end_maintenance));
+}
+
+Reply post_stop(Api &api, ApiCall &call) {
+    static constexpr std::pair<std::string_view, ShutDownMode> kModes[] = {
+        {"smart", ShutDownMode::smart}, {"fast", ShutDownMode::fast}, {"immediate", ShutDownMode::immediate}};
+    BodyFields body(call.request);
+    const std::string name = body.text("mode").value_or("smart");
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    for (const auto &[word, mode] : kModes) {
+        if (name == word) {
+            call.detail = name;
+            RequestBody request = request_for(RequestKind::stop);
+            request.mode = mode;
+            return ask(api, call, request);
+        }
+    }
+    return error_response(400, "invalid_value", "mode must be smart, fast or immediate");
+}
+
+// PART
+// Handlers for pool/*, which list and replace server connections.
+
+namespace {
+
+struct Connection {
+    ConnectionInfo info;
+    ConnectionLease lease;
+};
+
+Json connection_json(const SharedState &shared, const Connection &connection) {
+    const ConnectionInfo &info = connection.info;
+    const bool lent = is_lent(connection.lease.state);
+    return Json::object(
+        {{"backend_id", id_of_node(shared, info.node)},
+         {"server_pid", info.server_pid},
+         {"database", info.database.view()},
+         {"username", info.user.view()},
+         {"state", name_of(connection.lease.state)},
+         {"pinned_reason", info.pinned_reason.view().empty() ? Json() : Json(info.pinned_reason.view())},
+         {"create_time", utc_text(info.create_time_us)},
+         {"lease_time", utc_text(connection.lease.lease_time_us)},
+         {"pool_counter", connection.lease.uses},
+         {"client_address", lent ? Json(info.client_address.view()) : Json()},
+         {"application_name", lent ? Json(info.application_name.view()) : Json()},
+         {"client_encryption",
+          lent && !info.client_encryption.view().empty() ? Json(info.client_encryption.view()) : Json()},
+         {"client_user", lent ? Json(info.client_user.view()) : Json()}});
+}
+
+// Describes one worker. "database" to "backend_id" show its most recently used server connection, or are null.
+Json process_json(const SharedState &shared, int index, bool &active) {
+    const WorkerShm &worker = shared.worker(index);
+    Json pools = Json::array();
+    std::optional<Connection> last;
+    for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+        Connection connection;
+        if (!shared.connection(index, static_cast<int>(slot)).read(connection.info, connection.lease)) {
+            continue;
+        }
+        pools.add(connection_json(shared, connection));
+        active |= is_lent(connection.lease.state);
+        if (!last || connection.lease.lease_time_us > last->lease.lease_time_us) {
+            last = connection;
+        }
+    }
+    const auto of_last = [&](auto read) { return last ? Json(read(*last)) : Json(); };
+    return Json::object({{"pool_pid", worker.pid.load(std::memory_order_relaxed)},
+                         {"start_time", utc_text(worker.start_time_us.load(std::memory_order_relaxed))},
+                         {"database", of_last([](const Connection &c) { return c.info.database.view(); })},
+                         {"username", of_last([](const Connection &c) { return c.info.user.view(); })},
+                         {"create_time", of_last([](const Connection &c) { return utc_text(c.info.create_time_us); })},
+                         {"pool_counter", of_last([](const Connection &c) { return c.lease.uses; })},
+                         {"backend_id", of_last([&](const Connection &c) { return id_of_node(shared, c.info.node); })},
+                         {"connected", last && is_lent(last->lease.state)},
+                         {"clients", worker.counters.clients.load(std::memory_order_relaxed)},
+                         {"pools", std::move(pools)}});
+}
+
+} // namespace
+
+Reply get_pool_processes(Api &api, ApiCall &) {
+    const SharedState &shared = api.shared();
+    Json processes = Json::array();
+    int total = 0;
+    int active = 0;
+    for (int i = 0; i < shared.worker_count(); i++) {
+        if (shared.worker(i).pid.load(std::memory_order_relaxed) == 0) {
+            continue; // the worker has exited and has not been replaced yet
+        }
+        bool is_active = false;
+        processes.add(process_json(shared, i, is_active));
+        total++;
+        active += is_active ? 1 : 0;
+    }
+    return json_response(Json::object(
+        {{"processes", std::move(processes)}, {"total", total}, {"active", active}, {"idle", total - active}}));
+}
+
+Reply get_pool_stats(Api &api, ApiCall &) {
+    const PoolView pool = read_pool(api.shared());
+    return json_response(
+        Json::object({{"total_capacity", pool.capacity},
+                      {"active_connections", pool.active},
+                      {"idle_connections", pool.unused()},
+                      {"open_connections", pool.open},
+                      {"utilization_percent", pool.utilization_percent()},
+                      {"cache_hits", pool.hits},
+                      {"cache_misses", pool.misses},
+                      {"cache_hit_rate", pool.hit_rate()},
+                      {"mode", api.config().pool_mode == PoolMode::session ? "session" : "transaction"},
+                      {"num_init_children", api.shared().worker_count()},
+                      {"max_pool", api.shared().sizes().max_pool},
+                      {"waiting_clients", pool.waiting},
+                      {"max_wait_ms", rounded(static_cast<double>(pool.longest_wait_us) / 1000, 3)},
+                      {"clients", pool.clients}}));
+}
+
+Reply post_pool_reconnect(Api &api, ApiCall &call) {
+    BodyFields body(call.request);
+    const auto id = body.integer("node_id", 0, INT32_MAX);
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    const int index = id ? index_of_node(api.shared(), *id) : -1;
+    if (id && index < 0) {
+        return unknown_node(std::to_string(*id));
+    }
+    call.detail = id ? "node " + std::to_string(*id) : std::string("all nodes");
+    return api.requests().ask(call, request_for(RequestKind::reconnect, index), api.config().rest_api_timeout,
+                              done_reply);
+}
+
+// PART
+// Handler for routing/tables, which lists the tables that keep reads on the primary.
+
+Reply get_routing_tables(Api &api, ApiCall &call) {
+    const auto limit = parse_number<size_t>(call.request.parameter("limit").value_or("20"));
+    if (!limit || *limit == 0) {
+        return error_response(400, "invalid_parameter", "limit must be a whole number above 0");
+    }
+    const std::vector<NamedCount> all = api.shared().counts(Counted::held_reads);
+    Json tables = Json::array();
+    for (size_t i = 0; i < all.size() && i < *limit; i++) {
+        tables.add(Json::object({{"database", all[i].database},
+                                 {"table", all[i].name.empty() ? Json() : Json(all[i].name)},
+                                 {"reads", all[i].count}}));
+    }
+    return json_response(Json::object({{"tables", std::move(tables)}, {"total", all.size()}}));
+}
+
+// PART
+// Handlers for GET and PATCH config.
+
+namespace {
+
+// Converts a JSON value to the text of a configuration value. JSON null becomes nullopt.
+Result<std::optional<std::string>> text_of(const char *name, const Json &value) {
+    if (value.is_null()) {
+        return std::optional<std::string>();
+    }
+    if (value.string()) {
+        return std::optional(std::string(*value.string()));
+    }
+    if (value.boolean()) {
+        return std::optional<std::string>(value.boolean() == true ? "on" : "off");
+    }
+    if (value.number()) {
+        return std::optional(value.dump());
+    }
+    return Error{std::string(name) + " must be a string, a number, true, false or null"};
+}
+
+struct Changes {
+    std::string lines; // configuration lines for the supervisor
+    std::vector<std::string> names;
+};
+
+Result<Changes> read_changes(const Json &object) {
+    Changes changes;
+    for (const char *name : object.names()) {
+        const auto value = text_of(name, object.member(name));
+        const auto line = value ? configuration_line(name, *value) : Result<std::string>(value.error());
+        if (!line) {
+            return line.error();
+        }
+        changes.lines += *line;
+        changes.names.emplace_back(name);
+    }
+    if (changes.names.empty()) {
+        return Error{"the request names no parameter to change"};
+    }
+    return changes;
+}
+
+std::string joined(const std::vector<std::string> &names) {
+    std::string text;
+    for (const std::string &name : names) {
+        text += (text.empty() ? "" : ", ") + name;
+    }
+    return text;
+}
+
+// Returns `config` with the nodes' current weights, which operators may have changed, in place of the configured ones.
+Config with_weights_in_force(const SharedState &shared, Config config) {
+    for (BackendConfig &backend : config.backends) {
+        NodeSnapshot node;
+        const int index = index_of_node(shared, backend.id);
+        if (!backend.removed && index >= 0 && shared.read_node(index, node)) {
+            backend.weight = node.weight;
+        }
+    }
+    return config;
+}
+
+} // namespace
+
+// Lists the values in force, in configuration file notation; describe_parameters() masks secrets. Also shows a value
+// that waits for a restart (pending_value), or a configured weight that an operator overrode (configured_value).
+Reply get_config(Api &api, ApiCall &call) {
+    const Viewer viewer = api.is_administrator(call) ? Viewer::administrator : Viewer::anybody;
+    Json parameters = Json::array();
+    const ConfigLoad &file = api.config_file();
+    const std::vector<std::string> pending = changes_needing_restart(api.config(), *file.config);
+    const std::vector<ParameterStatus> statuses =
+        describe_parameters(with_weights_in_force(api.shared(), api.config()), viewer);
+    for (const ParameterStatus &status : statuses) {
+        const std::optional<std::string> configured = parameter_value(api.config(), status.name, viewer);
+        const bool overruled = configured && *configured != status.value;
+        const bool waits = std::ranges::find(pending, status.name) != pending.end();
+        const auto source = file.sources.find(status.name);
+        Json parameter = Json::object({{"name", status.name},
+                                       {"value", status.value},
+                                       {"default", status.default_value},
+                                       {"source", overruled                      ? "API"
+                                                  : source == file.sources.end() ? "default"
+                                                                                 : source->second},
+                                       {"reloadable", status.reloadable},
+                                       {"guarded", status.guarded},
+                                       {"pending_restart", waits},
+                                       {"description", status.help}});
+        if (waits) {
+            parameter.set("pending_value", parameter_value(*file.config, status.name, viewer));
+        }
+        if (overruled) {
+            parameter.set("configured_value", configured);
+        }
+        parameters.add(std::move(parameter));
+    }
+    return json_response(Json::object({{"parameters", std::move(parameters)}, {"total", statuses.size()}}));
+}
+
+// The supervisor validates all changes together, stores them, and answers when every process has applied them.
+Reply patch_config(Api &api, ApiCall &call) {
+    BodyFields body(call.request);
+    if (auto problem = body.syntax_problem()) {
+        return problem;
+    }
+    const auto changes = read_changes(body.object());
+    if (!changes) {
+        return error_response(400, "invalid_value", changes.error().message);
+    }
+    const auto guarded = std::ranges::find_if(changes->names, is_guarded);
+    if (call.caller.name.empty() && guarded != changes->names.end()) {
+        return error_response(403, "login_needed",
+                              *guarded + " can be changed only in the configuration file or by a logged-in "
+                                         "administrator (rest_api_auth = on); nothing was changed");
+    }
+    const auto sealed = seal_text(changes->lines);
+    if (!sealed) {
+        return error_response(503, "unavailable", sealed.error().message);
+    }
+    call.detail = joined(changes->names);
+    return api.requests().ask(
+        call, request_for(RequestKind::configure), api.config().rest_api_timeout,
+        [&api, names = changes->names](ApiCall &, const AnswerBody &answer) -> Reply {
+            const std::vector<std::string> pending = changes_needing_restart(api.config(), *api.config_file().config);
+            Json waiting = Json::array();
+            for (const std::string &name : names) {
+                if (std::ranges::find(pending, name) != pending.end()) {
+                    waiting.add(name);
+                }
+            }
+            const std::string_view message(answer.message, strnlen(answer.message, sizeof answer.message));
+            return json_response(
+                Json::object({{"status", "success"}, {"message", message}, {"pending_restart", std::move(waiting)}}));
+        },
+        sealed->get());
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,226 @@
+// GET failover/history and operations/:id.
+#include "common/clock.h"
+#include "common/number_text.h"
+#include "failover/forecast.h"
+#include "restapi/core/api_server.h"
+#include "restapi/core/reports.h"
+#include "restapi/http/http_message.h"
+#include "restapi/native/native_api.h"
+#include "shm/watchdog_report.h"
+
+#include <algorithm>
+#include <map>
+#include <utility>
+
+namespace pgbalancer {
+
+// Lists all events that are still kept, oldest first.
+Reply get_failover_history(Api &api, ApiCall &) {
+    const SharedState &shared = api.shared();
+    Json events = Json::array();
+    uint64_t total = 0;
+    shared.for_each_event([&](const Event &event) {
+        events.add(event_json(shared, event));
+        total++;
+    });
+    return json_response(Json::object({{"events", std::move(events)}, {"total", total}}));
+}
+
+Reply get_operation(Api &api, ApiCall &call) {
+    const auto id = parse_number<uint64_t>(call.arguments[0]);
+    Operation operation;
+    if (!id || !api.shared().read_operation(*id, operation)) {
+        return error_response(404, "unknown_operation", "the operation does not exist, or is too old to be listed");
+    }
+    return json_response(operation_json(api.shared(), operation));
+}
+
+// PART
+// GET failover/forecast: which standby would be promoted if the primary failed now, and what the failure would cost.
+
+namespace {
+
+double in_seconds(std::chrono::milliseconds time) { return static_cast<double>(time.count()) / 1000; }
+
+// The transactions and sessions that would fail if the connections to the primary broke.
+struct Affected {
+    uint64_t transactions = 0;
+    uint64_t sessions = 0;                                            // pinned sessions, which would end
+    std::map<std::pair<std::string, std::string>, uint64_t> by_cause; // by application and reason for pinning
+};
+
+Affected find_affected(const SharedState &shared, int primary) {
+    Affected affected;
+    for (int worker = 0; worker < shared.worker_count(); worker++) {
+        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+            ConnectionInfo info;
+            ConnectionLease lease;
+            if (!shared.connection(worker, static_cast<int>(slot)).read(info, lease) || info.node != primary) {
+                continue;
+            }
+            if (lease.state == ConnectionState::active) {
+                affected.transactions++;
+            } else if (lease.state == ConnectionState::pinned) {
+                affected.sessions++;
+                affected
+                    .by_cause[{std::string(info.application_name.view()), std::string(info.pinned_reason.view())}]++;
+            }
+        }
+    }
+    return affected;
+}
+
+Json sessions_json(const Affected &affected) {
+    std::vector<std::pair<std::pair<std::string, std::string>, uint64_t>> causes(affected.by_cause.begin(),
+                                                                                 affected.by_cause.end());
+    std::ranges::stable_sort(causes, std::ranges::greater(), [](const auto &cause) { return cause.second; });
+    Json list = Json::array();
+    for (const auto &[cause, sessions] : causes) {
+        list.add(Json::object({{"application_name", cause.first}, {"reason", cause.second}, {"sessions", sessions}}));
+    }
+    return list;
+}
+
+Json nodes_json(const SharedState &shared, const Succession &succession) {
+    Json list = Json::array();
+    for (const Assessment &node : succession.nodes) {
+        NodeSnapshot snapshot;
+        (void)shared.read_node(node.node, snapshot);
+        list.add(Json::object({{"node_id", snapshot.id},
+                               {"hostname", snapshot.hostname.view()},
+                               {"port", snapshot.port},
+                               {"successor", node.node == succession.successor},
+                               {"reason", node.reason},
+                               {"lost_bytes", node.eligible ? Json(node.lost_bytes) : Json()},
+                               {"replay_bytes", node.eligible ? Json(node.replay_bytes) : Json()}}));
+    }
+    return list;
+}
+
+} // namespace
+
+Reply get_failover_forecast(Api &api, ApiCall &) {
+    const SharedState &shared = api.shared();
+    const Forecast forecast = forecast_failover(shared, api.config());
+    const Affected affected = find_affected(shared, forecast.primary);
+    const Assessment *successor = forecast.succession.find(forecast.succession.successor);
+    const auto number_of = [&shared](int index) { return index < 0 ? Json() : Json(id_of_node(shared, index)); };
+    Json remarks = Json::array();
+    for (const std::string &remark : forecast.remarks) {
+        remarks.add(remark);
+    }
+    const ForecastWait &wait = forecast.wait;
+    return json_response(
+        Json::object({{"ready", forecast.ready()},
+                      {"obstacle", forecast.ready() ? Json() : Json(forecast.obstacle)},
+                      {"maintenance", shared.in_maintenance()},
+                      {"primary", number_of(forecast.primary)},
+                      {"primary_lost", forecast.lost},
+                      {"successor", number_of(forecast.succession.successor)},
+                      {"lost_bytes", successor == nullptr ? Json() : Json(successor->lost_bytes)},
+                      {"wait_seconds", in_seconds(wait.total())},
+                      {"wait", Json::object({{"detection", in_seconds(wait.detection)},
+                                             {"confirmation", in_seconds(wait.confirmation)},
+                                             {"promotion", in_seconds(wait.promotion)},
+                                             {"replay", in_seconds(wait.replay)},
+                                             {"measured_failovers", wait.measured},
+                                             {"silent_detection", in_seconds(wait.silent_detection)}})},
+                      {"nodes", nodes_json(shared, forecast.succession)},
+                      {"sessions_ended", affected.sessions},
+                      {"sessions", sessions_json(affected)},
+                      {"transactions_failed", affected.transactions},
+                      {"remarks", std::move(remarks)}}));
+}
+
+// PART
+// Handlers for watchdog/*: show the pgbalancers and their leader, transfer the leadership, and remove a peer.
+
+namespace {
+
+Json peer_json(const PeerReport &peer, const WatchdogReport &report) {
+    Json lost = Json::array();
+    for (const int node : peer.lost_nodes) {
+        lost.add(node);
+    }
+    const std::string_view version = peer.view.version.view();
+    return Json::object(
+        {{"node_id", peer.number},
+         {"hostname", peer.view.hostname.view()},
+         {"port", peer.view.pgbalancer_port},
+         {"wd_port", peer.view.wd_port},
+         {"status", peer.status},
+         {"is_leader", peer.leads()},
+         {"is_self", peer.number == report.self},
+         {"cut_off", peer.number == report.self && report.cut_off()},
+         {"votes", peer.view.voter},
+         {"witness", peer.view.witness},
+         {"priority", peer.view.priority},
+         {"version", version.empty() ? Json() : Json(version)},
+         {"revision", peer.view.revision},
+         {"silent_seconds", peer.silent_us < 0 ? Json() : Json(rounded(static_cast<double>(peer.silent_us) / 1e6, 1))},
+         {"clock_ahead_seconds", peer.number == report.self || peer.silent_us < 0
+                                     ? Json()
+                                     : Json(rounded(static_cast<double>(peer.view.clock_ahead_us) / 1e6, 1))},
+         {"gap", peer.view.gap.view()},
+         {"has_virtual_ip", peer.view.address},
+         {"lost_nodes", std::move(lost)}});
+}
+
+Reply ask_watchdog(Api &api, ApiCall &call, const RequestBody &request) {
+    return api.requests().ask(call, request, api.config().rest_api_timeout, done_reply);
+}
+
+} // namespace
+
+Reply get_watchdog(Api &api, ApiCall &) {
+    const WatchdogReport report = read_watchdog(api.shared(), api.config().use_watchdog);
+    const PeerReport *leader = report.leader();
+    const std::string &address = api.config().delegate_ip;
+    Json nodes = Json::array();
+    for (const PeerReport &peer : report.peers) {
+        nodes.add(peer_json(peer, report));
+    }
+    return json_response(Json::object({{"enabled", report.enabled()},
+                                       {"state", report.state_name},
+                                       {"reason", report.reason},
+                                       {"kept_out", report.kept_out},
+                                       {"quorum", report.quorum},
+                                       {"term", report.term},
+                                       {"since", utc_text(report.since_us)},
+                                       {"revision", report.revision},
+                                       {"node_id", report.self < 0 ? Json() : Json(report.self)},
+                                       {"leader", leader == nullptr ? Json() : Json(leader->view.hostname.view())},
+                                       {"leader_id", leader == nullptr ? Json() : Json(leader->number)},
+                                       {"cut_off", report.cut_off()},
+                                       {"writes", report.writes},
+                                       {"refuses_writes_since", utc_text(report.refuses_writes_since_us)},
+                                       {"nodes", std::move(nodes)},
+                                       {"virtual_ip", !report.enabled() || address.empty() ? Json() : Json(address)},
+                                       {"vip_active", report.address_here}}));
+}
+
+Reply post_watchdog_transfer(Api &api, ApiCall &call) {
+    BodyFields body(call.request);
+    const int peer = body.integer("node_id", 0, kMostPeers - 1).value_or(-1);
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    call.detail = peer < 0 ? "to any" : "to " + std::to_string(peer);
+    return ask_watchdog(api, call, request_for(RequestKind::transfer_lead, peer));
+}
+
+Reply post_watchdog_remove(Api &api, ApiCall &call) {
+    const auto peer = parse_number<int>(call.arguments[0]);
+    BodyFields body(call.request);
+    const bool force = body.flag("force");
+    if (auto problem = body.problem()) {
+        return problem;
+    }
+    if (!peer || *peer < 0 || *peer >= kMostPeers) {
+        return error_response(404, "not_found", "invalid pgbalancer number; use the N of its hostnameN parameter");
+    }
+    call.detail = force ? "force" : "";
+    return ask_watchdog(api, call, request_for(RequestKind::remove_peer, *peer, force));
+}
+
+} // namespace pgbalancer

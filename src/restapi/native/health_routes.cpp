@@ -1,0 +1,265 @@
+// Handlers for GET health and health/*, used by people, load balancers and Kubernetes.
+#include "common/clock.h"
+#include "config.h"
+#include "config/size_text.h"
+#include "failover/conditions.h"
+#include "failover/forecast.h"
+#include "restapi/core/api_server.h"
+#include "restapi/core/reports.h"
+#include "restapi/http/http_message.h"
+#include "restapi/native/native_api.h"
+#include "shm/names.h"
+#include "shm/watchdog_report.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+namespace {
+
+bool any_worker_serves(const SharedState &shared) {
+    for (int i = 0; i < shared.worker_count(); i++) {
+        if (shared.worker(i).state.load(std::memory_order_relaxed) == static_cast<uint32_t>(WorkerState::serving)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool is_usable_standby(const NodeReport &node) {
+    return !node.is_primary && node.snapshot.status == NodeStatus::up && node.snapshot.role == NodeRole::standby &&
+           !node.snapshot.unconfirmed;
+}
+
+bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
+
+// Returns the problems that the supervisor has found in this pgbalancer. Also reports an unresponsive supervisor.
+std::vector<std::string> own_problems(const SharedState &shared) {
+    constexpr int64_t kSupervisorSilenceUs = 5'000'000;
+    const SupervisionShm &supervision = shared.supervision();
+    std::vector<std::string> problems;
+    if (const int64_t looked_us = supervision.looked_monotonic_us.load(std::memory_order_relaxed);
+        looked_us != 0 && monotonic_now_us() - looked_us > kSupervisorSilenceUs) {
+        problems.emplace_back("the supervisor does not respond");
+    }
+    if (FixedText<128> names; supervision.silent_children.read(names) && !names.view().empty()) {
+        problems.push_back("a process does not respond: " + std::string(names.view()));
+    }
+    if (supervision.health_is_away.load(std::memory_order_relaxed)) {
+        problems.emplace_back("the servers are not being checked");
+    }
+    if (const std::string error = shared.storage_error(); !error.empty()) {
+        problems.push_back("the state cannot be stored in work_dir: " + error);
+    }
+    return problems;
+}
+
+struct HealthReport {
+    std::string_view status;
+    std::string reason; // empty if the status is "ok"
+};
+
+HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
+    const SharedState &shared = api.shared();
+    std::string reason = has_primary(nodes)        ? ""
+                         : shared.in_maintenance() ? "there is no primary, and maintenance mode prevents a failover"
+                                                   : "there is no primary";
+    const auto add = [&reason](const std::string &why) { reason += (reason.empty() ? "" : "; ") + why; };
+    if (!any_worker_serves(shared)) {
+        add("no worker serves clients");
+    }
+    std::ranges::for_each(own_problems(shared), add);
+    for (int i = 0; i < shared.worker_count(); i++) {
+        if (shared.worker(i).workload.lacks_descriptors.load(std::memory_order_relaxed) != 0) {
+            add("worker " + std::to_string(i) + " is short of file descriptors");
+        }
+    }
+    for (const NodeReport &node : nodes) {
+        const NodeSnapshot &snapshot = node.snapshot;
+        if ((snapshot.status != NodeStatus::up && !is_taken_out(node.snapshot.status)) || snapshot.refuses_logins) {
+            const std::string_view why = snapshot.last_error.view();
+            add("node " + std::to_string(snapshot.id) + " is " + std::string(name_of(snapshot.status)) +
+                (why.empty() ? "" : ": ") + std::string(why));
+        }
+        if (node.seen.is_full && snapshot.status == NodeStatus::up) {
+            add("node " + std::to_string(snapshot.id) + " refuses logins because it has too many connections");
+        }
+        // This route needs no login, so omit the servers' error messages, which name users.
+        if (const std::string remark = login_remark(node.logins, false);
+            !remark.empty() && !is_taken_out(node.snapshot.status)) {
+            add("node " + std::to_string(snapshot.id) + ": " + remark);
+        }
+    }
+    for (const Problem &problem : find_problems(last_answers(shared, api.config()))) {
+        if (problem.prevents(kDegradesHealth)) {
+            add("node " + std::to_string(id_of_node(shared, problem.node)) + ": " + problem.message);
+        }
+    }
+    if (api.config().enable_pool_hba && shared.role_members().too_many()) {
+        add(kTooManyMembers);
+    }
+    if (!api.gap().empty()) {
+        add(api.gap());
+    }
+    const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
+    if (!watchdog.reason.empty()) {
+        add("the watchdog has no leader: " + watchdog.reason);
+    }
+    if (!watchdog.hindrance.empty()) {
+        add(watchdog.hindrance);
+    }
+    for (const PeerReport &peer : watchdog.peers) {
+        if (peer.view.voter && peer.view.state == PeerState::lost) {
+            add("pgbalancer " + std::to_string(peer.number) + " is lost");
+        }
+        if (peer.alive() && peer.view.no_disk) {
+            add("pgbalancer " + std::to_string(peer.number) + " cannot write the watchdog's state to disk");
+        }
+        if (!peer.view.gap.view().empty()) {
+            add("pgbalancer " + std::to_string(peer.number) + " has not applied all of the shared configuration");
+        }
+    }
+    if (!watchdog.writes) {
+        add("this pgbalancer refuses writes, because another node may have become the primary");
+    }
+    const bool readable = (watchdog.writes || api.config().no_quorum_reads) &&
+                          (has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby));
+    const bool serves = readable && any_worker_serves(shared);
+    return {.status = !serves ? "down" : reason.empty() ? "ok" : "degraded", .reason = std::move(reason)};
+}
+
+Reply word(bool good, std::string_view code, std::string_view why) {
+    return good ? json_response(Json::object({{"status", "ok"}})) : error_response(503, code, why);
+}
+
+} // namespace
+
+Reply get_health(Api &api, ApiCall &) {
+    const SharedState &shared = api.shared();
+    const std::vector<NodeReport> nodes = read_node_reports(shared);
+    const HealthReport health = health_of(api, nodes);
+    const auto up =
+        std::ranges::count(nodes, NodeStatus::up, [](const NodeReport &node) { return node.snapshot.status; });
+    const auto primary = std::ranges::find_if(nodes, &NodeReport::is_primary);
+    const int64_t now = wall_now_us();
+    const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
+    return json_response(Json::object({{"status", health.status},
+                                       {"reason", health.reason},
+                                       {"version", "pgbalancer " PGBALANCER_VERSION},
+                                       {"uptime_seconds", (now - shared.start_time_us()) / 1000000},
+                                       {"timestamp", utc_text(now)},
+                                       {"total_nodes", nodes.size()},
+                                       {"nodes_up", up},
+                                       {"nodes_down", nodes.size() - static_cast<size_t>(up)},
+                                       {"maintenance", shared.in_maintenance()},
+                                       {"primary_node", primary == nodes.end() ? Json() : Json(primary->snapshot.id)},
+                                       {"watchdog_enabled", watchdog.enabled()},
+                                       {"watchdog_quorum", watchdog.quorum}}),
+                         health.status == "down" ? 503 : 200);
+}
+
+Reply get_health_live(Api &, ApiCall &) { return word(true, {}, {}); }
+
+Reply get_health_ready(Api &api, ApiCall &) {
+    return word(!api.config().is_witness() && health_of(api, read_node_reports(api.shared())).status != "down",
+                "not_ready", "no client can be served now");
+}
+
+Reply get_health_primary(Api &api, ApiCall &) {
+    const bool writes = read_watchdog(api.shared(), api.config().use_watchdog).writes;
+    return word(writes && !api.config().is_witness() && any_worker_serves(api.shared()) &&
+                    api.shared().primary_node() >= 0,
+                "no_primary",
+                writes ? "there is no primary to write to"
+                       : "this pgbalancer refuses writes, because another node may have become the primary");
+}
+
+Reply get_health_replica(Api &api, ApiCall &call) {
+    std::optional<uint64_t> most;
+    if (const auto lag = call.request.parameter("lag")) {
+        most = parse_bytes(*lag);
+        if (!most) {
+            return error_response(400, "invalid_parameter", "lag must be a size such as 100, 16kB or 10MB");
+        }
+    }
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
+    const bool found = !api.config().is_witness() && std::ranges::any_of(nodes, [&](const NodeReport &node) {
+        return is_usable_standby(node) && (!most || (node.lag_bytes && *node.lag_bytes <= *most));
+    });
+    return word(found, "no_replica",
+                most ? "no standby is within the requested lag" : "no standby is available for reads");
+}
+
+Reply get_health_read_only(Api &api, ApiCall &) {
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
+    const bool readable = has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby);
+    return word(readable && !api.config().is_witness(), "no_node", "no node is available for reads");
+}
+
+Reply get_health_stats(Api &api, ApiCall &) {
+    const auto milliseconds = [](int64_t us) { return rounded(static_cast<double>(us) / 1000, 3); };
+    Json list = Json::array();
+    for (const NodeReport &node : read_node_reports(api.shared())) {
+        const NodeObservation &seen = node.seen;
+        const auto successes = static_cast<int64_t>(std::max<uint64_t>(seen.successes, 1));
+        list.add(Json::object({{"node_id", node.snapshot.id},
+                               {"hostname", node.snapshot.hostname.view()},
+                               {"port", node.snapshot.port},
+                               {"checks", seen.checks},
+                               {"successes", seen.successes},
+                               {"failures", seen.failures},
+                               {"retries", seen.retries},
+                               {"consecutive_failures", seen.consecutive_failures},
+                               {"last_duration_ms", milliseconds(seen.last_duration_us)},
+                               {"min_duration_ms", milliseconds(seen.min_duration_us)},
+                               {"max_duration_ms", milliseconds(seen.max_duration_us)},
+                               {"mean_duration_ms", milliseconds(seen.total_duration_us / successes)},
+                               {"last_check", utc_text(seen.last_check_us)},
+                               {"last_success", utc_text(seen.last_success_us)},
+                               {"last_failure", utc_text(seen.last_failure_us)},
+                               {"last_error", seen.last_error.view()}}));
+    }
+    return json_response(Json::object({{"nodes", std::move(list)}}));
+}
+
+// PART
+// GET status.
+
+Reply get_status(Api &api, ApiCall &) {
+    const SharedState &shared = api.shared();
+    const std::vector<NodeReport> nodes = read_node_reports(shared);
+    const PoolView pool = read_pool(shared);
+    const LoadRates rates = api.rates();
+    const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
+    const auto count = [&](auto test) { return std::ranges::count_if(nodes, test); };
+    const auto up = count([](const NodeReport &node) { return node.snapshot.status == NodeStatus::up; });
+    return json_response(Json::object(
+        {{"server", Json::object({{"version", "pgbalancer " PGBALANCER_VERSION},
+                                  {"uptime_seconds", (wall_now_us() - shared.start_time_us()) / 1000000},
+                                  {"start_time", utc_text(shared.start_time_us())}})},
+         {"backends", Json::object({{"total", nodes.size()},
+                                    {"up", up},
+                                    {"down", nodes.size() - static_cast<size_t>(up)},
+                                    {"primary", count(&NodeReport::is_primary)},
+                                    {"standby", count([](const NodeReport &node) {
+                                         return !node.is_primary && node.snapshot.role == NodeRole::standby;
+                                     })}})},
+         {"pool", Json::object({{"mode", api.config().pool_mode == PoolMode::session ? "session" : "transaction"},
+                                {"processes", shared.worker_count()},
+                                {"active_connections", pool.active},
+                                {"idle_connections", pool.unused()},
+                                {"open_connections", pool.open},
+                                {"utilization_percent", pool.utilization_percent()},
+                                {"waiting_clients", pool.waiting},
+                                {"paused", (shared.hold() & kHoldPause) != 0}})},
+         {"maintenance", shared.in_maintenance()},
+         {"performance", Json::object({{"queries_per_second", rounded(rates.queries_per_second, 2)},
+                                       {"avg_response_time_ms", rounded(rates.avg_response_time_ms, 3)},
+                                       {"error_rate", rounded(rates.error_rate, 6)}})},
+         {"watchdog", Json::object({{"enabled", watchdog.enabled()},
+                                    {"state", watchdog.state_name},
+                                    {"quorum", watchdog.quorum},
+                                    {"alive_nodes", watchdog.alive()}})}}));
+}
+
+} // namespace pgbalancer

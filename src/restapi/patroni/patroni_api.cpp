@@ -1,0 +1,385 @@
+// Health checks and the status of one member. They read only shared memory, so a hanging server cannot delay them.
+#include "restapi/patroni/patroni_api.h"
+
+#include "common/clock.h"
+#include "common/host_port.h"
+#include "pgclient/lsn_text.h"
+#include "restapi/core/api_server.h"
+#include "restapi/core/reports.h"
+#include "restapi/http/http_message.h"
+#include "restapi/http/metrics_text.h"
+#include "restapi/patroni/member.h"
+
+#include <algorithm>
+#include <array>
+#include <vector>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+// Patroni's default for `ttl`. /liveness allows a standby twice this time between checks.
+constexpr auto kTtl = 30s;
+
+HttpResponse plain_status(bool good) { return text_response(good ? 200 : 503, {}); }
+
+// Returns the longest possible interval between two health checks of this node, including retries.
+std::chrono::milliseconds longest_check(const Config &config, int index) {
+    const auto place = static_cast<size_t>(index);
+    if (index < 0 || place >= config.backends.size()) {
+        return 0ms;
+    }
+    const BackendConfig &backend = config.backends[place];
+    return backend.health_check_period + backend.health_check_timeout +
+           backend.health_check_max_retries * (backend.health_check_timeout + backend.health_check_retry_delay);
+}
+
+} // namespace
+
+Reply get_patroni_check(Api &api, ApiCall &call) {
+    const ClusterMember member = read_member(api, call.node);
+    const auto check = check_named(call.request.path);
+    const bool good = check && passes(*check, member, call.request);
+    return call.request.method == HttpMethod::head ? plain_status(good)
+                                                   : json_response(status_json(api, member), good ? 200 : 503);
+}
+
+// Passes if the server was checked recently, whatever the result, or if maintenance mode is on.
+Reply get_patroni_liveness(Api &api, ApiCall &call) {
+    const SharedState &shared = api.shared();
+    const ClusterMember member = read_member(api, call.node);
+    const auto patience = kTtl * (member.leads ? 1 : 2) + longest_check(api.config(), member.index);
+    const int64_t last_us = std::max(member.seen.last_check_us, shared.start_time_us());
+    return plain_status(shared.in_maintenance() || std::chrono::microseconds(wall_now_us() - last_us) < patience);
+}
+
+Reply get_patroni_readiness(Api &api, ApiCall &call) {
+    return plain_status(is_ready(read_member(api, call.node), call.request));
+}
+
+Reply get_patroni_status(Api &api, ApiCall &call) {
+    return json_response(status_json(api, read_member(api, call.node)));
+}
+
+// PART
+// GET metrics of the Patroni face. It uses Patroni's metric names, so that existing dashboards and alerts keep working.
+
+namespace {
+
+double seconds_of(int64_t us) { return static_cast<double>(us) / 1e6; }
+
+// 3.0.3 → 30003
+int padded_version(std::string_view version) {
+    int padded = 0;
+    int part = 0;
+    for (const char c : version) {
+        if (c == '.') {
+            padded = padded * 100 + part;
+            part = 0;
+        } else {
+            part = part * 10 + (c - '0');
+        }
+    }
+    return padded * 100 + part;
+}
+
+} // namespace
+
+Reply get_patroni_metrics(Api &api, ApiCall &call) {
+    using enum MetricType;
+    const SharedState &shared = api.shared();
+    const ClusterMember member = read_member(api, call.node);
+    const bool running = member.is_running();
+    const bool standby = member.is_standby();
+    const std::string_view replication = replication_state_of(member);
+    const std::string &scope = api.config().rest_api_patroni_scope;
+    MetricsText text(MetricsFormat::prometheus, "patroni_");
+    const auto add = [&](std::string_view name, MetricType type, std::string_view help, auto value) {
+        text.family(name, type, help);
+        text.sample({{"scope", scope}, {"name", member.name}}, static_cast<double>(value));
+    };
+    const uint64_t lsn = running ? member.position.lsn : 0;
+    const double leads = member.leads ? 1 : 0;
+    add("version", gauge, "Patroni version that this API is compatible with, without periods.",
+        padded_version(kPatroniVersion));
+    add("postgres_running", gauge, "1 if the server runs, else 0.", running);
+    add("postmaster_start_time", gauge, "When the PostgreSQL server was started, in seconds since the epoch.",
+        seconds_of(member.details.postmaster_start_us));
+    add("master", gauge, "1 if this node accepts writes, else 0.", leads);
+    add("primary", gauge, "1 if this node accepts writes, else 0.", leads);
+    add("xlog_location", bare_counter, "Position in the write-ahead log; 0 if this is not the primary.",
+        standby || !running ? 0 : member.position.flushed_lsn);
+    add("standby_leader", gauge, "1 if this node leads a standby cluster, else 0.", 0);
+    add("replica", gauge, "1 if this node is a standby, else 0.", standby);
+    add("sync_standby", gauge, "1 if this node is a synchronous standby, else 0.",
+        standby && member.sync == SyncRole::sync);
+    add("quorum_standby", gauge, "1 if this node is one of a quorum of synchronous standbys, else 0.",
+        standby && member.sync == SyncRole::quorum);
+    add("xlog_received_location", bare_counter,
+        "WAL position that the standby has received; 0 if this is not a standby.",
+        standby ? std::max(member.position.received_lsn, lsn) : 0);
+    add("xlog_replayed_location", bare_counter,
+        "WAL position that the standby has replayed; 0 if this is not a standby.", standby ? lsn : 0);
+    add("xlog_replayed_timestamp", gauge,
+        "Commit time of the last transaction that the standby replayed; 0 if not known.",
+        standby ? seconds_of(member.details.replayed_commit_us) : 0);
+    add("xlog_paused", gauge, "1 if replay is paused, else 0.", member.details.replay_paused);
+    add("postgres_streaming", gauge, "1 if the server streams WAL from another server, else 0.",
+        replication == "streaming");
+    add("postgres_in_archive_recovery", gauge, "1 if the standby gets its WAL from an archive, else 0.",
+        replication == "in archive recovery");
+    add("postgres_server_version", gauge, "The server's version, as 150002 for 15.2.", member.seen.server_version);
+    add("cluster_unlocked", gauge, "1 if no node accepts writes, else 0.", shared.primary_node() < 0);
+    add("failsafe_mode_is_active", gauge, "Always 0: pgbalancer has no failsafe mode.", 0);
+    add("postgres_timeline", bare_counter, "The server's timeline, 0 if not known.", member.seen.timeline);
+    add("dcs_last_seen", gauge, "When the server was last checked, in seconds since the epoch.",
+        member.seen.last_check_us / 1000000);
+    add("pending_restart", gauge, "1 if the server needs a restart, else 0.", member.details.pending_restart);
+    add("is_paused", gauge, "1 if there is no automatic failover, else 0.", shared.in_maintenance());
+    return HttpResponse{.content_type = "text/plain; version=0.0.4; charset=utf-8", .body = text.finish()};
+}
+
+// PART
+// Handlers of the Patroni face for the whole cluster: its members and its timeline history.
+
+namespace {
+
+std::string_view role_of(const ClusterMember &member) {
+    if (member.leads) {
+        return "leader";
+    }
+    switch (member.is_standby() ? member.sync : SyncRole::none) {
+    case SyncRole::sync: return "sync_standby";
+    case SyncRole::quorum: return "quorum_standby";
+    case SyncRole::none: break;
+    }
+    return "replica";
+}
+
+// Sets a lag and a WAL position in `json`. An unknown value is written as "unknown".
+void add_lag(Json &json, const char *lag_name, const char *lsn_name, const std::optional<uint64_t> &lag, uint64_t lsn) {
+    json.set(lag_name, lag ? Json(*lag) : Json("unknown"));
+    json.set(lsn_name, lsn != 0 ? Json(lsn_text(lsn)) : Json("unknown"));
+}
+
+Json member_json(const Api &api, const ApiCall &call, const ClusterMember &member) {
+    Json json = Json::object({{"name", member.name},
+                              {"role", role_of(member)},
+                              {"state", state_of(api, member)},
+                              {"api_url", patroni_url(api, call, member.snapshot.id) + "/patroni"},
+                              {"host", member.snapshot.hostname.view()},
+                              {"port", member.snapshot.port}});
+    if (member.seen.timeline != 0) {
+        json.set("timeline", member.seen.timeline);
+    }
+    if (member.details.pending_restart) {
+        json.set("pending_restart", true);
+    }
+    if (const auto schedule = scheduled_restart(api.shared(), member.index)) {
+        Json restart = restart_json(*schedule);
+        if (member.details.postmaster_start_us != 0) {
+            restart.set("postmaster_start_time", iso_time(member.details.postmaster_start_us, ' '));
+        }
+        json.set("scheduled_restart", std::move(restart));
+    }
+    if (!member.tags.list().empty()) {
+        json.set("tags", tags_json(api.config(), member.index));
+    }
+    if (!member.leads) {
+        const NodePosition &position = member.position;
+        const uint64_t received = std::max(position.lsn, position.received_lsn);
+        add_lag(json, "lag", "lsn", member.replay_lag, position.lsn);
+        add_lag(json, "replay_lag", "replay_lsn", member.replay_lag, position.lsn);
+        add_lag(json, "receive_lag", "receive_lsn", member.receive_lag, received);
+    }
+    return json;
+}
+
+struct PastSuccession {
+    int64_t time_us;
+    int node;
+};
+
+// Returns the changes of the primary in the event history. Finding the first primary does not count as a change.
+std::vector<PastSuccession> read_successions(const Api &api) {
+    std::vector<PastSuccession> found;
+    int primary = -1;
+    api.shared().for_each_event([&](const Event &event) {
+        const bool operation = event.type == EventType::failover || event.type == EventType::switchover;
+        const bool tells = operation || event.type == EventType::primary_changed;
+        if (!tells || event.node < 0 || event.node == primary) {
+            return;
+        }
+        if (operation || primary >= 0) {
+            found.push_back({event.time_us, event.node});
+        }
+        primary = event.node;
+    });
+    return found;
+}
+
+} // namespace
+
+Reply get_patroni_cluster(Api &api, ApiCall &call) {
+    const std::vector<ClusterMember> nodes = read_members(api);
+    Json members = Json::array();
+    for (const ClusterMember &member : nodes) {
+        members.add(member_json(api, call, member));
+    }
+    Json cluster = Json::object({{"members", std::move(members)}, {"scope", api.config().rest_api_patroni_scope}});
+    if (api.shared().in_maintenance()) {
+        cluster.set("pause", true);
+    }
+    if (const auto schedule = scheduled_switchover(api.shared())) {
+        cluster.set("scheduled_switchover", switchover_json(*schedule, nodes));
+    }
+    return json_response(cluster);
+}
+
+// Lists [timeline, position, reason, time, member]: how each timeline ended, and when and where the next one began.
+Reply get_patroni_history(Api &api, ApiCall &) {
+    TimelineHistory history;
+    (void)api.shared().read_timelines(history);
+    const std::vector<ClusterMember> members = read_members(api);
+    Json lines = Json::array();
+    // Match each change of the primary to at most one timeline. Servers report the time in whole seconds, so two
+    // changes may share a time. That time belongs to a file that may be written after the change.
+    constexpr int64_t kSoonUs = 60000000;
+    constexpr int64_t kBeforeUs = 5000000;
+    const std::vector<PastSuccession> successions = read_successions(api);
+    auto next = successions.begin();
+    for (uint32_t i = 0; i < history.count; i++) {
+        const TimelineEnd &end = history.ends[i];
+        Json line = Json::array();
+        line.add(end.timeline).add(end.lsn).add(end.reason.view());
+        if (end.time_us != 0) {
+            line.add(iso_time(end.time_us));
+            next = std::find_if(next, successions.end(),
+                                [&end](const PastSuccession &s) { return s.time_us >= end.time_us - kBeforeUs; });
+            if (next != successions.end() && next->time_us < end.time_us + kSoonUs) {
+                const auto member = std::ranges::find(members, next->node, &ClusterMember::index);
+                if (member != members.end()) {
+                    line.add(member->name);
+                }
+                ++next;
+            }
+        }
+        lines.add(std::move(line));
+    }
+    return json_response(lines);
+}
+
+// Patroni's failsafe mode is for times when the leader cannot be determined. pgbalancer does not need that mode.
+Reply get_patroni_failsafe(Api &, ApiCall &call) {
+    return call.face->refuse(502, "no_failsafe_mode", "failsafe_mode is not enabled");
+}
+
+namespace {
+
+using enum HttpMethod;
+
+constexpr std::string_view kNodes = "/nodes/";
+
+constexpr ApiRoute kOtherRoutes[] = {
+    {get, "/liveness", Access::anyone, get_patroni_liveness},
+    {get, "/readiness", Access::anyone, get_patroni_readiness},
+    {get, "/patroni", Access::viewer, get_patroni_status},
+    {get, "/metrics", Access::viewer, get_patroni_metrics},
+    {get, "/cluster", Access::viewer, get_patroni_cluster},
+    {get, "/history", Access::viewer, get_patroni_history},
+    {get, "/failsafe", Access::viewer, get_patroni_failsafe},
+    {post, "/failsafe", Access::operate, get_patroni_failsafe},
+    {get, "/config", Access::viewer, get_patroni_config},
+    {patch, "/config", Access::admin, patch_patroni_config},
+    {put, "/config", Access::admin, put_patroni_config},
+    {post, "/switchover", Access::operate, post_patroni_switchover},
+    {delete_, "/switchover", Access::operate, delete_patroni_switchover},
+    {post, "/failover", Access::operate, post_patroni_failover},
+    {post, "/restart", Access::operate, post_patroni_restart},
+    {delete_, "/restart", Access::operate, delete_patroni_restart},
+    {post, "/reinitialize", Access::operate, post_patroni_reinitialize},
+    {post, "/reload", Access::operate, post_patroni_reload},
+    {post, "/citus", Access::operate, refuse_patroni_path},
+    {post, "/mpp", Access::operate, refuse_patroni_path},
+    {post, "/sigterm", Access::operate, refuse_patroni_path},
+};
+
+constexpr auto kPatroniRoutes = [] {
+    std::array<ApiRoute, std::size(kMemberChecks) + std::size(kOtherRoutes)> routes{};
+    auto *next = std::ranges::transform(kMemberChecks, routes.begin(), [](const auto &check) {
+                     return ApiRoute{get, check.first, Access::anyone, get_patroni_check};
+                 }).out;
+    std::ranges::copy(kOtherRoutes, next);
+    return routes;
+}();
+
+bool is_probe(std::string_view path) { return check_named(path) || path == "/liveness" || path == "/readiness"; }
+
+// Strips "/nodes/NAME" from the path and selects that node. An unknown name stays in the path, so no route matches.
+// Also treats OPTIONS as HEAD for health checks.
+void read_path(const Api &api, ApiCall &call) {
+    std::string &path = call.request.path;
+    if (path.starts_with(kNodes)) {
+        for (const ClusterMember &member : read_members(api)) {
+            const std::string place = std::string(kNodes) + member.name;
+            if (path.starts_with(place) && (path.size() == place.size() || path[place.size()] == '/')) {
+                path.erase(0, place.size());
+                path += path.empty() ? "/" : "";
+                call.node = member.snapshot.id;
+                break;
+            }
+        }
+    }
+    if (call.request.method == options && is_probe(path)) {
+        call.request.method = head;
+    }
+}
+
+HttpResponse refuse_as_patroni(int status, std::string_view, std::string_view message) {
+    return text_response(status, message);
+}
+
+constexpr Face kPatroniFace{.name = "Patroni",
+                            .routes = kPatroniRoutes,
+                            .refuse = refuse_as_patroni,
+                            .is_probe = is_probe,
+                            .way_out = "this port serves Patroni's REST API",
+                            .challenge = "Basic realm=\"pgbalancer\"",
+                            .takes_passwords = true,
+                            .is_open_to_readers = true,
+                            .read_path = read_path};
+
+// The sum cannot overflow: a valid rest_api_patroni_port leaves room for the highest node number.
+uint16_t port_of(const Config &config, int id) { return static_cast<uint16_t>(config.rest_api_patroni_port + id); }
+
+} // namespace
+
+const Face &patroni_face() { return kPatroniFace; }
+
+std::vector<FacePorts::Wanted> patroni_ports(const Api &api) {
+    std::vector<FacePorts::Wanted> ports;
+    if (api.config().rest_api_patroni_port == 0) {
+        return ports;
+    }
+    const auto add = [&](int id) {
+        ports.push_back({.port = port_of(api.config(), id), .face = &patroni_face(), .node = id});
+    };
+    add(0);
+    for (const ClusterMember &member : read_members(api)) {
+        if (member.snapshot.id != 0) {
+            add(member.snapshot.id);
+        }
+    }
+    return ports;
+}
+
+std::string patroni_url(const Api &api, const ApiCall &call, int id) {
+    const Config &config = api.config();
+    const std::string *host = call.request.header("host");
+    const std::string_view name = host != nullptr ? host_of(*host) : config.rest_api_hostname;
+    return (config.rest_api_ssl_cert.empty() ? "http://" : "https://") + host_and_port(name, port_of(config, id));
+}
+
+} // namespace pgbalancer
