@@ -1,9 +1,11 @@
+// helios_api.cpp: HeliosProxy's admin API, at rest_api_helios_port, for tools and scripts that were written for it.
+#include "common/auth_address.h"
 #include "common/host_port.h"
+#include "common/number_text.h"
 #include "common/words.h"
 #include "config.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
-#include "restapi/helios/helios_face.h"
 #include "restapi/http/http_message.h"
 #include "restapi/http/metrics_text.h"
 #include "shm/names.h"
@@ -15,83 +17,106 @@
 
 namespace pgbalancer {
 
-Reply get_helios_health(Api &, ApiCall &) { return json_response(Json::object({{"status", "ok"}})); }
+namespace {
 
-Reply get_helios_ready(Api &api, ApiCall &) {
+Reply get_helios_health(ApiServer &, ApiCall &) { return json_response(Json::object({{"status", "ok"}})); }
+
+Reply get_helios_ready(ApiServer &api, ApiCall &) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const bool ready = std::ranges::any_of(nodes, [](const NodeReport &node) { return node.snapshot.is_used(); });
     const Json body = Json::object({{"ready", ready}, {"message", ready ? "Proxy is ready" : "Proxy is not ready"}});
     return json_response(body, ready ? 200 : 503);
 }
 
-Reply get_helios_live(Api &, ApiCall &) { return json_response(Json::object({{"alive", true}})); }
+Reply get_helios_live(ApiServer &, ApiCall &) { return json_response(Json::object({{"alive", true}})); }
 
-// PART
-// Handlers of the HeliosProxy face that list, enable and disable nodes.
+// ---- Listing, enabling and disabling nodes ----
 
-namespace {
-
-bool is_healthy(const NodeReport &node) {
-    const ProbeOutcome seen = node.seen.outcome;
-    return is_taken_out(node.snapshot.status) ? seen == ProbeOutcome::answered || seen == ProbeOutcome::alive
-                                              : node.snapshot.is_used();
+bool is_same_host(std::string_view one, std::string_view other) {
+    if (one.starts_with('/') || other.starts_with('/')) {
+        return one == other;
+    }
+    const auto address = PeerAddress::from_text(one);
+    return address ? address == PeerAddress::from_text(other) : same_word(one, other);
 }
 
-Json node_json(const NodeReport &node) {
+// Returns the index in the node table of the node with this address, as address_of() (shm/names.h) writes it. Host
+// names match in any case, and IPv6 addresses in any form, with or without brackets.
+std::optional<int> find_node_at(const SharedState &shared, std::string_view address) {
+    const size_t colon = address.rfind(':');
+    if (colon == std::string_view::npos) {
+        return std::nullopt;
+    }
+    std::string_view host = address.substr(0, colon);
+    if (host.starts_with('[') && host.ends_with(']')) {
+        host = host.substr(1, host.size() - 2);
+    }
+    const auto port = parse_number<uint16_t>(address.substr(colon + 1));
+    if (!port) {
+        return std::nullopt;
+    }
+    for (int i = 0; i < shared.node_count(); i++) {
+        NodeSnapshot node;
+        if (shared.read_node(i, node) && node.status != NodeStatus::removed && node.port == *port &&
+            is_same_host(node.hostname.view(), host)) {
+            return i;
+        }
+    }
+    return std::nullopt;
+}
+
+bool is_healthy(const NodeReport &node) {
+    return is_taken_out(node.snapshot.status) ? node.responds() : node.snapshot.is_used();
+}
+
+Json helios_node_json(const NodeReport &node) {
     const bool healthy = is_healthy(node);
     const std::string_view why =
         node.snapshot.last_error.view().empty() ? node.seen.last_error.view() : node.snapshot.last_error.view();
-    return Json::object(
-        {{"address", address_of(node.snapshot)},
-         {"healthy", healthy},
-         {"last_check", utc_text(node.seen.last_check_us, 3)},
-         {"failure_count", node.seen.consecutive_failures},
-         {"last_error", healthy ? Json() : Json(why)},
-         {"latency_ms", healthy ? rounded(static_cast<double>(node.seen.last_duration_us) / 1000, 3) : 0.0},
-         {"replication_lag_bytes", node.is_primary ? Json() : Json(node.lag_bytes)},
-         {"enabled", !is_taken_out(node.snapshot.status)},
-         {"status", name_of(node.snapshot.status)},
-         {"role", name_of(node.snapshot.role)}});
+    return Json::object({{"address", address_of(node.snapshot)},
+                         {"healthy", healthy},
+                         {"last_check", utc_text(node.seen.last_check_us, 3)},
+                         {"failure_count", node.seen.consecutive_failures},
+                         {"last_error", healthy ? Json() : Json(why)},
+                         {"latency_ms", healthy ? us_to_ms(node.seen.last_duration_us) : 0.0},
+                         {"replication_lag_bytes", node.is_primary ? Json() : Json(node.lag_bytes)},
+                         {"enabled", !is_taken_out(node.snapshot.status)},
+                         {"status", name_of(node.snapshot.status)},
+                         {"role", name_of(node.snapshot.role)}});
 }
 
-HttpResponse node_not_found(const ApiCall &call) { return call.face->refuse(404, "unknown_node", "Node not found"); }
+HttpResponse node_not_found(const ApiCall &call) { return call.error(404, "unknown_node", "Node not found"); }
 
-Reply change_node(Api &api, ApiCall &call, RequestKind kind, const char *done) {
+Reply change_helios_node(ApiServer &api, ApiCall &call, RequestKind kind, const char *done) {
     const auto index = find_node_at(api.shared(), call.arguments[0]);
     if (!index) {
         return node_not_found(call);
     }
-    return api.requests().ask(call, request_for(kind, *index), api.config().rest_api_timeout,
-                              [done](ApiCall &, const AnswerBody &answer) -> Reply {
-                                  return json_response(Json::object({{"status", done}, {"message", answer.message}}));
-                              });
+    return api.requests().send(call, request_for(kind, *index), [done](ApiCall &, const AnswerBody &answer) {
+        return json_response(Json::object({{"status", done}, {"message", answer.message}}));
+    });
 }
 
-} // namespace
-
-Reply get_helios_nodes(Api &api, ApiCall &) {
-    Json nodes = Json::array();
-    for (const NodeReport &node : read_node_reports(api.shared())) {
-        nodes.add(node_json(node));
-    }
-    return json_response(nodes);
+Reply get_helios_nodes(ApiServer &api, ApiCall &) {
+    return json_response(array_json(read_node_reports(api.shared()), helios_node_json));
 }
 
-Reply get_helios_node(Api &api, ApiCall &call) {
+Reply get_helios_node(ApiServer &api, ApiCall &call) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const auto index = find_node_at(api.shared(), call.arguments[0]);
     const auto found = std::ranges::find(nodes, index.value_or(-1), &NodeReport::index);
-    return found == nodes.end() ? node_not_found(call) : json_response(node_json(*found));
+    return found == nodes.end() ? node_not_found(call) : json_response(helios_node_json(*found));
 }
 
-Reply post_helios_enable(Api &api, ApiCall &call) { return change_node(api, call, RequestKind::enable, "enabled"); }
+Reply post_helios_enable(ApiServer &api, ApiCall &call) {
+    return change_helios_node(api, call, RequestKind::enable, "enabled");
+}
 
-Reply post_helios_disable(Api &api, ApiCall &call) { return change_node(api, call, RequestKind::detach, "disabled"); }
+Reply post_helios_disable(ApiServer &api, ApiCall &call) {
+    return change_helios_node(api, call, RequestKind::detach, "disabled");
+}
 
-// PART
-// Handlers of the HeliosProxy face that show the configuration, counters and connections.
-
-namespace {
+// ---- Configuration, counters and connections ----
 
 std::string endpoint(std::string_view host, uint16_t port) {
     return host_and_port(host == "*" ? "0.0.0.0" : host, port);
@@ -132,9 +157,8 @@ std::string exposition(const Totals &totals) {
     };
     std::string text;
     for (const auto &metric : kMetrics) {
-        const std::string name = "heliosdb_proxy_" + std::string(metric.name);
-        text += "# HELP " + name + " " + std::string(metric.help) + "\n# TYPE " + name + " counter\n" + name + " " +
-                std::to_string(metric.value) + "\n";
+        text += fmt::format("# HELP {0}{1} {2}\n# TYPE {0}{1} counter\n{0}{1} {3}\n", "heliosdb_proxy_", metric.name,
+                            metric.help, metric.value);
     }
     return text;
 }
@@ -145,12 +169,10 @@ Reply exposition_if_wanted(const ApiCall &call, const Totals &totals) {
     if (accept == nullptr || !wants_metrics_text(*accept)) {
         return std::nullopt;
     }
-    return HttpResponse{.content_type = "text/plain; version=0.0.4; charset=utf-8", .body = exposition(totals)};
+    return HttpResponse{.content_type = kPrometheusContentType, .body = exposition(totals)};
 }
 
-} // namespace
-
-Reply get_helios_config(Api &api, ApiCall &) {
+Reply get_helios_config(ApiServer &api, ApiCall &) {
     const Config &config = api.config();
     Json nodes = Json::array();
     for (const NodeReport &node : read_node_reports(api.shared())) {
@@ -171,7 +193,7 @@ Reply get_helios_config(Api &api, ApiCall &) {
                       {"nodes", nodes}}));
 }
 
-Reply get_helios_metrics(Api &api, ApiCall &call) {
+Reply get_helios_metrics(ApiServer &api, ApiCall &call) {
     const Totals totals(api.shared());
     if (Reply text = exposition_if_wanted(call, totals)) {
         return text;
@@ -185,17 +207,17 @@ Reply get_helios_metrics(Api &api, ApiCall &call) {
                                        {"failovers", totals.failovers}}));
 }
 
-Reply get_helios_prometheus(Api &api, ApiCall &call) {
+Reply get_helios_prometheus(ApiServer &api, ApiCall &call) {
     const Totals totals(api.shared());
     Reply text = exposition_if_wanted(call, totals);
     return text ? std::move(text) : json_response(Json::object({{"text", exposition(totals)}}));
 }
 
-Reply get_helios_sessions(Api &api, ApiCall &) {
+Reply get_helios_sessions(ApiServer &api, ApiCall &) {
     return json_response(Json::object({{"active_sessions", api.shared().clients_total()}}));
 }
 
-Reply get_helios_pools(Api &api, ApiCall &) {
+Reply get_helios_pools(ApiServer &api, ApiCall &) {
     Json pools = Json::array();
     for (const NodeReport &node : read_node_reports(api.shared())) {
         pools.add(Json::object({{"node", address_of(node.snapshot)},
@@ -209,12 +231,12 @@ Reply get_helios_pools(Api &api, ApiCall &) {
 }
 
 // build_time repeats the version. The program contains no build time, so that builds are reproducible.
-Reply get_helios_version(Api &, ApiCall &) {
+Reply get_helios_version(ApiServer &, ApiCall &) {
     return json_response(
         Json::object({{"version", PGBALANCER_VERSION}, {"build_time", PGBALANCER_VERSION}, {"name", "pgbalancer"}}));
 }
 
-namespace {
+// ---- POST /api/sql: runs one statement on the node that pgbalancer routes it to ----
 
 constexpr std::string_view kDigits = "0123456789";
 
@@ -268,58 +290,46 @@ std::string whole_if_exact(std::string_view number) {
     return exact ? std::to_string(static_cast<int64_t>(value)) : std::string(number);
 }
 
-} // namespace
+// The numbers of a request body, as the client wrote them. jansson reads a number into a double or a 64-bit integer,
+// which hold fewer digits than PostgreSQL's numeric. So the numbers are taken out of the body before it is parsed.
+using WrittenNumbers = std::vector<std::string_view>;
 
-SqlParameters::SqlParameters(std::string_view body) {
-    indexed_.reserve(body.size());
+// Returns the body with each number replaced by its index in `numbers`, which points into `body`. The result is valid
+// JSON exactly if the original is.
+std::string extract_numbers(std::string_view body, WrittenNumbers &numbers) {
+    std::string indexed;
+    indexed.reserve(body.size());
     while (!body.empty()) {
         const std::string_view token = body.substr(0, token_length(body));
         body.remove_prefix(token.size());
         if (is_json_number(token)) {
-            indexed_ += std::to_string(numbers_.size());
-            numbers_.push_back(token);
+            indexed += std::to_string(numbers.size());
+            numbers.push_back(token);
         } else {
-            indexed_ += token;
+            indexed += token;
         }
     }
+    return indexed;
 }
 
-std::optional<std::string> SqlParameters::text_of(const Json &value) const {
-    if (value.is_null()) {
-        return std::nullopt;
-    }
-    if (const auto string = value.string()) {
-        return std::string(*string);
-    }
-    if (value.integer()) {
-        return whole_if_exact(number_at(value));
-    }
-    std::string text;
-    append_json(text, value);
-    return text;
-}
-
-std::string_view SqlParameters::number_at(const Json &index) const {
-    return numbers_[static_cast<size_t>(index.integer().value_or(0))];
-}
-
+// Appends `value`, a part of the indexed body, as JSON text with the original numbers.
 // NOLINTNEXTLINE(misc-no-recursion): jansson limits the depth
-void SqlParameters::append_json(std::string &out, const Json &value) const {
-    if (value.integer()) {
-        out += number_at(value);
+void append_json(std::string &out, const Json &value, const WrittenNumbers &numbers) {
+    const char *separator = "";
+    if (const auto index = value.integer()) {
+        out += numbers[static_cast<size_t>(*index)];
     } else if (value.is_array()) {
         out += '[';
-        for (size_t i = 0; i < value.size(); i++) {
-            out += i == 0 ? "" : ",";
-            append_json(out, value.element(i));
+        for (const Json &element : value.elements()) {
+            out += std::exchange(separator, ",");
+            append_json(out, element, numbers);
         }
         out += ']';
     } else if (value.is_object()) {
         out += '{';
-        const char *separator = "";
         for (const char *name : value.names()) {
             out.append(std::exchange(separator, ",")).append(Json(name).dump()).append(":");
-            append_json(out, value.member(name));
+            append_json(out, value.member(name), numbers);
         }
         out += '}';
     } else {
@@ -327,15 +337,20 @@ void SqlParameters::append_json(std::string &out, const Json &value) const {
     }
 }
 
-// PART
-// POST /api/sql: runs one statement on the node that pgbalancer routes it to.
+// Returns the text that the server receives for an element of `params`. nullopt stands for SQL NULL.
+std::optional<std::string> sql_parameter_text(const Json &value, const WrittenNumbers &numbers) {
+    if (value.is_null() || value.string()) {
+        return std::optional<std::string>(value.string());
+    }
+    std::string text;
+    append_json(text, value, numbers);
+    return value.integer() ? whole_if_exact(text) : text;
+}
 
-namespace {
+constexpr size_t kMaxSqlParameters = 65535; // limit of the PostgreSQL protocol
 
-constexpr size_t kMostParameters = 65535; // limit of the PostgreSQL protocol
-
-HttpResponse sql_response(const ApiCall &call, SqlAnswer answer) {
-    if (answer.end == SqlAnswer::End::done) {
+HttpResponse sql_response(SqlResult answer) {
+    if (answer.end == SqlResult::End::done) {
         std::string body =
             Json::object({{"query_type", answer.kind}, {"routed_to", answer.node}, {"node_role", answer.node_role}})
                 .dump();
@@ -344,90 +359,85 @@ HttpResponse sql_response(const ApiCall &call, SqlAnswer answer) {
         answer.result.back() += "}\n";
         return {.body = std::move(body), .more = std::move(answer.result)};
     }
-    HttpResponse response = answer.end == SqlAnswer::End::refused ? call.face->refuse(400, "sql_error", answer.error)
-                                                                  : call.face->refuse(503, "unavailable", answer.error);
-    if (auto body = Json::parse(response.body); body && !answer.sqlstate.empty()) {
-        body->set("sqlstate", answer.sqlstate);
-        for (const auto &[name, text] : {std::pair("detail", answer.detail), std::pair("hint", answer.hint)}) {
-            if (!text.empty()) {
-                body->set(name, text);
-            }
+    const int status = answer.end == SqlResult::End::refused ? 400 : 503;
+    Json body = error_json(status, status == 400 ? "sql_error" : "unavailable", answer.error);
+    for (const auto &[name, text] :
+         {std::pair("sqlstate", answer.sqlstate), std::pair("detail", answer.detail), std::pair("hint", answer.hint)}) {
+        if (!answer.sqlstate.empty() && !text.empty()) {
+            body.set(name, text);
         }
-        response.body = body->dump() + "\n";
     }
-    return response;
+    return json_response(body, status);
 }
 
-} // namespace
-
-Reply post_helios_sql(Api &api, ApiCall &call) {
+Reply post_helios_sql(ApiServer &api, ApiCall &call) {
     if (api.config().rest_api_sql_user.empty()) {
-        return call.face->refuse(404, "not_configured", "SQL over HTTP is off: rest_api_sql_user is not set");
+        return call.error(404, "not_configured", "SQL over HTTP is off: rest_api_sql_user is not set");
     }
     // Scripts written for HeliosProxy send no Content-Type, so JSON is assumed. Unknown members are ignored, as
     // HeliosProxy ignores them.
     HttpRequest request;
     request.headers = {{"content-type", "application/json"}};
     const std::string written = std::exchange(call.request.body, {});
-    SqlParameters values(written);
-    request.body = values.take_indexed_body();
+    WrittenNumbers numbers;
+    request.body = extract_numbers(written, numbers);
     BodyFields body(request);
-    SqlQuestion question{.text = body.required_text("query")};
+    SqlQuery query{.text = body.required_text("query")};
     if (auto problem = body.syntax_problem()) {
         request.body = written; // parse the original, so the message quotes what the client wrote
         return BodyFields(request).syntax_problem().value_or(*problem);
     }
-    if (trimmed(question.text).empty()) {
-        return call.face->refuse(400, "invalid_value", "Empty query");
+    if (trimmed(query.text).empty()) {
+        return call.error(400, "invalid_value", "Empty query");
     }
     const Json parameters = body.object().member("params");
     const size_t count = parameters.size(); // 0 if `params` is missing or not an array
-    if (!parameters.is_null() && (!parameters.is_array() || count > kMostParameters)) {
-        return call.face->refuse(400, "invalid_value",
-                                 "params must be an array of at most " + std::to_string(kMostParameters) + " values");
+    if (!parameters.is_null() && (!parameters.is_array() || count > kMaxSqlParameters)) {
+        return call.error(400, "invalid_value",
+                          fmt::format("params must be an array of at most {} values", kMaxSqlParameters));
     }
     for (size_t i = 0; i < count; i++) {
-        question.values.push_back(values.text_of(parameters.element(i)));
+        query.values.push_back(sql_parameter_text(parameters.element(i), numbers));
     }
-    api.sql().run(call, std::move(question), sql_response);
+    api.sql().run(call, std::move(query), sql_response);
     return std::nullopt;
 }
 
-namespace {
-
-using enum HttpMethod;
-
-constexpr ApiRoute kHeliosRoutes[] = {
-    {get, "/health", Access::anyone, get_helios_health},
-    {get, "/health/ready", Access::anyone, get_helios_ready},
-    {get, "/health/live", Access::anyone, get_helios_live},
-    {get, "/nodes", Access::viewer, get_helios_nodes},
-    {post, "/nodes/*address/enable", Access::operate, post_helios_enable},
-    {post, "/nodes/*address/disable", Access::operate, post_helios_disable},
-    {get, "/nodes/*address", Access::viewer, get_helios_node},
-    {get, "/config", Access::viewer, get_helios_config},
-    {get, "/metrics", Access::viewer, get_helios_metrics},
-    {get, "/metrics/prometheus", Access::viewer, get_helios_prometheus},
-    {get, "/sessions", Access::viewer, get_helios_sessions},
-    {get, "/pools", Access::viewer, get_helios_pools},
-    {get, "/version", Access::viewer, get_helios_version},
-    {post, "/api/sql", Access::operate, post_helios_sql},
-};
-
 // Errors have an "error" member as in HeliosProxy, plus extras. HeliosProxy reports conflicts and timeouts as 503.
-HttpResponse refuse_as_helios(int status, std::string_view code, std::string_view message) {
+HttpResponse helios_error(int status, std::string_view code, std::string_view message) {
     return error_response(status == 409 || status == 504 ? 503 : status, code, message);
 }
 
-constexpr Face kHeliosFace{.name = "HeliosProxy",
-                           .routes = kHeliosRoutes,
-                           .refuse = refuse_as_helios,
-                           .is_probe = [](std::string_view path) { return path.starts_with("/health"); },
-                           .way_out = "this port serves HeliosProxy's admin API",
-                           .challenge = "Bearer realm=\"pgbalancer\""};
+RouteTable helios_routes() {
+    using enum HttpMethod;
+    return {
+        {get, "/health", Access::anyone, get_helios_health},
+        {get, "/health/ready", Access::anyone, get_helios_ready},
+        {get, "/health/live", Access::anyone, get_helios_live},
+        {get, "/nodes", Access::viewer, get_helios_nodes},
+        {post, "/nodes/*address/enable", Access::operate, post_helios_enable},
+        {post, "/nodes/*address/disable", Access::operate, post_helios_disable},
+        {get, "/nodes/*address", Access::viewer, get_helios_node},
+        {get, "/config", Access::viewer, get_helios_config},
+        {get, "/metrics", Access::viewer, get_helios_metrics},
+        {get, "/metrics/prometheus", Access::viewer, get_helios_prometheus},
+        {get, "/sessions", Access::viewer, get_helios_sessions},
+        {get, "/pools", Access::viewer, get_helios_pools},
+        {get, "/version", Access::viewer, get_helios_version},
+        {post, "/api/sql", Access::operate, post_helios_sql},
+    };
+}
 
 } // namespace
 
-const Face &helios_face() { return kHeliosFace; }
+const ApiDefinition &helios_api() {
+    static const ApiDefinition api{.name = "HeliosProxy",
+                                   .routes = helios_routes(),
+                                   .format_error = helios_error,
+                                   .is_health_check = [](std::string_view path) { return path.starts_with("/health"); },
+                                   .unknown_path_hint = "this port serves HeliosProxy's admin API",
+                                   .challenge = "Bearer realm=\"pgbalancer\""};
+    return api;
+}
 
 } // namespace pgbalancer

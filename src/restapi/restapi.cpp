@@ -7,8 +7,6 @@
 #include "ipc/control_loop.h"
 #include "pgclient/environment.h"
 #include "restapi/core/api_server.h"
-#include "restapi/helios/helios_face.h"
-#include "restapi/native/native_api.h"
 #include "restapi/patroni/patroni_api.h"
 
 #include <algorithm>
@@ -20,16 +18,16 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr std::chrono::milliseconds kLastAnswers{1000};
+constexpr std::chrono::milliseconds kFlushTimeout{1000};
 constexpr std::chrono::milliseconds kPortsPeriod{1000};
-constexpr std::chrono::milliseconds kFirstRetry{1000};
-constexpr std::chrono::milliseconds kLongestRetry{60000};
+constexpr std::chrono::milliseconds kFirstRetryDelay{1000};
+constexpr std::chrono::milliseconds kMaxRetryDelay{60000};
 
 class RestApi final : private ControlLoop {
   public:
     explicit RestApi(RestApiContext context)
         : ControlLoop(context.config.source_path), config_(std::move(context.config)),
-          control_(std::move(context.control)), api_(loop_, *context.shared, control_, config_, native_face()) {
+          control_(std::move(context.control)), api_(loop_, *context.shared, control_, config_, native_api()) {
         for (const int listener : context.listeners) {
             api_.listen(listener);
         }
@@ -45,7 +43,7 @@ class RestApi final : private ControlLoop {
             return kExitRestart;
         }
         if (run_loop(loop_, control_) == kExitNormal) {
-            send_last_answers();
+            flush_responses();
         }
         return exit_code();
     }
@@ -64,28 +62,27 @@ class RestApi final : private ControlLoop {
             return;
         }
         retry_timer_.arm<&RestApi::configure>(loop_, retry_delay_, this);
-        retry_delay_ = std::min(2 * retry_delay_, kLongestRetry);
+        retry_delay_ = std::min(2 * retry_delay_, kMaxRetryDelay);
     }
 
     void open_ports() {
-        std::vector<FacePorts::Wanted> ports;
+        std::vector<ApiPort> ports;
         if (config_.rest_api_helios_port != 0) {
-            ports.push_back({.port = static_cast<uint16_t>(config_.rest_api_helios_port), .face = &helios_face()});
+            ports.push_back({.port = static_cast<uint16_t>(config_.rest_api_helios_port), .definition = &helios_api()});
         }
         std::ranges::copy(patroni_ports(api_), std::back_inserter(ports));
-        ports_.want(config_.rest_api_hostname, ports);
-        api_.set_gap(ports_.problem());
+        api_.set_ports(ports);
     }
 
     // Sends pending responses before the process exits, above all the response to the stop request.
-    void send_last_answers() {
-        const auto deadline = monotonic_now() + kLastAnswers;
-        while (api_.server().has_unsent() && monotonic_now() < deadline && loop_.turn()) {
-            api_.server().reap();
+    void flush_responses() {
+        const auto deadline = monotonic_now() + kFlushTimeout;
+        while (api_.http().has_unsent() && monotonic_now() < deadline && loop_.turn()) {
+            api_.http().reap();
         }
     }
 
-    void after_turn() override { api_.server().reap(); }
+    void after_turn() override { api_.http().reap(); }
 
     bool on_message(const ControlMessage &message) override {
         return message.type == ControlType::answer && api_.requests().on_answer(message);
@@ -99,9 +96,10 @@ class RestApi final : private ControlLoop {
         config_ = reloadable_part(config_, *load.config);
         api_.set_config_file(std::move(load));
         reconfigure_log(config_);
-        retry_delay_ = kFirstRetry;
+        retry_delay_ = kFirstRetryDelay;
         configure();
-        if (!control_.send(ControlType::reload_done, std::as_bytes(std::span(api_.gap())))) {
+        const std::string unapplied = api_.port_error();
+        if (!control_.send(ControlType::reload_done, std::as_bytes(std::span(unapplied)))) {
             log_at(LogLevel::warning, "reload: could not report completion to the supervisor");
         }
     }
@@ -109,11 +107,10 @@ class RestApi final : private ControlLoop {
     Config config_;
     EventLoop loop_;
     ControlChannel control_;
-    Api api_;
-    FacePorts ports_{api_};
+    ApiServer api_;
     TimerEvent ports_timer_;
     TimerEvent retry_timer_;
-    std::chrono::milliseconds retry_delay_ = kFirstRetry;
+    std::chrono::milliseconds retry_delay_ = kFirstRetryDelay;
 };
 
 } // namespace

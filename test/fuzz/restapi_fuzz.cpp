@@ -48,9 +48,9 @@ class World {
         Config config;
         config.rest_api_secret_key = "a secret of more than 16 bytes";
         config.rest_api_max_body_size = 1000;
-        open_ = std::make_unique<Api>(loop_, shared_, control_, config, native_face());
+        open_ = std::make_unique<ApiServer>(loop_, shared_, control_, config, native_api());
         config.rest_api_auth = true;
-        guarded_ = std::make_unique<Api>(loop_, shared_, control_, config, native_face());
+        guarded_ = std::make_unique<ApiServer>(loop_, shared_, control_, config, native_api());
         require(open_->configure(open_->config()).empty());
         require(guarded_->configure(config).empty());
     }
@@ -59,10 +59,10 @@ class World {
     void run(std::string_view input) {
         const auto how = static_cast<unsigned char>(input[0]);
         input.remove_prefix(1);
-        Api &api = (how & 1) != 0 ? *guarded_ : *open_;
+        ApiServer &api = (how & 1) != 0 ? *guarded_ : *open_;
         int ends[2];
         require(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) == 0);
-        api.server().serve(UniqueFd(ends[0]), *PeerAddress::from_text("127.0.0.1"));
+        api.http().serve(UniqueFd(ends[0]), *PeerAddress::from_text("127.0.0.1"));
         const size_t cut = input.size() * (how >> 1) / 127;
         heard_.clear();
         for (const std::string_view piece : {input.substr(0, cut), input.substr(cut)}) {
@@ -74,14 +74,14 @@ class World {
         check_answers(input);
         close(ends[1]);
         settle(api, -1);
-        require(api.server().connection_count() == 0);
+        require(api.http().connection_count() == 0);
     }
 
   private:
     static bool is_about_node(RequestKind kind) { return kind <= RequestKind::recover; }
 
     // Whatever is asked for is done, or not.
-    void answer_requests(Api &api) {
+    void answer_requests(ApiServer &api) {
         for (;;) {
             auto received = supervisor_.receive();
             require(static_cast<bool>(received));
@@ -103,11 +103,11 @@ class World {
         }
     }
 
-    void settle(Api &api, int fd) {
+    void settle(ApiServer &api, int fd) {
         for (int quiet = 0; quiet < 3; quiet++) {
             event_base_loop(loop_.raw(), EVLOOP_NONBLOCK);
             answer_requests(api);
-            api.server().reap();
+            api.http().reap();
             char buffer[65536];
             for (ssize_t n = 1; fd >= 0 && (n = read(fd, buffer, sizeof buffer)) > 0;) {
                 heard_.append(buffer, static_cast<size_t>(n));
@@ -131,8 +131,8 @@ class World {
     ControlChannel::Pair ends_ = std::move(*ControlChannel::make_pair());
     ControlChannel control_{std::move(ends_.child_end)};
     ControlChannel supervisor_{std::move(ends_.supervisor_end)};
-    std::unique_ptr<Api> open_;
-    std::unique_ptr<Api> guarded_;
+    std::unique_ptr<ApiServer> open_;
+    std::unique_ptr<ApiServer> guarded_;
     std::string heard_;
 };
 

@@ -28,6 +28,27 @@ bool is_from_proxy(const HttpRequest &request) {
     });
 }
 
+// Whether the comma-separated list contains exactly this origin. '*' does not count as a match.
+bool names_origin(std::string_view list, std::string_view origin) {
+    while (!list.empty()) {
+        const std::string_view item = trimmed(take_until(list, ','));
+        if (!item.empty() && item != "*" && item == origin) {
+            return true;
+        }
+    }
+    return false;
+}
+
+constexpr size_t kMaxBuckets = 10000;
+
+std::string bucket_key(const PeerAddress &peer) {
+    constexpr size_t kNetworkBytes = 8;
+    const size_t size = peer.family == PeerAddress::Family::ipv6 && !peer.is_loopback()
+                            ? kNetworkBytes
+                            : static_cast<size_t>(peer.width()) / 8;
+    return {reinterpret_cast<const char *>(peer.bytes.data()), size};
+}
+
 } // namespace
 
 bool is_owner(const HttpPeer &peer, uid_t ours) {
@@ -45,8 +66,8 @@ bool is_from_foreign_page(const Config &config, std::string_view machine, const 
     return !own_page && !(config.rest_api_cors_enabled && names_origin(config.rest_api_cors_origins, *origin));
 }
 
-Access judge_stranger(const Config &config, std::string_view machine, uid_t ours, const HttpRequest &request,
-                      const HttpPeer &peer) {
+Access unauthenticated_access(const Config &config, std::string_view machine, uid_t ours, const HttpRequest &request,
+                              const HttpPeer &peer) {
     const bool here = config.rest_api_local_changes == LocalChanges::owner
                           ? is_owner(peer, ours)
                           : peer.is_loopback() || peer.is_local_socket();
@@ -65,16 +86,6 @@ bool is_misdirected(const Config &config, std::string_view machine, const HttpRe
     const std::string &origins = config.rest_api_cors_origins;
     return !config.rest_api_cors_enabled || (trimmed(origins) != "*" && !names_origin(origins, "http://" + *host) &&
                                              !names_origin(origins, "https://" + *host));
-}
-
-bool names_origin(std::string_view list, std::string_view origin) {
-    while (!list.empty()) {
-        const std::string_view item = trimmed(take_until(list, ','));
-        if (!item.empty() && item != "*" && item == origin) {
-            return true;
-        }
-    }
-    return false;
 }
 
 void add_cors_headers(const Config &config, const HttpRequest &request, HttpResponse &response) {
@@ -98,31 +109,17 @@ void add_cors_headers(const Config &config, const HttpRequest &request, HttpResp
     }
 }
 
-namespace {
-
-constexpr size_t kMostAddresses = 10000;
-
-std::string name_of(const PeerAddress &peer) {
-    constexpr size_t kNetworkBytes = 8;
-    const size_t size = peer.family == PeerAddress::Family::ipv6 && !peer.is_loopback()
-                            ? kNetworkBytes
-                            : static_cast<size_t>(peer.width()) / 8;
-    return {reinterpret_cast<const char *>(peer.bytes.data()), size};
-}
-
-} // namespace
-
 bool RequestLimiter::allow(const PeerAddress &peer, int64_t now_us) {
     if (per_second_ == 0) {
         return true;
     }
-    if (buckets_.size() >= kMostAddresses) {
-        forget_full_ones(now_us);
+    if (buckets_.size() >= kMaxBuckets) {
+        drop_full_buckets(now_us);
     }
-    const auto [place, fresh] = buckets_.try_emplace(name_of(peer), Bucket{.left = at_once_, .filled_us = now_us});
+    const auto [place, fresh] = buckets_.try_emplace(bucket_key(peer), Bucket{.left = burst_, .filled_us = now_us});
     Bucket &bucket = place->second;
     const double gained = static_cast<double>(now_us - bucket.filled_us) / 1e6 * per_second_;
-    bucket.left = std::min(bucket.left + gained, at_once_);
+    bucket.left = std::min(bucket.left + gained, burst_);
     bucket.filled_us = now_us;
     if (bucket.left < 1) {
         return false;
@@ -131,19 +128,19 @@ bool RequestLimiter::allow(const PeerAddress &peer, int64_t now_us) {
     return true;
 }
 
-void RequestLimiter::forgive(const PeerAddress &peer) {
-    if (const auto found = buckets_.find(name_of(peer)); found != buckets_.end()) {
-        found->second.left = std::min(found->second.left + 1, at_once_);
+void RequestLimiter::refund(const PeerAddress &peer) {
+    if (const auto found = buckets_.find(bucket_key(peer)); found != buckets_.end()) {
+        found->second.left = std::min(found->second.left + 1, burst_);
     }
 }
 
 // Drops the buckets that have refilled completely. If there are still too many buckets, drops all of them.
-void RequestLimiter::forget_full_ones(int64_t now_us) {
+void RequestLimiter::drop_full_buckets(int64_t now_us) {
     std::erase_if(buckets_, [&](const auto &entry) {
         const Bucket &bucket = entry.second;
-        return bucket.left + static_cast<double>(now_us - bucket.filled_us) / 1e6 * per_second_ >= at_once_;
+        return bucket.left + static_cast<double>(now_us - bucket.filled_us) / 1e6 * per_second_ >= burst_;
     });
-    if (buckets_.size() >= kMostAddresses) {
+    if (buckets_.size() >= kMaxBuckets) {
         buckets_.clear();
     }
 }

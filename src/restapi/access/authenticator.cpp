@@ -10,25 +10,19 @@
 
 #include <algorithm>
 #include <array>
+#include <fmt/format.h>
 
 namespace pgbalancer {
 
 namespace {
 
 // Limits a password check to some milliseconds, because it delays all other requests.
-constexpr int kMostIterations = 16384;
+constexpr int kMaxLoginIterations = 16384;
+constexpr size_t kMaxUsersFileBytes = 1 << 20;
 constexpr std::string_view kKeyPrefix = "pgb_";
 
 // An API key has 32 random bytes, so its hash needs no salt and no stretching.
-std::string hash_of_key(std::string_view key) {
-    const Key hash = sha256(key);
-    std::string hex;
-    for (const unsigned char byte : hash.bytes) {
-        hex += "0123456789abcdef"[byte >> 4];
-        hex += "0123456789abcdef"[byte & 15];
-    }
-    return hex;
-}
+std::string hash_of_key(std::string_view key) { return fmt::format("{:02x}", fmt::join(sha256(key).bytes, "")); }
 
 // Returns the text after `scheme` in the Authorization header, or nullopt if the header lacks that scheme.
 std::optional<std::string_view> authorization_by(std::string_view scheme, const HttpRequest &request) {
@@ -47,6 +41,10 @@ bool verify_password(const ScramVerifier &verifier, std::string_view password) {
     return same_bytes(sha256(client_key.view()), verifier.stored_key);
 }
 
+bool is_last_administrator(const std::vector<Credential> &users, const Credential &user) {
+    return user.access == Access::admin && std::ranges::count(users, Access::admin, &Credential::access) == 1;
+}
+
 } // namespace
 
 Result<std::vector<Authenticator::User>> Authenticator::load_users(const std::string &path) {
@@ -61,10 +59,9 @@ Result<std::vector<Authenticator::User>> Authenticator::load_users(const std::st
     for (const Credential &credential : *loaded) {
         const auto secret = parse_secret(credential.secret);
         const auto *verifier = secret ? std::get_if<ScramVerifier>(&*secret) : nullptr;
-        if (verifier == nullptr || verifier->iterations > kMostIterations) {
-            return Error{path + ":" + std::to_string(credential.line) + ": user " + credential.name +
-                         " needs a SCRAM-SHA-256 verifier with at most " + std::to_string(kMostIterations) +
-                         " iterations"};
+        if (verifier == nullptr || verifier->iterations > kMaxLoginIterations) {
+            return make_error("{}:{}: user {} needs a SCRAM-SHA-256 verifier with at most {} iterations", path,
+                              credential.line, credential.name, kMaxLoginIterations);
         }
         users.push_back({.name = credential.name, .access = credential.access, .verifier = *verifier});
     }
@@ -78,7 +75,7 @@ std::vector<std::string> Authenticator::configure(const Config &config) {
     users_file_ = config.rest_api_users_file;
     std::vector<std::string> problems;
     if (auto users = load_users(users_file_)) {
-        take_users(std::move(*users));
+        set_users(std::move(*users));
     } else {
         problems.push_back(users.error().message);
     }
@@ -90,53 +87,53 @@ std::vector<std::string> Authenticator::configure(const Config &config) {
     return problems;
 }
 
-void Authenticator::take_users(std::vector<User> users) {
+void Authenticator::set_users(std::vector<User> users) {
     users_ = std::move(users);
-    proven_.clear();
-    random_bytes(memory_key_.bytes);
+    password_cache_.clear();
+    random_bytes(cache_key_.bytes);
 }
 
 std::optional<Caller> Authenticator::identify(const HttpRequest &request, int64_t now) const {
     if (const std::string *key = request.header("x-api-key")) {
-        return owner_of(*key);
+        return find_key(*key);
     }
-    const auto shown = authorization_by("Bearer ", request);
-    if (!shown) {
+    const auto token = authorization_by("Bearer ", request);
+    if (!token) {
         return std::nullopt;
     }
-    if (shown->starts_with(kKeyPrefix)) {
-        return owner_of(*shown); // an API key as bearer token: some programs cannot send X-API-Key
+    if (token->starts_with(kKeyPrefix)) {
+        return find_key(*token); // an API key as bearer token: some programs cannot send X-API-Key
     }
-    const auto claims = verify_token(*shown, secret_, now);
+    const auto claims = verify_token(*token, secret_, now);
     if (!claims || claims->login.empty()) {
         return claims ? std::optional(Caller{.name = claims->subject, .access = claims->access}) : std::nullopt;
     }
     const auto user = std::ranges::find(users_, claims->subject, &User::name);
-    if (user == users_.end() || login_mark(*user) != claims->login) {
+    if (user == users_.end() || password_fingerprint(*user) != claims->login) {
         return std::nullopt;
     }
     return Caller{.name = claims->subject, .access = std::min(claims->access, user->access)};
 }
 
 // Returns a value for the user's tokens that changes with the password, so a new password invalidates old tokens.
-std::string Authenticator::login_mark(const User &user) const {
+std::string Authenticator::password_fingerprint(const User &user) const {
     constexpr size_t kEnough = 16;
     return base64_encode(hmac_sha256(secret_, {"login", user.verifier.stored_key.view()}).view().substr(0, kEnough));
 }
 
-const Authenticator::User *Authenticator::user_with(std::string_view name, std::string_view password) const {
+const Authenticator::User *Authenticator::verify_user(std::string_view name, std::string_view password) const {
     const auto found = std::ranges::find(users_, name, &User::name);
     const bool known = found != users_.end();
-    ScramVerifier nobody;
-    nobody.iterations = kDefaultScramIterations;
-    nobody.salt.assign(kScramSaltBytes, 'x');
-    const bool right = verify_password(known ? found->verifier : nobody, password);
+    ScramVerifier dummy;
+    dummy.iterations = kDefaultScramIterations;
+    dummy.salt.assign(kScramSaltBytes, 'x');
+    const bool right = verify_password(known ? found->verifier : dummy, password);
     return known && right ? &*found : nullptr;
 }
 
 std::optional<Authenticator::Login> Authenticator::log_in(std::string_view user, std::string_view password,
                                                           int64_t now) const {
-    const User *found = user_with(user, password);
+    const User *found = verify_user(user, password);
     if (found == nullptr || secret_.empty()) {
         return std::nullopt;
     }
@@ -144,43 +141,43 @@ std::optional<Authenticator::Login> Authenticator::log_in(std::string_view user,
                                       .access = found->access,
                                       .issued_at = now,
                                       .expires_at = now + token_seconds_,
-                                      .login = login_mark(*found)},
+                                      .login = password_fingerprint(*found)},
                                      secret_),
                  .access = found->access};
 }
 
 // ---- HTTP Basic authentication ----
 
-std::optional<PasswordShown> password_shown(const HttpRequest &request) {
+std::optional<BasicCredentials> basic_credentials(const HttpRequest &request) {
     const auto encoded = authorization_by("Basic ", request);
     auto text = encoded ? base64_decode(*encoded) : std::nullopt;
     const size_t colon = text ? text->find(':') : std::string::npos;
     if (colon == std::string::npos) {
         return std::nullopt;
     }
-    PasswordShown shown{.user = text->substr(0, colon),
-                        .password = SecretText(std::string_view(*text).substr(colon + 1))};
+    BasicCredentials basic{.user = text->substr(0, colon),
+                           .password = SecretText(std::string_view(*text).substr(colon + 1))};
     wipe(text->data(), text->size());
-    return shown;
+    return basic;
 }
 
-Key Authenticator::mark_of(const PasswordShown &shown) const {
-    return hmac_sha256(memory_key_.view(), {shown.user, ":", shown.password.view()});
+Key Authenticator::cache_hash(const BasicCredentials &basic) const {
+    return hmac_sha256(cache_key_.view(), {basic.user, ":", basic.password.view()});
 }
 
-bool Authenticator::remembers(const PasswordShown &shown) const {
-    const auto proven = proven_.find(shown.user);
-    return proven != proven_.end() && same_bytes(proven->second, mark_of(shown));
+bool Authenticator::is_cached(const BasicCredentials &basic) const {
+    const auto cached = password_cache_.find(basic.user);
+    return cached != password_cache_.end() && same_bytes(cached->second, cache_hash(basic));
 }
 
-std::optional<Caller> Authenticator::check_password(const PasswordShown &shown) {
-    const auto named = std::ranges::find(users_, shown.user, &User::name);
+std::optional<Caller> Authenticator::check_password(const BasicCredentials &basic) {
+    const auto named = std::ranges::find(users_, basic.user, &User::name);
     const User *user =
-        remembers(shown) && named != users_.end() ? &*named : user_with(shown.user, shown.password.view());
+        is_cached(basic) && named != users_.end() ? &*named : verify_user(basic.user, basic.password.view());
     if (user == nullptr) {
         return std::nullopt;
     }
-    proven_[user->name] = mark_of(shown);
+    password_cache_[user->name] = cache_hash(basic);
     return Caller{.name = user->name, .access = user->access};
 }
 
@@ -191,7 +188,7 @@ Result<std::vector<Credential>> Authenticator::load_keys() const {
                               : load_credentials(keys_file_, MissingFile::is_empty);
 }
 
-std::optional<Caller> Authenticator::owner_of(std::string_view key) const {
+std::optional<Caller> Authenticator::find_key(std::string_view key) const {
     const std::string hash = hash_of_key(key);
     const auto found = std::ranges::find_if(keys_, [&](const Credential &k) { return same_bytes(k.secret, hash); });
     return found == keys_.end() ? std::nullopt
@@ -233,18 +230,7 @@ Result<bool> Authenticator::revoke_key(std::string_view name) {
     return true;
 }
 
-// PART
-// Changes to rest_api_users_file. Each change rereads the file first and keeps all other lines, including comments.
-
-namespace {
-
-constexpr size_t kMostUserBytes = 1 << 20;
-
-bool is_last_administrator(const std::vector<Credential> &users, const Credential &user) {
-    return user.access == Access::admin && std::ranges::count(users, Access::admin, &Credential::access) == 1;
-}
-
-} // namespace
+// ---- Users. Each change rereads rest_api_users_file first and keeps all other lines, including comments. ----
 
 std::vector<Credential> Authenticator::users() const {
     std::vector<Credential> users;
@@ -255,9 +241,9 @@ std::vector<Credential> Authenticator::users() const {
 }
 
 Result<Authenticator::UserChange> Authenticator::change_user(const std::string &name, const UserEdit &edit) {
-    const auto file = read_edited_file(users_file_, kMostUserBytes);
+    const auto file = read_edited_file(users_file_, kMaxUsersFileBytes);
     const auto present = file ? parse_credentials(file->text.view(), users_file_)
-                              : Error{"cannot read \"" + users_file_ + "\": " + file.error().message};
+                              : make_error("cannot read \"{}\": {}", users_file_, file.error().message);
     if (!present) {
         return present.error();
     }
@@ -268,13 +254,13 @@ Result<Authenticator::UserChange> Authenticator::change_user(const std::string &
         return outcome;
     }
     if (const Status written = replace_edited_file(users_file_, text); !written) {
-        return Error{"cannot write \"" + users_file_ + "\": " + written.error().message};
+        return make_error("cannot write \"{}\": {}", users_file_, written.error().message);
     }
     auto users = load_users(users_file_);
     if (!users) {
         return users.error();
     }
-    take_users(std::move(*users));
+    set_users(std::move(*users));
     return outcome;
 }
 
@@ -282,7 +268,7 @@ Result<Authenticator::UserChange> Authenticator::add_user(const std::string &nam
                                                           std::string_view password) {
     return change_user(name, [&](const std::vector<Credential> &, const Credential *known, std::string &text) {
         if (known != nullptr) {
-            return UserChange::known;
+            return UserChange::exists;
         }
         text = with_credential(
             text, {.name = name, .access = access, .secret = format_verifier(new_verifier(password)), .line = 0});
@@ -293,7 +279,7 @@ Result<Authenticator::UserChange> Authenticator::add_user(const std::string &nam
 Result<Authenticator::UserChange> Authenticator::change_password(const std::string &name, std::string_view password) {
     return change_user(name, [&](const std::vector<Credential> &, const Credential *known, std::string &text) {
         if (known == nullptr) {
-            return UserChange::unknown;
+            return UserChange::not_found;
         }
         Credential changed = *known;
         changed.secret = format_verifier(new_verifier(password));
@@ -306,7 +292,7 @@ Result<Authenticator::UserChange> Authenticator::change_password(const std::stri
 Result<Authenticator::UserChange> Authenticator::remove_user(const std::string &name) {
     return change_user(name, [&](const std::vector<Credential> &all, const Credential *known, std::string &text) {
         if (known == nullptr || is_last_administrator(all, *known)) {
-            return known == nullptr ? UserChange::unknown : UserChange::last_administrator;
+            return known == nullptr ? UserChange::not_found : UserChange::last_administrator;
         }
         text = without_credential(text, name);
         return UserChange::done;

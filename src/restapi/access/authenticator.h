@@ -20,12 +20,12 @@
 namespace pgbalancer {
 
 // User name and password from HTTP Basic authentication (RFC 7617).
-struct PasswordShown {
+struct BasicCredentials {
     std::string user;
     SecretText password;
 };
 // Returns nullopt if the request has no Basic credentials, or if they are malformed.
-std::optional<PasswordShown> password_shown(const HttpRequest &request);
+std::optional<BasicCredentials> basic_credentials(const HttpRequest &request);
 
 class Authenticator {
   public:
@@ -41,12 +41,12 @@ class Authenticator {
     };
     // Checks the password and issues a token. Takes some milliseconds of CPU time, whether or not the user exists.
     std::optional<Login> log_in(std::string_view user, std::string_view password, int64_t now) const;
-    bool gives_tokens() const { return !secret_.empty(); }
+    bool issues_tokens() const { return !secret_.empty(); }
 
     // As slow as log_in() until the password has been right once. After that the password is cached as a hash, made
     // with a random key of this process, until the users are reloaded.
-    std::optional<Caller> check_password(const PasswordShown &shown);
-    bool remembers(const PasswordShown &shown) const;
+    std::optional<Caller> check_password(const BasicCredentials &basic);
+    bool is_cached(const BasicCredentials &basic) const;
     int64_t token_seconds() const { return token_seconds_; }
 
     // -- API keys. Only hashes are stored; create_key() returns the key once. Each change rereads the file first.
@@ -57,7 +57,7 @@ class Authenticator {
 
     // -- Users. Here, too, each change rereads the file first.
     std::vector<Credential> users() const; // without their secrets
-    enum class UserChange : uint8_t { done, unknown, known, last_administrator };
+    enum class UserChange : uint8_t { done, not_found, exists, last_administrator };
     Result<UserChange> add_user(const std::string &name, Access access, std::string_view password);
     Result<UserChange> change_password(const std::string &name, std::string_view password);
     Result<UserChange> remove_user(const std::string &name);
@@ -70,14 +70,14 @@ class Authenticator {
     };
     static Result<std::vector<User>> load_users(const std::string &path);
     Result<std::vector<Credential>> load_keys() const;
-    void take_users(std::vector<User> users);
+    void set_users(std::vector<User> users);
     // Edits the text of the users file. Arguments: all its users, the user to change (null if absent), the text.
     using UserEdit = std::function<UserChange(const std::vector<Credential> &, const Credential *, std::string &)>;
     Result<UserChange> change_user(const std::string &name, const UserEdit &edit);
-    std::string login_mark(const User &user) const;
-    std::optional<Caller> owner_of(std::string_view key) const;
-    const User *user_with(std::string_view name, std::string_view password) const;
-    Key mark_of(const PasswordShown &shown) const;
+    std::string password_fingerprint(const User &user) const;
+    std::optional<Caller> find_key(std::string_view key) const;
+    const User *verify_user(std::string_view name, std::string_view password) const;
+    Key cache_hash(const BasicCredentials &basic) const;
 
     std::string secret_;
     int64_t token_seconds_ = 0;
@@ -85,8 +85,8 @@ class Authenticator {
     std::string keys_file_;
     std::vector<User> users_;
     std::vector<Credential> keys_;
-    Key memory_key_;
-    std::map<std::string, Key, std::less<>> proven_; // user name → keyed hash of the verified password
+    Key cache_key_;
+    std::map<std::string, Key, std::less<>> password_cache_; // user name → keyed hash of the verified password
 };
 
 } // namespace pgbalancer

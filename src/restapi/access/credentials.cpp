@@ -33,13 +33,15 @@ std::optional<Access> access_named(std::string_view name) {
     return std::nullopt;
 }
 
+// ---- The files of users and API keys ----
+
 namespace {
 
-constexpr size_t kMostBytes = 1 << 20;
-constexpr size_t kLongestName = 64;
+constexpr size_t kMaxCredentialFileBytes = 1 << 20;
+constexpr size_t kMaxCredentialName = 64;
 
 std::string line_of(const Credential &credential) {
-    return credential.name + ":" + std::string(access_name(credential.access)) + ":" + credential.secret + "\n";
+    return fmt::format("{}:{}:{}\n", credential.name, access_name(credential.access), credential.secret);
 }
 
 // Replaces the line for `name` with `line`, or appends `line` if there is none. An empty `line` removes the entry.
@@ -62,7 +64,7 @@ std::string replace_line(std::string_view text, std::string_view name, const std
 } // namespace
 
 bool is_credential_name(std::string_view name) {
-    return !name.empty() && name.size() <= kLongestName && std::ranges::all_of(name, [](char c) {
+    return !name.empty() && name.size() <= kMaxCredentialName && std::ranges::all_of(name, [](char c) {
         return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '.' || c == '_' ||
                c == '@' || c == '-';
     });
@@ -75,7 +77,7 @@ Result<std::vector<Credential>> parse_credentials(std::string_view text, const s
         if (row.empty() || row.starts_with('#')) {
             continue;
         }
-        const auto wrong = [&](const char *why) { return Error{path + ":" + std::to_string(line) + ": " + why}; };
+        const auto wrong = [&](const char *why) { return make_error("{}:{}: {}", path, line, why); };
         const size_t first = row.find(':');
         const size_t second = first == std::string_view::npos ? first : row.find(':', first + 1);
         if (second == std::string_view::npos) {
@@ -104,9 +106,9 @@ Result<std::vector<Credential>> load_credentials(const std::string &path, Missin
     if (missing == MissingFile::is_empty && access(path.c_str(), F_OK) != 0 && errno == ENOENT) {
         return std::vector<Credential>();
     }
-    const auto file = read_edited_file(path, kMostBytes);
+    const auto file = read_edited_file(path, kMaxCredentialFileBytes);
     return file ? parse_credentials(file->text.view(), path)
-                : Error{"cannot read \"" + path + "\": " + file.error().message};
+                : make_error("cannot read \"{}\": {}", path, file.error().message);
 }
 
 std::string with_credential(std::string_view text, const Credential &credential) {
@@ -123,9 +125,11 @@ Status save_credentials(const std::string &path, const std::vector<Credential> &
     return replace_file(path, text, 0600);
 }
 
+// ---- Tokens ----
+
 namespace {
 
-constexpr size_t kLongestToken = 4096;
+constexpr size_t kMaxTokenBytes = 4096;
 constexpr int64_t kClockSkewSeconds = 60;
 
 std::optional<std::string> base64url_decode(std::string_view text) {
@@ -155,10 +159,10 @@ std::optional<int64_t> time_member(const Json &object, const char *name) {
 }
 
 // RFC 7519, section 4.1.3: a token that has an audience claim is valid only if the claim names pgbalancer.
-bool is_for_us(const Json &payload) {
+bool has_valid_audience(const Json &payload) {
     const Json audience = payload.member("aud");
-    const auto names_us = [](const Json &name) { return name.string() == kTokenAudience; };
-    return audience.is_missing() || names_us(audience) || std::ranges::any_of(audience.elements(), names_us);
+    const auto is_pgbalancer = [](const Json &name) { return name.string() == kTokenAudience; };
+    return audience.is_missing() || is_pgbalancer(audience) || std::ranges::any_of(audience.elements(), is_pgbalancer);
 }
 
 std::optional<Json> decode_object(std::string_view part) {
@@ -193,7 +197,7 @@ std::string sign_token(const TokenClaims &claims, std::string_view key) {
 std::optional<TokenClaims> verify_token(std::string_view token, std::string_view key, int64_t now) {
     const size_t first = token.find('.');
     const size_t last = token.rfind('.');
-    if (key.empty() || token.size() > kLongestToken || first == last || token.find('.', first + 1) != last) {
+    if (key.empty() || token.size() > kMaxTokenBytes || first == last || token.find('.', first + 1) != last) {
         return std::nullopt;
     }
     const auto signature = base64url_decode(token.substr(last + 1));
@@ -209,10 +213,10 @@ std::optional<TokenClaims> verify_token(std::string_view token, std::string_view
     const auto issued = time_member(*payload, "iat");
     const auto expires = time_member(*payload, "exp");
     const std::string_view subject = string_member(*payload, "sub");
-    const bool waits = !payload->member("nbf").is_missing() &&
-                       time_member(*payload, "nbf").value_or(INT64_MAX) > now + kClockSkewSeconds;
-    if (waits || !is_for_us(*payload) || subject.empty() || !access || !issued || !expires || *expires <= now ||
-        *issued > now + kClockSkewSeconds) {
+    const bool too_early = !payload->member("nbf").is_missing() &&
+                           time_member(*payload, "nbf").value_or(INT64_MAX) > now + kClockSkewSeconds;
+    if (too_early || !has_valid_audience(*payload) || subject.empty() || !access || !issued || !expires ||
+        *expires <= now || *issued > now + kClockSkewSeconds) {
         return std::nullopt;
     }
     return TokenClaims{.subject = std::string(subject),

@@ -1,4 +1,5 @@
-// credentials.h: the identity and the role of a caller of the REST API.
+// credentials.h: the roles of the REST API, and the two forms in which a role is granted: an entry in the file of users
+// or of API keys, and a signed token. Works in any process.
 #pragma once
 
 #include "common/result.h"
@@ -28,9 +29,10 @@ struct Caller {
     Access access = Access::anyone;
 };
 
-// PART
-// the file format for users and API keys: lines of name:role:secret. Empty lines and lines that
-// begin with '#' are skipped. Works in any process. Only load_credentials() and save_credentials() access the disk.
+// ---- The files of users and API keys ----
+//
+// A file has lines of name:role:secret. Empty lines and lines that begin with '#' are skipped. Only load_credentials()
+// and save_credentials() access the disk.
 
 struct Credential {
     std::string name; // letters, digits, and any of ._@-
@@ -52,11 +54,11 @@ std::string without_credential(std::string_view text, std::string_view name);
 // Replaces the file as a whole; only its owner may read it.
 Status save_credentials(const std::string &path, const std::vector<Credential> &credentials);
 
-// PART
-// the tokens that /auth/login issues: JSON Web Tokens signed with HMAC-SHA256 (RFC 7519, RFC 7515). Pure.
+// ---- Tokens ----
 //
-// A token's contents are parsed only after its signature has been verified, in constant time. HS256 is the only
-// accepted algorithm, whatever the token's header says.
+// /auth/login issues JSON Web Tokens signed with HMAC-SHA256 (RFC 7519, RFC 7515). A token's contents are parsed only
+// after its signature has been verified, in constant time. HS256 is the only accepted algorithm, whatever the token's
+// header says.
 
 struct TokenClaims {
     std::string subject;

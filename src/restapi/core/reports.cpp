@@ -1,10 +1,8 @@
 #include "restapi/core/reports.h"
 
-#include "common/auth_address.h"
 #include "common/clock.h"
-#include "common/number_text.h"
 #include "common/timestamp.h"
-#include "common/words.h"
+#include "restapi/http/http_message.h"
 #include "shm/names.h"
 
 #include <algorithm>
@@ -22,17 +20,17 @@ uint64_t sum_of(const SharedState &shared, CounterShm WorkerCountersShm::*counte
     return sum;
 }
 
-double PoolView::utilization_percent() const {
+double PoolReport::utilization_percent() const {
     return capacity == 0 ? 0 : rounded(100 * static_cast<double>(active) / static_cast<double>(capacity), 2);
 }
 
-double PoolView::hit_rate() const {
+double PoolReport::hit_rate() const {
     const uint64_t all = hits + misses;
     return all == 0 ? 0 : rounded(100 * static_cast<double>(hits) / static_cast<double>(all), 2);
 }
 
-PoolView read_pool(const SharedState &shared) {
-    PoolView pool;
+PoolReport read_pool(const SharedState &shared) {
+    PoolReport pool;
     pool.capacity = uint64_t{shared.sizes().workers} * shared.sizes().max_pool;
     pool.active = std::min(sum_of(shared, &WorkerCountersShm::active_connections), pool.capacity);
     pool.open = std::clamp(sum_of(shared, &WorkerCountersShm::server_connections), pool.active, pool.capacity);
@@ -58,41 +56,6 @@ double rounded(double value, int digits) {
     return std::round(value * scale) / scale;
 }
 
-namespace {
-
-bool is_same_host(std::string_view one, std::string_view other) {
-    if (one.starts_with('/') || other.starts_with('/')) {
-        return one == other;
-    }
-    const auto address = PeerAddress::from_text(one);
-    return address ? address == PeerAddress::from_text(other) : same_word(one, other);
-}
-
-} // namespace
-
-std::optional<int> find_node_at(const SharedState &shared, std::string_view address) {
-    const size_t colon = address.rfind(':');
-    if (colon == std::string_view::npos) {
-        return std::nullopt;
-    }
-    std::string_view host = address.substr(0, colon);
-    if (host.starts_with('[') && host.ends_with(']')) {
-        host = host.substr(1, host.size() - 2);
-    }
-    const auto port = parse_number<uint16_t>(address.substr(colon + 1));
-    if (!port) {
-        return std::nullopt;
-    }
-    for (int i = 0; i < shared.node_count(); i++) {
-        NodeSnapshot node;
-        if (shared.read_node(i, node) && node.status != NodeStatus::removed && node.port == *port &&
-            is_same_host(node.hostname.view(), host)) {
-            return i;
-        }
-    }
-    return std::nullopt;
-}
-
 void RateSampler::add(int64_t monotonic_us, const LoadTotals &totals) {
     samples_[count_ % samples_.size()] = {.time_us = monotonic_us, .totals = totals};
     count_++;
@@ -116,11 +79,6 @@ LoadRates RateSampler::rates() const {
             .error_rate = queries > 0 ? std::min(grown(&LoadTotals::errors) / queries, 1.0) : 0};
 }
 
-Json number_json(double value) {
-    constexpr double kExact = 9007199254740992; // 2^53
-    return value == std::floor(value) && std::abs(value) < kExact ? Json(static_cast<int64_t>(value)) : Json(value);
-}
-
 Json tags_json(const Config &config, int node) {
     Json tags = Json::object();
     if (const auto place = static_cast<size_t>(node); place < config.backends.size()) {
@@ -135,34 +93,24 @@ Json tags_json(const Config &config, int node) {
     return tags;
 }
 
-namespace {
-
-// Returns the number (N of backend_*N) of the node at that index, or JSON null if there is none.
-Json node_id(const SharedState &shared, int index) {
+Json node_id_json(const SharedState &shared, int index) {
     const int id = id_of_node(shared, index);
     return id < 0 ? Json() : Json(id);
 }
 
-double seconds(int64_t us) { return rounded(static_cast<double>(us) / 1e6, 6); }
-
-bool is_operation(EventType type) {
-    return type == EventType::failover || type == EventType::switchover || type == EventType::recovery ||
-           type == EventType::restart;
-}
-
-} // namespace
-
 Json event_json(const SharedState &shared, const Event &event) {
+    const bool ends_operation = event.type == EventType::failover || event.type == EventType::switchover ||
+                                event.type == EventType::recovery || event.type == EventType::restart;
     const bool about_primary = event.type == EventType::failover || event.type == EventType::switchover ||
                                event.type == EventType::primary_changed;
     return Json::object({{"id", event.number},
                          {"timestamp", utc_text(event.time_us)},
                          {"type", name_of(event.type)},
-                         {"node_id", node_id(shared, event.node)},
-                         {"old_primary", about_primary ? node_id(shared, event.old_primary) : Json()},
-                         {"new_primary", about_primary ? node_id(shared, event.node) : Json()},
+                         {"node_id", node_id_json(shared, event.node)},
+                         {"old_primary", about_primary ? node_id_json(shared, event.old_primary) : Json()},
+                         {"new_primary", about_primary ? node_id_json(shared, event.node) : Json()},
                          {"reason", event.text.view()},
-                         {"duration_seconds", is_operation(event.type) ? Json(seconds(event.duration_us)) : Json()},
+                         {"duration_seconds", ends_operation ? Json(us_to_seconds(event.duration_us)) : Json()},
                          {"epoch", event.epoch},
                          {"pgbalancer_id", event.peer < 0 ? Json() : Json(event.peer)}});
 }
@@ -175,12 +123,12 @@ Json operation_json(const SharedState &shared, const Operation &operation) {
                          {"percent", operation.percent},
                          {"phase", operation.phase.view()},
                          {"message", operation.message.view()},
-                         {"node_id", node_id(shared, operation.node)},
-                         {"old_primary", node_id(shared, operation.old_primary)},
+                         {"node_id", node_id_json(shared, operation.node)},
+                         {"old_primary", node_id_json(shared, operation.old_primary)},
                          {"start_time", utc_text(operation.started_us)},
                          {"end_time", utc_text(operation.ended_us)},
-                         {"duration_seconds", seconds(end - operation.started_us)},
-                         {"held_seconds", seconds(operation.hold_us)}});
+                         {"duration_seconds", us_to_seconds(end - operation.started_us)},
+                         {"held_seconds", us_to_seconds(operation.hold_us)}});
 }
 
 } // namespace pgbalancer

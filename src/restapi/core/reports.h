@@ -1,6 +1,6 @@
-// reports.h: snapshots of shared memory for the REST API: nodes, server connections and totals.
+// reports.h: what the APIs show besides the nodes (shm/node_report.h): the pool, query rates, events and operations.
 //
-// Runs in the REST API process and only reads. Nothing blocks or fails: a value not yet known keeps its default.
+// These functions only read shared memory. Nothing blocks or fails: a value not yet known keeps its default.
 #pragma once
 
 #include "common/json.h"
@@ -20,7 +20,7 @@ namespace pgbalancer {
 // Returns the sum of a counter or gauge over all workers.
 uint64_t sum_of(const SharedState &shared, CounterShm WorkerCountersShm::*counter);
 
-struct PoolView {
+struct PoolReport {
     uint64_t capacity = 0;
     uint64_t active = 0;
     uint64_t open = 0; // includes the active connections
@@ -35,21 +35,15 @@ struct PoolView {
     double utilization_percent() const;
     double hit_rate() const; // per cent
 };
-PoolView read_pool(const SharedState &shared);
+PoolReport read_pool(const SharedState &shared);
 
 // Formats like utc_time(), but returns nullopt for time 0.
 std::optional<std::string> utc_text(int64_t wall_us, unsigned digits = 0);
 double rounded(double value, int digits);
+inline double us_to_ms(int64_t us) { return static_cast<double>(us) / 1000; }
+inline double us_to_seconds(int64_t us) { return static_cast<double>(us) / 1e6; }
 
-// PART
-// finds a node by "host:port", for faces that do not use node numbers.
-
-// Returns the index in the node table of the node with this address, as address_of() (shm/names.h) writes it. Host
-// names match in any case, and IPv6 addresses in any form, with or without brackets.
-std::optional<int> find_node_at(const SharedState &shared, std::string_view address);
-
-// PART
-// computes recent rates from the counters in shared memory. Pure: the caller supplies totals and times.
+// ---- Query rates. Pure: the caller supplies totals and times. ----
 
 // The counters of one node, or of all nodes together.
 struct LoadTotals {
@@ -80,19 +74,14 @@ class RateSampler {
     size_t count_ = 0;
 };
 
-// PART
-// numbers and node tags as JSON values. Pure.
-
-// Returns a JSON integer for a whole number whose magnitude is below 2^53, otherwise a JSON real.
-Json number_json(double value);
+// ---- JSON, in the form that all responses use ----
 
 // Returns backend_tagsN of the node at that index. The object is empty if a reload has just added the node and this
 // process's configuration does not have it yet.
 Json tags_json(const Config &config, int node);
 
-// PART
-// events and operations as JSON, in the form that all responses use.
-
+// Returns the number (N of backend_*N) of the node at that index, or null if there is none.
+Json node_id_json(const SharedState &shared, int index);
 Json event_json(const SharedState &shared, const Event &event);
 Json operation_json(const SharedState &shared, const Operation &operation);
 

@@ -37,6 +37,18 @@ std::optional<std::vector<std::string>> match(std::string_view pattern, std::str
 
 } // namespace
 
+HttpResponse ApiCall::error(int status, std::string_view code, std::string_view message) const {
+    return definition->format_error(status, code, message);
+}
+
+RouteTable join_routes(std::initializer_list<RouteTable> tables) {
+    RouteTable routes;
+    for (const RouteTable &table : tables) {
+        routes.insert(routes.end(), table.begin(), table.end());
+    }
+    return routes;
+}
+
 RouteMatch find_route(std::span<const ApiRoute> routes, HttpMethod method, std::string_view path) {
     RouteMatch result;
     if (!path.starts_with('/')) {
@@ -51,11 +63,11 @@ RouteMatch find_route(std::span<const ApiRoute> routes, HttpMethod method, std::
             result.route = &route;
             result.arguments = std::move(*arguments);
         }
-        result.allowed += std::string(result.allowed.empty() ? "" : ", ") + std::string(method_text(route.method)) +
-                          (route.method == HttpMethod::get ? ", HEAD" : "");
+        result.allowed +=
+            fmt::format("{}{}, ", method_text(route.method), route.method == HttpMethod::get ? ", HEAD" : "");
     }
     if (!result.allowed.empty()) {
-        result.allowed += ", OPTIONS";
+        result.allowed += "OPTIONS";
     }
     return result;
 }

@@ -1,4 +1,8 @@
-// route.h: the state of one request while the API handles it, and the type of a handler.
+// route.h: what an API consists of: a table of routes, each with a handler, and a format for errors.
+//
+// There are three APIs: pgbalancer's own ("native"), Patroni's and HeliosProxy's. The port of a request determines its
+// API. An API formats what it reads from shared memory or asks of the supervisor. It keeps no state and knows no other
+// API. Methods, permissions, HEAD, OPTIONS, status 405 and openapi.json all follow from its route table.
 #pragma once
 
 #include "restapi/access/credentials.h"
@@ -14,15 +18,16 @@
 
 namespace pgbalancer {
 
-class Api;
+class ApiServer;
 struct ApiRoute;
-struct Face;
+struct ApiDefinition;
 
+// The state of one request while it is handled.
 struct ApiCall {
     HttpTicket ticket;
     HttpRequest request;
     HttpPeer peer;
-    const Face *face = nullptr;         // the API dialect that answers the request
+    const ApiDefinition *definition = nullptr; // the API that answers the request
     int node = -1;                      // N of backend_*N if the request is about one node (by port or path), else -1
     const ApiRoute *route = nullptr;    // null if no route matches
     std::vector<std::string> arguments; // values of the ":name" parts of the route's pattern
@@ -31,15 +36,13 @@ struct ApiCall {
     std::string detail;   // for the audit log: what was requested, without secrets
 
     bool changes() const { return request.method != HttpMethod::get && request.method != HttpMethod::head; }
+    // Builds an error response in the format of the call's API. `code` is a keyword for programs.
+    HttpResponse error(int status, std::string_view code, std::string_view message) const;
 };
 
 // A handler's result. nullopt means that the handler has passed the call on, to be answered later.
 using Reply = std::optional<HttpResponse>;
-using Handler = Reply (*)(Api &api, ApiCall &call);
-
-// PART
-// the routes of the API, and how a request finds its handler. Methods, permissions, HEAD, OPTIONS, status 405
-// and openapi.json all follow from each face's route table.
+using Handler = Reply (*)(ApiServer &api, ApiCall &call);
 
 struct ApiRoute {
     HttpMethod method;
@@ -49,11 +52,14 @@ struct ApiRoute {
     Handler handler;
     // The remaining members are used only for openapi.json.
     std::string_view summary = {};
-    std::string_view answer = {};     // schema of the response; or, if it has a slash, the non-JSON content types
+    std::string_view response = {};   // schema of the response; or, if it has a slash, the non-JSON content types
     std::string_view body = {};       // schema of the request's body; empty if there is no body
     std::string_view errors = {};     // error statuses specific to this route, separated by blanks
     std::string_view parameters = {}; // names of the query parameters, separated by blanks
 };
+
+using RouteTable = std::vector<ApiRoute>;
+RouteTable join_routes(std::initializer_list<RouteTable> tables);
 
 struct RouteMatch {
     const ApiRoute *route = nullptr;
@@ -63,27 +69,33 @@ struct RouteMatch {
 // GET routes answer HEAD, too.
 RouteMatch find_route(std::span<const ApiRoute> routes, HttpMethod method, std::string_view path);
 
-// PART
-// a Face is one dialect of the REST API: its routes and its error format.
-//
-// A face formats what the core reads from shared memory or asks of the supervisor. It keeps no state and knows no other
-// face. The port of a request determines its face.
-
-struct Face {
+struct ApiDefinition {
     std::string_view name; // shown in the log
-    std::span<const ApiRoute> routes;
-    // Formats an error of the core: unknown path, not allowed, too many requests. `code` is a keyword for programs.
-    HttpResponse (*refuse)(int status, std::string_view code, std::string_view message);
+    RouteTable routes;
+    // Also formats the errors that no handler makes: unknown path, not allowed, too many requests.
+    HttpResponse (*format_error)(int status, std::string_view code, std::string_view message);
     // Whether the path is a health check. Load balancers poll those often, so rest_api_rate_limit exempts them.
-    bool (*is_probe)(std::string_view path);
-    std::string_view way_out;   // hint added to the "unknown path" error
-    std::string_view challenge; // WWW-Authenticate header of a 401 response
+    bool (*is_health_check)(std::string_view path);
+    std::string_view unknown_path_hint; // hint added to the "unknown path" error
+    std::string_view challenge;         // WWW-Authenticate header of a 401 response
     // Whether users of rest_api_users_file may send their password with each request (HTTP Basic authentication).
-    bool takes_passwords = false;
+    bool accepts_passwords = false;
     // Whether reading needs no credentials, even with rest_api_auth = on.
-    bool is_open_to_readers = false;
+    bool allows_anonymous_reads = false;
     // Optional hook that runs before routing. It takes extra information, such as a node name, out of the path.
-    void (*read_path)(const Api &api, ApiCall &call) = nullptr;
+    void (*rewrite_path)(const ApiServer &api, ApiCall &call) = nullptr;
 };
+
+// A port that serves an API other than the native one.
+struct ApiPort {
+    uint16_t port = 0;
+    const ApiDefinition *definition = nullptr;
+    int node = -1; // N of backend_*N if the port is for one node only, else -1
+    bool operator==(const ApiPort &) const = default;
+};
+
+const ApiDefinition &native_api();  // at rest_api_port
+const ApiDefinition &patroni_api(); // at rest_api_patroni_port and the ports after it
+const ApiDefinition &helios_api();  // at rest_api_helios_port
 
 } // namespace pgbalancer

@@ -4,6 +4,7 @@
 #include "common/clock.h"
 #include "common/rest_api_client.h"
 #include "pgclient/server_error.h"
+#include "restapi/core/api_server.h"
 
 #include <algorithm>
 #include <cstdlib>
@@ -13,10 +14,10 @@ namespace pgbalancer {
 
 namespace {
 
-constexpr size_t kLargestKept = 1 << 20;
+constexpr size_t kMaxReusableRowBytes = 1 << 20;
 // Limits on the work done in one turn of the event loop, so that other requests are not delayed.
-constexpr int kRowsAtOnce = 50;
-constexpr size_t kBytesAtOnce = 32768;
+constexpr int kRowsPerTurn = 50;
+constexpr size_t kBytesPerTurn = 32768;
 
 // Returns a socket directory or IP address at which pgbalancer listens (no name lookup needed), or an empty string.
 std::string own_address(const Config &config) {
@@ -34,18 +35,19 @@ std::string own_address(const Config &config) {
     return {};
 }
 
-// Returns the startup options (see ClientWishes). The wait for a server connection times out before the statement does,
-// so the error shows which of the two took too long.
+// Returns the startup options (see ClientOptions). The wait for a server connection times out before the statement
+// does, so the error shows which of the two took too long.
 std::string options_for(const Config &config) {
-    return "-c pgbalancer.report_route=on -c pgbalancer.cancel_abandoned=on -c pgbalancer.max_row_size=" +
-           std::to_string(std::clamp<uint64_t>(config.rest_api_sql_max_size, 1, INT32_MAX)) +
-           " -c pgbalancer.max_wait=" + std::to_string(config.rest_api_sql_timeout.count() * 3 / 4);
+    return fmt::format("-c pgbalancer.report_route=on -c pgbalancer.cancel_abandoned=on "
+                       "-c pgbalancer.max_row_size={} -c pgbalancer.max_wait={}",
+                       std::clamp<uint64_t>(config.rest_api_sql_max_size, 1, INT32_MAX),
+                       config.rest_api_sql_timeout.count() * 3 / 4);
 }
 
 } // namespace
 
-void SqlConnection::ask(const Config &config, SqlQuestion question) {
-    question_ = std::move(question);
+void SqlConnection::execute(const Config &config, SqlQuery query) {
+    query_ = std::move(query);
     if (stage_ == Stage::idle) {
         send();
     } else {
@@ -74,7 +76,7 @@ void SqlConnection::log_in(const Config &config) {
                             .addresses = is_directory ? "" : address};
     connection_.start(connect_options(target, target.password, kRestApiApplicationName, options_for(config)),
                       "client_encoding=UTF8");
-    follow_login();
+    handle_login_state();
 }
 
 void SqlConnection::on_io(short) {
@@ -82,9 +84,9 @@ void SqlConnection::on_io(short) {
     case Stage::connecting:
         event_.disarm();
         connection_.continue_login();
-        follow_login();
+        handle_login_state();
         break;
-    case Stage::asking:
+    case Stage::executing:
         event_.disarm();
         owner_.on_sql_ready(*this);
         break;
@@ -98,7 +100,7 @@ void SqlConnection::on_io(short) {
 }
 
 // Acts on the state that a step of the login has reached.
-void SqlConnection::follow_login() {
+void SqlConnection::handle_login_state() {
     switch (connection_.state()) {
     case PgConnection::State::wants_read: watch(EV_READ); break;
     case PgConnection::State::wants_write: watch(EV_WRITE); break;
@@ -112,34 +114,34 @@ void SqlConnection::follow_login() {
 
 void SqlConnection::send() {
     std::vector<const char *> values;
-    for (const auto &value : question_.values) {
+    for (const auto &value : query_.values) {
         values.push_back(value ? value->c_str() : nullptr);
     }
-    stage_ = Stage::asking;
-    if (PQsendQueryParams(connection_.get(), question_.text.c_str(), static_cast<int>(values.size()), nullptr,
+    stage_ = Stage::executing;
+    if (PQsendQueryParams(connection_.get(), query_.text.c_str(), static_cast<int>(values.size()), nullptr,
                           values.data(), nullptr, nullptr, 0) == 0 ||
         PQsetSingleRowMode(connection_.get()) == 0) {
         fail();
         return;
     }
-    question_ = {};
+    query_ = {};
     watch(EV_READ | EV_WRITE);
 }
 
 // Reads from the socket only when libpq has no complete result left. libpq reads a row in one step, however large it
 // is, and copies it in another step. Each of these steps gets its own turn of the event loop.
-void SqlConnection::go_on() {
+void SqlConnection::resume() {
     PGconn *connection = connection_.get();
     const int unsent = PQflush(connection);
-    const bool reads = !std::exchange(has_news_, false) && !unfinished_ && PQisBusy(connection) != 0;
+    const bool reads = !std::exchange(has_new_input_, false) && !unfinished_ && PQisBusy(connection) != 0;
     if (unsent < 0 || (reads && PQconsumeInput(connection) == 0)) {
         fail();
         return;
     }
-    has_news_ = reads;
+    has_new_input_ = reads;
     bool more = true;
-    size_t room = kBytesAtOnce;
-    for (int i = 0; i < kRowsAtOnce && more && !reads && room > 0; i++) {
+    size_t room = kBytesPerTurn;
+    for (int i = 0; i < kRowsPerTurn && more && !reads && room > 0; i++) {
         more = unfinished_ || PQisBusy(connection) == 0;
         if (more && !read_result(room)) {
             return;
@@ -162,13 +164,13 @@ bool SqlConnection::read_result(size_t &room) {
         return false;
     }
     largest_row_ = std::max(largest_row_, PQresultMemorySize(answer.get()));
-    if (!owner_.on_sql_result(*this, *answer, room) && stage_ == Stage::asking) {
+    if (!owner_.on_sql_result(*this, *answer, room) && stage_ == Stage::executing) {
         room = 0;
         unfinished_ = std::move(answer);
-    } else if (stage_ == Stage::asking && PQstatus(connection_.get()) == CONNECTION_BAD) {
+    } else if (stage_ == Stage::executing && PQstatus(connection_.get()) == CONNECTION_BAD) {
         fail();
     }
-    return stage_ == Stage::asking;
+    return stage_ == Stage::executing;
 }
 
 void SqlConnection::watch(short what) {
@@ -188,22 +190,24 @@ void SqlConnection::close() {
     unfinished_.reset();
     connection_.close();
     stage_ = Stage::closed;
-    question_ = {};
+    query_ = {};
 }
 
-bool SqlConnection::is_as_new() const {
+bool SqlConnection::is_reusable() const {
     return stage_ == Stage::idle && PQtransactionStatus(connection_.get()) == PQTRANS_IDLE &&
-           largest_row_ <= kLargestKept && reported("pgbalancer.session") == "unchanged";
+           largest_row_ <= kMaxReusableRowBytes && reported("pgbalancer.session") == "unchanged";
 }
+
+// ---- SqlRequests ----
 
 using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kLook = 250ms;
-constexpr auto kKept = 30s;
+constexpr auto kSqlPollInterval = 250ms;
+constexpr auto kIdleTimeout = 30s;
 constexpr std::string_view kRowTooLarge = "54000"; // SQLSTATE for a row above pgbalancer.max_row_size
-constexpr std::string_view kCannotServe = "57P03";
+constexpr std::string_view kCannotConnectNow = "57P03";
 constexpr std::string_view kNoPrimary = "No healthy primary node available";
 
 std::string field(const PGresult &result, int code) {
@@ -214,9 +218,16 @@ std::string field(const PGresult &result, int code) {
 // Whether the error is temporary: a server or pgbalancer cannot serve the statement now. A protocol violation (08P01)
 // is the caller's fault, such as a missing parameter. 40001 counts only if pgbalancer sent it, since a server uses it
 // for serialization failures. Only a server's errors name a source file (`by_server`).
-bool is_passing(std::string_view sqlstate, bool by_server) {
+bool is_transient(std::string_view sqlstate, bool by_server) {
     return (sqlstate.starts_with("08") && sqlstate != "08P01") || sqlstate.starts_with("53") ||
            sqlstate.starts_with("57P0") || (sqlstate == "40001" && !by_server);
+}
+
+// Whether any node accepts writes.
+bool has_usable_primary(const SharedState &shared) {
+    NodeSnapshot node;
+    const int primary = shared.primary_node();
+    return primary >= 0 && shared.read_node(primary, node) && node.is_used();
 }
 
 // "INSERT 0 1" → "INSERT", "CREATE TABLE" → "CREATE TABLE".
@@ -224,38 +235,32 @@ std::string command_of(std::string_view tag) { return std::string(tag.substr(0, 
 
 } // namespace
 
-void SqlRequests::configure(const Config &config) {
-    config_ = config;
-    kept_.clear(); // the kept connections may belong to the previous rest_api_sql_user
-}
-
-void SqlRequests::run(ApiCall &call, SqlQuestion question, Then then) {
-    Task &task =
-        *tasks_.emplace_back(std::make_unique<Task>(Task{.call = std::move(call),
-                                                         .then = then,
-                                                         .deadline = monotonic_now() + config_.rest_api_sql_timeout,
-                                                         .connection = take_connection()}));
+void SqlRequests::run(ApiCall &call, SqlQuery query, BuildResponse build_response) {
+    Task &task = *tasks_.emplace_back(
+        std::make_unique<Task>(Task{.call = std::move(call),
+                                    .build_response = build_response,
+                                    .deadline = monotonic_now() + api_.config().rest_api_sql_timeout,
+                                    .connection = take_connection()}));
     if (!timer_.pending()) {
-        timer_.arm<&SqlRequests::look>(loop_, kLook, this, true);
+        timer_.arm<&SqlRequests::poll>(loop_, kSqlPollInterval, this, true);
     }
-    if (tasks_.size() > static_cast<size_t>(config_.rest_api_sql_max_connections)) {
-        give_up(task, SqlAnswer::End::unavailable,
-                "too many statements are running over HTTP (rest_api_sql_max_connections)");
+    if (tasks_.size() > static_cast<size_t>(api_.config().rest_api_sql_max_connections)) {
+        fail_task(task, SqlResult::End::unavailable,
+                  "too many statements are running over HTTP (rest_api_sql_max_connections)");
         return;
     }
-    task.connection->ask(config_, std::move(question));
+    task.connection->execute(api_.config(), std::move(query));
 }
 
 std::unique_ptr<SqlConnection> SqlRequests::take_connection() {
-    while (!kept_.empty()) {
-        auto connection = std::move(kept_.back().connection);
-        kept_.pop_back();
+    while (!idle_.empty()) {
+        auto connection = std::move(idle_.back().connection);
+        idle_.pop_back();
         if (connection->is_open()) {
             return connection;
         }
     }
-    SqlConnection::Owner &self = *this;
-    return std::make_unique<SqlConnection>(loop_, self);
+    return std::make_unique<SqlConnection>(loop_, *this);
 }
 
 SqlRequests::Task *SqlRequests::task_of(const SqlConnection &connection) {
@@ -269,19 +274,19 @@ SqlRequests::Task *SqlRequests::task_of(const SqlConnection &connection) {
 void SqlRequests::on_sql_ready(SqlConnection &connection) {
     ready_.push_back(&connection);
     if (!turn_.pending()) {
-        turn_.arm<&SqlRequests::go_on>(loop_, 0us, this);
+        turn_.arm<&SqlRequests::resume>(loop_, 0us, this);
     }
 }
 
 // Serves one ready connection per turn of the event loop, so another request waits for at most one such step.
-void SqlRequests::go_on() {
+void SqlRequests::resume() {
     if (!ready_.empty()) {
         SqlConnection *next = ready_.front();
         ready_.erase(ready_.begin());
-        next->go_on();
+        next->resume();
     }
     if (!ready_.empty() && !turn_.pending()) {
-        turn_.arm<&SqlRequests::go_on>(loop_, 0us, this);
+        turn_.arm<&SqlRequests::resume>(loop_, 0us, this);
     }
 }
 
@@ -290,14 +295,15 @@ bool SqlRequests::on_sql_result(SqlConnection &connection, PGresult &result, siz
     switch (PQresultStatus(&result)) {
     case PGRES_SINGLE_TUPLE:
     case PGRES_TUPLES_OK: return take_rows(task, result, room);
-    case PGRES_COMMAND_OK: note_end(task, result); break;
-    case PGRES_EMPTY_QUERY: give_up(task, SqlAnswer::End::refused, "Empty query"); break;
+    case PGRES_COMMAND_OK: set_result(task, result); break;
+    case PGRES_EMPTY_QUERY: fail_task(task, SqlResult::End::refused, "Empty query"); break;
     case PGRES_COPY_IN:
     case PGRES_COPY_OUT:
     case PGRES_COPY_BOTH:
-        give_up(task, SqlAnswer::End::refused, "COPY from or to the client does not work over HTTP: use a SQL session");
+        fail_task(task, SqlResult::End::refused,
+                  "COPY from or to the client does not work over HTTP: use a SQL session");
         break;
-    default: note_error(task, result); break;
+    default: set_error(task, result); break;
     }
     return true;
 }
@@ -305,56 +311,56 @@ bool SqlRequests::on_sql_result(SqlConnection &connection, PGresult &result, siz
 // Returns false if the rest of the result must wait for the next turn. An aborted task counts as complete (true).
 bool SqlRequests::take_rows(Task &task, PGresult &result, size_t &room) {
     const bool whole = task.rows.write(result, room);
-    if (task.rows.count() > static_cast<size_t>(config_.rest_api_sql_max_rows)) {
-        give_up(task, SqlAnswer::End::refused,
-                "the result has more than " + std::to_string(config_.rest_api_sql_max_rows) +
-                    " rows (rest_api_sql_max_rows): the statement was canceled");
+    if (task.rows.count() > static_cast<size_t>(api_.config().rest_api_sql_max_rows)) {
+        fail_task(task, SqlResult::End::refused,
+                  fmt::format("the result has more than {} rows (rest_api_sql_max_rows): the statement was canceled",
+                              api_.config().rest_api_sql_max_rows));
         return true;
     }
-    if (task.rows.bytes() > config_.rest_api_sql_max_size) {
-        give_up(task, SqlAnswer::End::refused, too_large());
+    if (task.rows.bytes() > api_.config().rest_api_sql_max_size) {
+        fail_task(task, SqlResult::End::refused, too_large());
         return true;
     }
     if (whole && PQresultStatus(&result) == PGRES_TUPLES_OK) {
-        note_end(task, result);
+        set_result(task, result);
     }
     return whole;
 }
 
-void SqlRequests::note_error(Task &task, const PGresult &result) const {
+void SqlRequests::set_error(Task &task, const PGresult &result) const {
     const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
     const bool by_server = !field(result, PG_DIAG_SOURCE_FILE).empty();
-    const bool passing = is_passing(sqlstate, by_server);
-    task.answer = {.end = passing ? SqlAnswer::End::unavailable : SqlAnswer::End::refused,
+    const bool transient = is_transient(sqlstate, by_server);
+    task.answer = {.end = transient ? SqlResult::End::unavailable : SqlResult::End::refused,
                    .error = field(result, PG_DIAG_MESSAGE_PRIMARY),
                    .sqlstate = sqlstate,
                    .detail = field(result, PG_DIAG_MESSAGE_DETAIL),
                    .hint = field(result, PG_DIAG_MESSAGE_HINT)};
     if (task.answer.error.empty()) { // the error comes from libpq itself
-        task.answer.end = SqlAnswer::End::unavailable;
+        task.answer.end = SqlResult::End::unavailable;
         task.answer.error = tidy_message(PQresultErrorMessage(&result));
-    } else if (sqlstate == kCannotServe && !owner_.has_primary()) {
+    } else if (sqlstate == kCannotConnectNow && !has_usable_primary(api_.shared())) {
         task.answer.error = kNoPrimary;
     } else if (sqlstate == kRowTooLarge && !by_server) {
         task.answer.error = too_large();
     }
 }
 
-void SqlRequests::note_end(Task &task, PGresult &result) const {
+void SqlRequests::set_result(Task &task, PGresult &result) const {
     const std::string command = command_of(PQcmdStatus(&result));
     const std::string affected = PQcmdTuples(&result);
     const bool has_rows = PQresultStatus(&result) == PGRES_TUPLES_OK;
     task.answer.result = has_rows ? task.rows.take_text() : std::vector<std::string>{"{"};
     std::string &text = task.answer.result.back();
     if (!has_rows || command == "INSERT" || command == "UPDATE" || command == "DELETE" || command == "MERGE") {
-        text += std::string(has_rows ? "," : "") + R"("command":")" + command + R"(","rows_affected":)" +
-                (affected.empty() ? "0" : affected);
+        text += fmt::format(R"({}"command":"{}","rows_affected":{})", has_rows ? "," : "", command,
+                            affected.empty() ? "0" : affected);
     }
     text += "}";
     // Default for statements that pgbalancer answers itself, such as BEGIN: "read" with rows, otherwise "write".
     task.answer.kind = has_rows ? "read" : "write";
     if (command == "LISTEN" || command == "UNLISTEN") {
-        task.answer.end = SqlAnswer::End::refused;
+        task.answer.end = SqlResult::End::refused;
         task.answer.error = command + " does not work over HTTP: notifications cannot be delivered; use a SQL session";
     }
 }
@@ -376,28 +382,28 @@ void SqlRequests::on_sql_lost(SqlConnection &connection, const std::string &mess
     Task *task = task_of(connection);
     const std::string_view sqlstate = find_sqlstate(message);
     if (task == nullptr) {
-        return; // an idle connection from kept_
+        return; // an idle connection from idle_
     }
     if (!task->answer.error.empty()) {
         finish(*task); // keep the error that the server has already sent
     } else if (sqlstate == kRowTooLarge) {
-        give_up(*task, SqlAnswer::End::refused, too_large());
+        fail_task(*task, SqlResult::End::refused, too_large());
     } else {
-        const bool no_primary = sqlstate == kCannotServe && !owner_.has_primary();
-        give_up(*task, SqlAnswer::End::unavailable, no_primary ? std::string(kNoPrimary) : tidy_message(message),
-                sqlstate);
+        const bool no_primary = sqlstate == kCannotConnectNow && !has_usable_primary(api_.shared());
+        fail_task(*task, SqlResult::End::unavailable, no_primary ? std::string(kNoPrimary) : tidy_message(message),
+                  sqlstate);
     }
 }
 
 std::string SqlRequests::too_large() const {
-    return "the result is larger than " + std::to_string(config_.rest_api_sql_max_size) +
-           " bytes (rest_api_sql_max_size): the statement was canceled";
+    return fmt::format("the result is larger than {} bytes (rest_api_sql_max_size): the statement was canceled",
+                       api_.config().rest_api_sql_max_size);
 }
 
 // ---- Ending a task ----
 
 // Ends the task with an error. Closing its connection cancels the running statement.
-void SqlRequests::give_up(Task &task, SqlAnswer::End end, std::string error, std::string_view sqlstate) {
+void SqlRequests::fail_task(Task &task, SqlResult::End end, std::string error, std::string_view sqlstate) {
     task.connection->close();
     task.answer = {.end = end, .error = std::move(error), .sqlstate = std::string(sqlstate)};
     finish(task);
@@ -405,43 +411,44 @@ void SqlRequests::give_up(Task &task, SqlAnswer::End end, std::string error, std
 
 void SqlRequests::finish(Task &task) {
     const auto place = std::ranges::find_if(tasks_, [&](const auto &one) { return one.get() == &task; });
-    const std::unique_ptr<Task> over = std::move(*place);
+    const std::unique_ptr<Task> ended = std::move(*place);
     tasks_.erase(place);
-    std::erase(ready_, over->connection.get());
-    if (over->connection->is_as_new()) {
-        kept_.push_back({.connection = std::move(over->connection), .until = monotonic_now() + kKept});
+    std::erase(ready_, ended->connection.get());
+    if (ended->connection->is_reusable()) {
+        idle_.push_back({.connection = std::move(ended->connection), .until = monotonic_now() + kIdleTimeout});
     } else {
-        over->connection->close();
-        finished_.push_back(std::move(over->connection));
+        ended->connection->close();
+        finished_.push_back(std::move(ended->connection));
     }
-    owner_.on_reply(over->call, over->then(over->call, std::move(over->answer)));
+    api_.respond(ended->call, ended->build_response(std::move(ended->answer)));
 }
 
-void SqlRequests::look() {
+void SqlRequests::poll() {
     const auto now = monotonic_now();
     finished_.clear();
-    std::erase_if(kept_, [now](const Kept &kept) { return !kept.connection->is_open() || kept.until <= now; });
+    std::erase_if(idle_,
+                  [now](const IdleConnection &idle) { return !idle.connection->is_open() || idle.until <= now; });
     std::vector<Task *> late;
     for (const auto &task : tasks_) {
-        if (task->deadline <= now || !owner_.is_still_waiting(task->call)) {
+        if (task->deadline <= now || !api_.http().is_still_waiting(task->call.ticket)) {
             late.push_back(task.get());
         }
     }
     for (Task *task : late) {
-        const std::string limit = std::to_string(config_.rest_api_sql_timeout.count()) + " ms (rest_api_sql_timeout)";
+        const auto limit = fmt::format("{} ms (rest_api_sql_timeout)", api_.config().rest_api_sql_timeout.count());
         if (task->deadline > now) {
-            give_up(*task, SqlAnswer::End::refused, "the HTTP client has disconnected");
-        } else if (!owner_.has_primary()) {
-            give_up(*task, SqlAnswer::End::unavailable, std::string(kNoPrimary));
+            fail_task(*task, SqlResult::End::refused, "the HTTP client has disconnected");
+        } else if (!has_usable_primary(api_.shared())) {
+            fail_task(*task, SqlResult::End::unavailable, std::string(kNoPrimary));
         } else if (task->connection->is_logging_in()) {
-            give_up(*task, SqlAnswer::End::unavailable,
-                    "rest_api_sql_user could not log in to pgbalancer within " + limit);
+            fail_task(*task, SqlResult::End::unavailable,
+                      "rest_api_sql_user could not log in to pgbalancer within " + limit);
         } else {
-            give_up(*task, SqlAnswer::End::refused, "the statement took longer than " + limit + " and was canceled",
-                    "57014");
+            fail_task(*task, SqlResult::End::refused,
+                      fmt::format("the statement took longer than {} and was canceled", limit), "57014");
         }
     }
-    if (tasks_.empty() && kept_.empty() && finished_.empty()) {
+    if (tasks_.empty() && idle_.empty() && finished_.empty()) {
         timer_.disarm();
     }
 }

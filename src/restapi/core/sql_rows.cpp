@@ -25,17 +25,17 @@ enum BuiltinType : Oid {
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
 bool is_exact_integer(std::string_view text) {
-    constexpr int64_t kMost = int64_t{1} << 53;
+    constexpr int64_t kMax = int64_t{1} << 53;
     const auto value = parse_number<int64_t>(text);
-    return value && *value >= -kMost && *value <= kMost;
+    return value && *value >= -kMax && *value <= kMax;
 }
 
 // Whether the number keeps its digits when read as a double, which preserves 15 significant decimal digits.
 bool is_exact_fraction(std::string_view text) {
-    constexpr size_t kMostBytes = 40;
+    constexpr size_t kMaxBytes = 40;
     const size_t first = text.find_first_of("123456789");
     const auto digits = first == std::string_view::npos ? 0 : std::ranges::count_if(text.substr(first), is_digit);
-    return digits <= 15 && text.size() <= kMostBytes;
+    return digits <= 15 && text.size() <= kMaxBytes;
 }
 
 bool is_json_number(Oid type, std::string_view text) {

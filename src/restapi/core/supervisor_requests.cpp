@@ -1,6 +1,7 @@
 #include "restapi/core/supervisor_requests.h"
 
 #include "common/clock.h"
+#include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
 #include "restapi/core/route.h"
 #include "restapi/http/http_message.h"
@@ -15,37 +16,39 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr auto kRequestLook = 50ms;
+constexpr auto kRequestPollInterval = 50ms;
+constexpr auto kEventPollInterval = 100ms;
+constexpr int kPollsPerKeepalive = 150;  // a comment every 15 s keeps proxies from closing the connection
+constexpr int kPollsPerAccessCheck = 10; // checked repeatedly, because tokens expire and keys are revoked
+constexpr size_t kMaxEventListeners = 100;
+
+HttpResponse refusal_response(const ApiCall &call, const AnswerBody &answer) {
+    switch (answer.code) {
+    case AnswerCode::invalid: return call.error(400, "invalid_value", message_of(answer));
+    case AnswerCode::conflict: return call.error(409, "conflict", message_of(answer));
+    case AnswerCode::unknown: return call.error(404, "not_found", message_of(answer));
+    default: return call.error(503, "unavailable", message_of(answer));
+    }
+}
 
 } // namespace
 
-HttpResponse refusal_response(const Face &face, const AnswerBody &answer) {
-    const std::string message = text_of(answer);
-    switch (answer.code) {
-    case AnswerCode::invalid: return face.refuse(400, "invalid_value", message);
-    case AnswerCode::conflict: return face.refuse(409, "conflict", message);
-    case AnswerCode::unknown: return face.refuse(404, "not_found", message);
-    default: return face.refuse(503, "unavailable", message);
-    }
-}
-
-Reply SupervisorRequests::ask(ApiCall &call, RequestBody request, std::chrono::milliseconds patience, Then then,
-                              int text) {
-    auto only_if_good = [then = std::move(then)](ApiCall &asked, const AnswerBody &answer) -> Reply {
-        return is_good(answer) ? then(asked, answer) : refusal_response(*asked.face, answer);
+Reply SupervisorRequests::send(ApiCall &call, RequestBody request, OnAnswer on_success, int text) {
+    auto handler = [on_success = std::move(on_success)](ApiCall &waiting, const AnswerBody &answer) -> Reply {
+        return is_success(answer) ? on_success(waiting, answer) : refusal_response(waiting, answer);
     };
-    return ask_anyhow(call, request, patience, std::move(only_if_good), text);
+    return send_unchecked(call, request, std::move(handler), text);
 }
 
-Reply SupervisorRequests::ask_anyhow(ApiCall &call, RequestBody request, std::chrono::milliseconds patience, Then then,
-                                     int text) {
+Reply SupervisorRequests::send_unchecked(ApiCall &call, RequestBody request, OnAnswer handler, int text) {
     request.tag = ++last_tag_;
     if (!control_.send(ControlType::request, std::as_bytes(std::span(&request, 1)), text)) {
-        return call.face->refuse(503, "unavailable", "the supervisor is busy; try again later");
+        return call.error(503, "unavailable", "the supervisor is busy; try again later");
     }
-    asked_.emplace(request.tag,
-                   Asked{.call = std::move(call), .then = std::move(then), .deadline = monotonic_now() + patience});
-    look_soon();
+    const std::chrono::seconds pause_wait(request.kind == RequestKind::pause ? request.seconds : 0);
+    const auto deadline = monotonic_now() + api_.config().rest_api_timeout + pause_wait;
+    requests_.emplace(request.tag, PendingRequest{std::move(call), std::move(handler), deadline});
+    schedule_poll();
     return std::nullopt;
 }
 
@@ -54,125 +57,103 @@ bool SupervisorRequests::on_answer(const ControlMessage &message) {
     if (!answer) {
         return false;
     }
-    auto asked = asked_.extract(answer->tag);
-    if (asked.empty()) {
+    auto pending = requests_.extract(answer->tag);
+    if (pending.empty()) {
         return true; // the answer is late: the caller has already received a timeout error
     }
-    ApiCall &call = asked.mapped().call;
-    if (Reply reply = asked.mapped().then(call, *answer)) {
-        owner_.on_reply(call, std::move(*reply));
+    ApiCall &call = pending.mapped().call;
+    if (Reply reply = pending.mapped().handler(call, *answer)) {
+        api_.respond(call, std::move(*reply));
     }
     return true;
 }
 
-void SupervisorRequests::follow(ApiCall &call, uint64_t operation, std::chrono::seconds patience, Outcome outcome) {
-    followed_.push_back({.call = std::move(call),
-                         .operation = operation,
-                         .outcome = std::move(outcome),
-                         .deadline = monotonic_now() + patience});
-    look_soon();
+Reply SupervisorRequests::wait_for_operation(ApiCall &call, uint64_t operation, std::chrono::seconds timeout,
+                                             OnEnd on_end) {
+    operations_.push_back({std::move(call), operation, std::move(on_end), monotonic_now() + timeout});
+    schedule_poll();
+    return std::nullopt;
 }
 
-void SupervisorRequests::look_soon() {
+void SupervisorRequests::schedule_poll() {
     if (!timer_.pending()) {
-        timer_.arm<&SupervisorRequests::look>(loop_, kRequestLook, this);
+        timer_.arm<&SupervisorRequests::poll>(loop_, kRequestPollInterval, this);
     }
 }
 
-void SupervisorRequests::look() {
+void SupervisorRequests::poll() {
     const auto now = monotonic_now();
-    end_late_ones(now);
-    std::erase_if(followed_, [&](Followed &followed) { return has_ended(followed, now); });
-    if (!asked_.empty() || !followed_.empty()) {
-        look_soon();
+    std::erase_if(requests_, [&](const auto &entry) { return finish_if_late(entry.second, now); });
+    std::erase_if(operations_, [&](const PendingOperation &pending) { return finish_if_ended(pending, now); });
+    if (!requests_.empty() || !operations_.empty()) {
+        schedule_poll();
     }
 }
 
-void SupervisorRequests::end_late_ones(std::chrono::nanoseconds now) {
-    for (auto at = asked_.begin(); at != asked_.end();) {
-        if (at->second.deadline > now) {
-            ++at;
-            continue;
-        }
-        const ApiCall &call = at->second.call;
-        owner_.on_reply(
-            call, call.face->refuse(504, "timeout",
-                                    "the supervisor did not answer in time; the request may still be carried out"));
-        at = asked_.erase(at);
+bool SupervisorRequests::finish_if_late(const PendingRequest &pending, std::chrono::nanoseconds now) {
+    constexpr std::string_view kMessage = "the supervisor did not answer in time; the request may still be carried out";
+    if (pending.deadline <= now) {
+        api_.respond(pending.call, pending.call.error(504, "timeout", kMessage));
     }
+    return pending.deadline <= now;
 }
 
-bool SupervisorRequests::has_ended(Followed &followed, std::chrono::nanoseconds now) {
+bool SupervisorRequests::finish_if_ended(const PendingOperation &pending, std::chrono::nanoseconds now) {
     Operation operation;
-    const bool known = shared_.read_operation(followed.operation, operation);
-    if (known && operation.state != OperationState::running) {
-        owner_.on_reply(followed.call, followed.outcome(operation));
+    if (api_.shared().read_operation(pending.operation, operation) && operation.state != OperationState::running) {
+        api_.respond(pending.call, pending.on_end(operation));
         return true;
     }
-    if (followed.deadline > now) {
+    if (pending.deadline > now) {
         return false;
     }
-    const std::string id = std::to_string(followed.operation);
-    owner_.on_reply(
-        followed.call,
-        json_response(Json::object({{"error", "operation " + id + " is still running; the wait time has expired"},
-                                    {"code", "timeout"},
-                                    {"status", 504},
-                                    {"operation_id", followed.operation}}),
-                      504));
+    const auto message = fmt::format("operation {} is still running; the wait time has expired", pending.operation);
+    api_.respond(pending.call,
+                 json_response(error_json(504, "timeout", message).set("operation_id", pending.operation), 504));
     return true;
 }
 
-using namespace std::chrono_literals;
-
-namespace {
-
-constexpr auto kEventLook = 100ms;
-constexpr int kEventLooksPerBeat = 150;    // a comment every 15 s keeps proxies from closing the connection
-constexpr int kEventLooksPerQuestion = 10; // polls between checks of a listener's credentials
-constexpr size_t kMostListeners = 100;
-
-} // namespace
+// ---- EventStream ----
 
 bool EventStream::add(const ApiCall &call, uint64_t last_seen) {
-    if (listeners_.size() >= std::min(kMostListeners, server_.most_streams())) {
+    if (listeners_.size() >= std::min(kMaxEventListeners, api_.http().max_streams())) {
         return false;
     }
-    listeners_.push_back({.call = call, .last_seen = std::min(last_seen, shared_.last_event())});
+    listeners_.push_back({.call = call, .last_seen = std::min(last_seen, api_.shared().last_event())});
     if (!timer_.pending()) {
-        timer_.arm<&EventStream::look>(loop_, kEventLook, this, true);
+        timer_.arm<&EventStream::poll>(loop_, kEventPollInterval, this, true);
     }
     return true;
 }
 
-void EventStream::look() {
-    const bool beat = ++looks_ % kEventLooksPerBeat == 0;
-    std::erase_if(listeners_, [&](Listener &listener) { return !tell(listener, beat); });
+void EventStream::poll() {
+    const bool keepalive = ++polls_ % kPollsPerKeepalive == 0;
+    std::erase_if(listeners_, [&](Listener &listener) { return !send_events(listener, keepalive); });
     if (listeners_.empty()) {
         timer_.disarm();
     }
 }
 
 // Sends new events to a listener. Returns false if it has disconnected or is no longer authorized.
-bool EventStream::tell(Listener &listener, bool beat) {
+bool EventStream::send_events(Listener &listener, bool keepalive) {
     const HttpTicket ticket = listener.call.ticket;
-    if (looks_ % kEventLooksPerQuestion == 0 && !owner_.may_go_on(listener.call)) {
-        server_.end_stream(ticket);
+    if (polls_ % kPollsPerAccessCheck == 0 && !api_.is_still_authorized(listener.call)) {
+        api_.http().end_stream(ticket);
         return false;
     }
-    const uint64_t last = shared_.last_event();
-    std::string text = beat ? ":\n\n" : "";
+    const uint64_t last = api_.shared().last_event();
+    std::string text = keepalive ? ":\n\n" : "";
     if (listener.last_seen < last) {
         // A client that was away for long gets only the events that are still in the history.
-        shared_.for_each_event([&](const Event &event) {
+        api_.shared().for_each_event([&](const Event &event) {
             if (event.number > listener.last_seen && event.number <= last) {
-                text += "id: " + std::to_string(event.number) + "\nevent: " + std::string(name_of(event.type)) +
-                        "\ndata: " + event_json(shared_, event).dump() + "\n\n";
+                text += fmt::format("id: {}\nevent: {}\ndata: {}\n\n", event.number, name_of(event.type),
+                                    event_json(api_.shared(), event).dump());
             }
         });
     }
     listener.last_seen = last;
-    return text.empty() ? server_.is_waiting(ticket) : server_.stream(ticket, text);
+    return text.empty() ? api_.http().is_waiting(ticket) : api_.http().stream(ticket, text);
 }
 
 } // namespace pgbalancer

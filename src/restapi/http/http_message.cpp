@@ -2,11 +2,9 @@
 
 #include "common/timestamp.h"
 #include "common/words.h"
-#include "restapi/core/reports.h"
 
 #include <algorithm>
 #include <cmath>
-#include <cstdio>
 #include <ctime>
 #include <numeric>
 
@@ -32,11 +30,14 @@ std::string http_date(int64_t now) {
     const time_t seconds = now;
     tm parts{};
     gmtime_r(&seconds, &parts);
-    char text[64];
-    const int n =
-        snprintf(text, sizeof text, "%s, %02d %s %04d %02d:%02d:%02d GMT", kDays[parts.tm_wday], parts.tm_mday,
-                 kMonths[parts.tm_mon], parts.tm_year + 1900, parts.tm_hour, parts.tm_min, parts.tm_sec);
-    return {text, static_cast<size_t>(n)};
+    return fmt::format("{}, {:02} {} {:04} {:02}:{:02}:{:02} GMT", kDays[parts.tm_wday], parts.tm_mday,
+                       kMonths[parts.tm_mon], parts.tm_year + 1900, parts.tm_hour, parts.tm_min, parts.tm_sec);
+}
+
+// RFC 8259 defines only this media type for JSON. A charset parameter has no effect and is ignored.
+bool is_json(const std::string *type) {
+    return type != nullptr &&
+           lower_case(trimmed(std::string_view(*type).substr(0, type->find(';')))) == "application/json";
 }
 
 } // namespace
@@ -108,9 +109,8 @@ std::string_view status_text(int status) {
 }
 
 std::string format_head(const HttpResponse &response, bool keep_alive, int64_t now) {
-    std::string head = "HTTP/1.1 " + std::to_string(response.status) + " ";
-    head += status_text(response.status);
-    head += "\r\nDate: " + http_date(now);
+    std::string head =
+        fmt::format("HTTP/1.1 {} {}\r\nDate: {}", response.status, status_text(response.status), http_date(now));
     if (response.status != 204) {
         head += "\r\nContent-Type: " + response.content_type;
         if (!response.stream) {
@@ -141,15 +141,22 @@ std::optional<std::string> percent_decode(std::string_view text, bool plus_is_sp
     return out;
 }
 
-namespace {
+// ---- JSON ----
 
-// RFC 8259 defines only this media type for JSON. A charset parameter has no effect and is ignored.
-bool is_json(const std::string *type) {
-    return type != nullptr &&
-           lower_case(trimmed(std::string_view(*type).substr(0, type->find(';')))) == "application/json";
+Json number_json(double value) {
+    constexpr double kExact = 9007199254740992; // 2^53
+    return value == std::floor(value) && std::abs(value) < kExact ? Json(static_cast<int64_t>(value)) : Json(value);
 }
 
-} // namespace
+Result<Json> parse_body(std::string_view body) {
+    const auto parsed = Json::parse(body);
+    if (!parsed) {
+        const JsonError &error = parsed.error();
+        return make_error("the body is not JSON: line {}, column {}: {}", error.line, error.column,
+                          valid_utf8(error.message));
+    }
+    return *parsed;
+}
 
 BodyFields::BodyFields(const HttpRequest &request) : object_(Json::object()) {
     if (request.body.empty()) {
@@ -175,9 +182,9 @@ Json BodyFields::take(const char *name) {
     return object_.member(name);
 }
 
-void BodyFields::complain(const char *name, const std::string &what) {
+void BodyFields::reject(const char *name, std::string_view what) {
     if (!problem_) {
-        problem_ = error_response(400, "invalid_value", std::string(name) + " " + what);
+        problem_ = error_response(400, "invalid_value", fmt::format("{} {}", name, what));
     }
 }
 
@@ -188,7 +195,7 @@ std::optional<double> BodyFields::number(const char *name, double min, double ma
     }
     const double number = value.number().value_or(0);
     if (!value.number() || number < min || number > max) {
-        complain(name, "must be a number from " + number_json(min).dump() + " to " + number_json(max).dump());
+        reject(name, fmt::format("must be a number from {} to {}", number_json(min).dump(), number_json(max).dump()));
         return std::nullopt;
     }
     return number;
@@ -197,7 +204,7 @@ std::optional<double> BodyFields::number(const char *name, double min, double ma
 std::optional<int> BodyFields::integer(const char *name, int min, int max) {
     const auto value = number(name, min, max);
     if (value && *value != std::floor(*value)) {
-        complain(name, "must be a whole number");
+        reject(name, "must be a whole number");
         return std::nullopt;
     }
     return value ? std::optional(static_cast<int>(*value)) : std::nullopt;
@@ -206,7 +213,7 @@ std::optional<int> BodyFields::integer(const char *name, int min, int max) {
 bool BodyFields::flag(const char *name) {
     const Json value = take(name);
     if (!value.is_null() && !value.boolean()) {
-        complain(name, "must be true or false");
+        reject(name, "must be true or false");
     }
     return value.boolean() == true;
 }
@@ -214,10 +221,9 @@ bool BodyFields::flag(const char *name) {
 std::optional<std::string> BodyFields::text(const char *name) {
     const Json value = take(name);
     if (!value.is_null() && !value.string()) {
-        complain(name, "must be a string");
-        return std::nullopt;
+        reject(name, "must be a string");
     }
-    return value.is_null() ? std::nullopt : std::optional(std::string(*value.string()));
+    return std::optional<std::string>(value.string());
 }
 
 std::optional<int64_t> BodyFields::time(const char *name) {
@@ -227,7 +233,7 @@ std::optional<int64_t> BodyFields::time(const char *name) {
     }
     const auto time = parse_timestamp(*written);
     if (!time) {
-        complain(name, "is invalid: " + explain(time.error(), *written));
+        reject(name, "is invalid: " + explain(time.error(), *written));
         return std::nullopt;
     }
     return *time;
@@ -250,7 +256,7 @@ bool BodyFields::required_flag(const char *name) {
 
 void BodyFields::require(const char *name) {
     if (take(name).is_null()) {
-        complain(name, "is missing");
+        reject(name, "is missing");
     }
 }
 
@@ -258,7 +264,7 @@ std::optional<HttpResponse> BodyFields::problem() {
     for (const char *name : object_.names()) {
         if (!problem_ && !known_.contains(std::string_view(name))) {
             problem_ =
-                error_response(400, "unknown_field", "unknown field \"" + std::string(name) + "\" in the request body");
+                error_response(400, "unknown_field", fmt::format("unknown field \"{}\" in the request body", name));
         }
     }
     return std::move(problem_);

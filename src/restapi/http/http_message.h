@@ -1,4 +1,4 @@
-// http_message.h: the identity of an HTTP client: its address, account and certificate. A plain value.
+// http_message.h: requests, responses and their senders as plain values, and the JSON in their bodies. Pure.
 #pragma once
 
 #include "common/auth_address.h"
@@ -15,8 +15,9 @@
 
 namespace pgbalancer {
 
+// The identity of an HTTP client: its address, account and certificate.
 struct HttpPeer : PeerAddress {
-    uint32_t door = 0;            // the `door` of the accepting listener; see HttpServer::listen()
+    uint32_t port_id = 0;         // the id of the accepting listener; see HttpServer::listen()
     std::optional<uid_t> account; // the client's user ID; known only on a Unix-domain socket
     bool has_certificate = false; // the client was asked for a certificate, and sent a valid one
 
@@ -26,9 +27,6 @@ struct HttpPeer : PeerAddress {
 
     std::string text() const { return account ? "[local], account " + std::to_string(*account) : PeerAddress::text(); }
 };
-
-// PART
-// requests and responses as values. REST API process; no I/O.
 
 enum class HttpMethod : uint8_t { get, head, post, put, patch, delete_, options, other };
 std::string_view method_text(HttpMethod method);
@@ -66,6 +64,11 @@ struct HttpResponse {
     bool close = false;  // close the connection after this response
     bool stream = false; // no Content-Length: data follows until the connection ends
 
+    // Returns the response with one more header.
+    HttpResponse with_header(std::string name, std::string_view value) && {
+        headers.emplace_back(std::move(name), value);
+        return std::move(*this);
+    }
     size_t length() const; // size of `body` plus `more`
 };
 
@@ -78,41 +81,41 @@ std::string format_head(const HttpResponse &response, bool keep_alive, int64_t n
 // Returns nullopt if a '%' is not followed by two hexadecimal digits.
 std::optional<std::string> percent_decode(std::string_view text, bool plus_is_space);
 
-// PART
-// builds JSON responses and errors in the native API's format.
+// ---- JSON responses ----
 
 inline HttpResponse json_response(const Json &body, int status = 200) {
     return {.status = status, .body = body.dump() + "\n"};
 }
 
 // Builds the standard error body: a message for people, a code for programs, and the HTTP status.
+inline Json error_json(int status, std::string_view code, std::string_view message) {
+    return Json::object({{"error", message}, {"code", code}, {"status", status}});
+}
 inline HttpResponse error_response(int status, std::string_view code, std::string_view message) {
-    return json_response(Json::object({{"error", message}, {"code", code}, {"status", status}}), status);
+    return json_response(error_json(status, code, message), status);
 }
 
-inline HttpResponse too_many_requests(int seconds) {
-    HttpResponse response =
-        error_response(429, "too_many_requests", "too many requests from your address; try again later");
-    response.headers.emplace_back("Retry-After", std::to_string(seconds));
-    return response;
+// Returns a JSON integer for a whole number whose magnitude is below 2^53, otherwise a JSON real.
+Json number_json(double value);
+
+// Returns an array with convert(item) for each item.
+template <class Items, class Convert> Json array_json(const Items &items, Convert convert) {
+    Json array = Json::array();
+    for (const auto &item : items) {
+        array.add(convert(item));
+    }
+    return array;
 }
+
+inline Json text_or_null(std::string_view text) { return text.empty() ? Json() : Json(text); }
+
+// ---- JSON requests ----
 
 // Parses the body of a request. An error message gives the line and column.
-inline Result<Json> parse_body(std::string_view body) {
-    const auto parsed = Json::parse(body);
-    if (!parsed) {
-        const JsonError &error = parsed.error();
-        return make_error("the body is not JSON: line {}, column {}: {}", error.line, error.column,
-                          valid_utf8(error.message));
-    }
-    return *parsed;
-}
+Result<Json> parse_body(std::string_view body);
 
-// PART
-// reads and validates the members of a request's JSON object. Pure.
-//
-// Only the first problem is reported to the caller. An invalid member yields a default value.
-
+// Reads and validates the members of a request's JSON object. Only the first problem is reported to the caller. An
+// invalid member yields a default value.
 class BodyFields {
   public:
     explicit BodyFields(const HttpRequest &request);
@@ -135,7 +138,7 @@ class BodyFields {
     std::optional<HttpResponse> problem();
     const Json &object() const { return object_; }
     // Records a problem: the member has the right type, but an invalid value.
-    void complain(const char *name, const std::string &what);
+    void reject(const char *name, std::string_view what);
 
   private:
     Json take(const char *name);

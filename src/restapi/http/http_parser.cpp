@@ -56,11 +56,11 @@ size_t HttpParser::feed(std::string_view data) {
 bool HttpParser::take_expectation() { return state_ != State::failed && std::exchange(expectation_, false); }
 
 void HttpParser::limit_body(size_t bytes, std::string_view advice) {
-    if (bytes < most_body_bytes_) {
-        most_body_bytes_ = bytes;
+    if (bytes < max_body_bytes_) {
+        max_body_bytes_ = bytes;
         advice_ = advice;
     }
-    if (request_.body.size() + payload_left_ > most_body_bytes_) {
+    if (request_.body.size() + payload_left_ > max_body_bytes_) {
         fail_too_long();
     }
 }
@@ -79,7 +79,7 @@ void HttpParser::fail(int status, std::string why) {
 }
 
 void HttpParser::fail_too_long() {
-    fail(413, "the body is longer than " + std::to_string(most_body_bytes_) + " bytes" + std::string(advice_));
+    fail(413, fmt::format("the body is longer than {} bytes{}", max_body_bytes_, advice_));
 }
 
 // ---- Lines ----
@@ -96,7 +96,7 @@ size_t HttpParser::take_line(std::string_view data) {
                       : 431,
              of_chunk ? "the size line of a chunk is too long"
              : first  ? "the request line is too long"
-                      : "the header fields are longer than " + std::to_string(limits_.head_bytes) + " bytes");
+                      : fmt::format("the header fields are longer than {} bytes", limits_.head_bytes));
         return size;
     }
     head_bytes_ += of_chunk ? 0 : size;
@@ -158,7 +158,7 @@ void HttpParser::on_request_line(std::string_view line) {
     http_1_0_ = version[7] == '0';
     const std::string_view target = line.substr(first + 1, last - first - 1);
     if (target.size() > limits_.target_bytes) {
-        return fail(414, "the path is longer than " + std::to_string(limits_.target_bytes) + " bytes");
+        return fail(414, fmt::format("the path is longer than {} bytes", limits_.target_bytes));
     }
     if (!is_visible(target) || !read_target(target)) {
         return fail(400, "malformed path");
@@ -207,7 +207,7 @@ void HttpParser::on_header(std::string_view line, bool trailer) {
         return; // trailer fields are validated, but not kept
     }
     if (request_.headers.size() >= limits_.header_count) {
-        return fail(431, "more than " + std::to_string(limits_.header_count) + " header fields");
+        return fail(431, fmt::format("more than {} header fields", limits_.header_count));
     }
     request_.headers.push_back({.name = lower_case(line.substr(0, colon)), .value = std::string(trimmed(value))});
 }
@@ -244,7 +244,7 @@ void HttpParser::on_head_end() {
         if (!digits) {
             return fail(400, "Content-Length is not a number");
         }
-        if (!size || *size > most_body_bytes_) {
+        if (!size || *size > max_body_bytes_) {
             return fail_too_long();
         }
         payload_left_ = *size;
@@ -280,7 +280,7 @@ void HttpParser::on_chunk_size(std::string_view line) {
     if (!size || !is_field_value(line)) {
         return fail(400, "malformed chunk");
     }
-    if (*size > most_body_bytes_ - request_.body.size()) {
+    if (*size > max_body_bytes_ - request_.body.size()) {
         return fail_too_long();
     }
     payload_left_ = *size;

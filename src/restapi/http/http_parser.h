@@ -66,7 +66,7 @@ class HttpParser {
     void fail_too_long();
 
     HttpLimits limits_;
-    size_t most_body_bytes_ = limits_.body_bytes;
+    size_t max_body_bytes_ = limits_.body_bytes;
     std::string_view advice_;
     State state_ = State::request_line;
     HttpRequest request_;

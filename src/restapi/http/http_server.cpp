@@ -1,7 +1,4 @@
-// http_server.cpp: one client connection of the HTTP server: reads a request, sends the response, and repeats.
-//
-// Owns the socket through its bufferevent. A connection is never destroyed inside one of its own callbacks: the server
-// keeps it until the end of the event loop's turn.
+// http_server.cpp: first HttpConnection, which serves one client, then HttpServer, which accepts the clients.
 #include "restapi/http/http_server.h"
 
 #include "common/c_handle.h"
@@ -25,6 +22,8 @@ namespace pgbalancer {
 
 using Bufferevent = CHandle<bufferevent, bufferevent_free>;
 
+// One client connection: reads a request, sends the response, and repeats. Owns the socket through its bufferevent. A
+// connection is never destroyed inside one of its own callbacks: the server keeps it until the end of the loop's turn.
 class HttpConnection {
   public:
     HttpConnection(HttpServer &server, uint64_t id, Bufferevent stream, const HttpPeer &peer);
@@ -32,9 +31,9 @@ class HttpConnection {
     uint64_t id() const { return id_; }
     uint64_t request() const { return requests_; }
     bool waiting() const { return state_ == State::answering || state_ == State::streaming; }
-    // Whether the connection is ready for the next request while go_on() is not running to look for one.
-    bool is_left_alone() const { return state_ == State::reading && !going_on_; }
-    bool can_give_way() const { return state_ == State::reading || state_ == State::lingering; }
+    // Whether the connection is ready for the next request while resume() is not running to look for one.
+    bool needs_resume() const { return state_ == State::reading && !resuming_; }
+    bool is_evictable() const { return state_ == State::reading || state_ == State::lingering; }
     bool is_streaming() const { return state_ == State::streaming; }
     int64_t deadline_ms() const { return deadline_ms_; }
     // Bytes in the output buffer that have not been sent to the client yet.
@@ -47,11 +46,11 @@ class HttpConnection {
     // sending side and still waits. An interim response may be sent at any time (RFC 9110, section 15.2).
     void probe();
     // Processes buffered input, at most a few requests per call.
-    void go_on();
+    void resume();
     // Called when the deadline has passed.
     void time_out();
     void close();
-    uint32_t door() const { return peer_.door; }
+    uint32_t port_id() const { return peer_.port_id; }
 
   private:
     enum class State : uint8_t {
@@ -73,7 +72,7 @@ class HttpConnection {
     void refuse(int status, const std::string &why);
     void refuse(HttpResponse response);
     // Lets the server's owner check the request head. Returns false if the request was refused.
-    bool look_at_head();
+    bool check_head();
     void send_piece();
     void drained();
     void linger();
@@ -90,7 +89,7 @@ class HttpConnection {
     std::vector<std::string> pieces_; // unsent pieces of the response, in reverse order
     bool head_only_ = false;
     bool keep_alive_ = true;
-    bool going_on_ = false;
+    bool resuming_ = false;
     bool ended_ = false; // the client has closed its sending side
     Bufferevent stream_; // declared last, because its callbacks use all other members
 };
@@ -101,15 +100,30 @@ namespace {
 
 constexpr size_t kReadAheadBytes = 16384;
 // The client's next request is not processed while this many bytes are unsent.
-constexpr size_t kMostUnsentBytes = 32768;
+constexpr size_t kMaxUnsentBytes = 32768;
 // A stream is closed if more bytes than this are unsent, because the client has stopped reading.
-constexpr size_t kMostUnsentOfStream = 262144;
-constexpr int kRequestsAtOnce = 8;
+constexpr size_t kMaxUnsentStreamBytes = 262144;
+constexpr int kRequestsPerTurn = 8;
 constexpr std::string_view kContinue = "HTTP/1.1 100 Continue\r\n\r\n";
 constexpr auto kLinger = 2000ms;
-constexpr size_t kMostDroppedBytes = 16 << 20;
+constexpr size_t kMaxDroppedBytes = 16 << 20;
 
 int64_t now_ms() { return std::chrono::duration_cast<std::chrono::milliseconds>(coarse_monotonic_now()).count(); }
+
+constexpr auto kTick = 200ms;
+constexpr int kAcceptsPerTurn = 64;
+
+// Returns the client's address and, on a Unix-domain socket, its account. Returns nullopt if these are unavailable.
+std::optional<HttpPeer> peer_of(const UniqueFd &fd, const sockaddr *address, socklen_t size) {
+    const auto found = PeerAddress::from_sockaddr(address, size);
+    if (!found || !found->is_local_socket()) {
+        return found ? std::optional<HttpPeer>(*found) : std::nullopt;
+    }
+    ucred credentials{};
+    socklen_t length = sizeof credentials;
+    const bool known = getsockopt(fd.get(), SOL_SOCKET, SO_PEERCRED, &credentials, &length) == 0;
+    return known ? std::optional<HttpPeer>({*found, credentials.uid}) : std::nullopt;
+}
 
 } // namespace
 
@@ -127,19 +141,19 @@ size_t HttpConnection::unsent() const { return evbuffer_get_length(bufferevent_g
 
 // ---- Reading ----
 
-void HttpConnection::go_on() {
+void HttpConnection::resume() {
     const auto has_input = [this] { return evbuffer_get_length(bufferevent_get_input(stream_.get())) > 0; };
-    going_on_ = true;
-    for (int i = 0; i < kRequestsAtOnce && state_ == State::reading && unsent() < kMostUnsentBytes; i++) {
+    resuming_ = true;
+    for (int i = 0; i < kRequestsPerTurn && state_ == State::reading && unsent() < kMaxUnsentBytes; i++) {
         read_once();
     }
-    going_on_ = false;
+    resuming_ = false;
     if (state_ != State::reading) {
         return;
     }
     if (has_input()) {
-        if (unsent() < kMostUnsentBytes) {
-            server_.go_on_later(*this);
+        if (unsent() < kMaxUnsentBytes) {
+            server_.resume_later(*this);
         } // otherwise drained() resumes reading
     } else if (ended_) {
         state_ = State::flushing;
@@ -175,7 +189,7 @@ void HttpConnection::read_once() {
             server_.owner_.on_request({.connection = id_, .request = requests_}, std::move(request), peer_);
             return;
         }
-        if (parser_.take_head() && !look_at_head()) {
+        if (parser_.take_head() && !check_head()) {
             return;
         }
         if (evbuffer_get_length(input) == 0 && parser_.take_expectation()) {
@@ -184,13 +198,13 @@ void HttpConnection::read_once() {
     }
 }
 
-bool HttpConnection::look_at_head() {
-    HttpServer::Owner::HeadVerdict verdict = server_.owner_.on_head(parser_.request(), peer_);
-    if (verdict.refusal) {
-        refuse(std::move(*verdict.refusal));
+bool HttpConnection::check_head() {
+    HttpServer::Owner::HeadDecision decision = server_.owner_.on_head(parser_.request(), peer_);
+    if (decision.refusal) {
+        refuse(std::move(*decision.refusal));
         return false;
     }
-    parser_.limit_body(verdict.body_bytes, verdict.advice);
+    parser_.limit_body(decision.body_bytes, decision.advice);
     if (parser_.failed()) {
         refuse(parser_.error_status(), parser_.error());
         return false;
@@ -247,7 +261,7 @@ void HttpConnection::probe() {
 }
 
 bool HttpConnection::stream(std::string_view data) {
-    if (state_ != State::streaming || unsent() > kMostUnsentOfStream) {
+    if (state_ != State::streaming || unsent() > kMaxUnsentStreamBytes) {
         close();
         return false;
     }
@@ -271,7 +285,7 @@ void HttpConnection::drained() {
     } else if (state_ == State::flushing) {
         linger();
     } else if (state_ == State::reading) {
-        go_on();
+        resume();
     }
 }
 
@@ -312,12 +326,12 @@ void HttpConnection::close() {
 void HttpConnection::on_read(bufferevent *stream, void *self) noexcept {
     auto &connection = *static_cast<HttpConnection *>(self);
     if (connection.state_ == State::reading) {
-        connection.go_on();
+        connection.resume();
     } else if (connection.state_ == State::lingering || connection.state_ == State::flushing) {
         evbuffer *input = bufferevent_get_input(stream);
         connection.dropped_bytes_ += evbuffer_get_length(input);
         evbuffer_drain(input, evbuffer_get_length(input));
-        if (connection.dropped_bytes_ > kMostDroppedBytes) {
+        if (connection.dropped_bytes_ > kMaxDroppedBytes) {
             connection.close();
         }
     }
@@ -337,12 +351,13 @@ void HttpConnection::explain_tls(bufferevent *stream) {
     const evutil_socket_t fd = bufferevent_getfd(stream);
     std::array<char, 4096> sent{};
     ssize_t more = is_plain ? 1 : 0;
-    for (size_t total = 0; more > 0 && total < kMostDroppedBytes; total += static_cast<size_t>(more)) {
+    for (size_t total = 0; more > 0 && total < kMaxDroppedBytes; total += static_cast<size_t>(more)) {
         more = recv(fd, sent.data(), sent.size(), MSG_DONTWAIT);
     }
     if (is_plain) {
-        const std::string answer = "HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nContent-Length: " +
-                                   std::to_string(kBody.size()) + "\r\nConnection: close\r\n\r\n" + std::string(kBody);
+        const std::string answer = fmt::format("HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\n"
+                                               "Content-Length: {}\r\nConnection: close\r\n\r\n{}",
+                                               kBody.size(), kBody);
         (void)send(fd, answer.data(), answer.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
     }
 }
@@ -362,30 +377,11 @@ void HttpConnection::on_event(bufferevent *stream, short what, void *self) noexc
     if (!in_order || connection.state_ == State::streaming || connection.state_ == State::lingering) {
         connection.close();
     } else if (connection.state_ == State::reading) {
-        connection.go_on();
+        connection.resume();
     }
 }
 
-using namespace std::chrono_literals;
-
-namespace {
-
-constexpr auto kTick = 200ms;
-constexpr int kAcceptsAtOnce = 64;
-
-// Returns the client's address and, on a Unix-domain socket, its account. Returns nullopt if these are unavailable.
-std::optional<HttpPeer> peer_of(const UniqueFd &fd, const sockaddr *address, socklen_t size) {
-    const auto found = PeerAddress::from_sockaddr(address, size);
-    if (!found || !found->is_local_socket()) {
-        return found ? std::optional<HttpPeer>(*found) : std::nullopt;
-    }
-    ucred who{};
-    socklen_t room = sizeof who;
-    const bool known = getsockopt(fd.get(), SOL_SOCKET, SO_PEERCRED, &who, &room) == 0;
-    return known ? std::optional<HttpPeer>({*found, who.uid}) : std::nullopt;
-}
-
-} // namespace
+// ---- HttpServer ----
 
 HttpServer::HttpServer(EventLoop &loop, Owner &owner, const Options &options)
     : loop_(loop), owner_(owner), options_(options) {
@@ -394,44 +390,44 @@ HttpServer::HttpServer(EventLoop &loop, Owner &owner, const Options &options)
 
 HttpServer::~HttpServer() = default;
 
-void HttpServer::reap() { graveyard_.clear(); }
+void HttpServer::reap() { closed_.clear(); }
 
-void HttpServer::listen(int fd, uint32_t door) {
-    auto &listener = *listeners_.emplace_back(std::make_unique<Listener>(this, fd, door));
+void HttpServer::listen(int fd, uint32_t port_id) {
+    auto &listener = *listeners_.emplace_back(std::make_unique<Listener>(this, fd, port_id));
     listener.event.arm<&Listener::on_readable>(loop_, fd, EV_READ, &listener);
 }
 
-void HttpServer::close_door(uint32_t door) {
-    std::erase_if(listeners_, [door](const auto &listener) { return listener->door == door; });
-    std::vector<HttpConnection *> entered;
+void HttpServer::close_port(uint32_t port_id) {
+    std::erase_if(listeners_, [port_id](const auto &listener) { return listener->port_id == port_id; });
+    std::vector<HttpConnection *> accepted;
     for (const auto &[id, connection] : connections_) {
-        if (connection->door() == door) {
-            entered.push_back(connection.get());
+        if (connection->port_id() == port_id) {
+            accepted.push_back(connection.get());
         }
     }
-    std::ranges::for_each(entered, &HttpConnection::close);
+    std::ranges::for_each(accepted, &HttpConnection::close);
 }
 
 void HttpServer::accept_from(Listener &listener) {
-    for (int i = 0; i < kAcceptsAtOnce; i++) {
+    for (int i = 0; i < kAcceptsPerTurn; i++) {
         sockaddr_storage address{};
         socklen_t size = sizeof address;
         auto *generic = reinterpret_cast<sockaddr *>(&address);
         UniqueFd fd(accept4(listener.fd, generic, &size, SOCK_NONBLOCK | SOCK_CLOEXEC));
         if (!fd) {
-            const bool none_left = errno == EMFILE || errno == ENFILE;
-            if (none_left && make_room()) {
+            const bool out_of_descriptors = errno == EMFILE || errno == ENFILE;
+            if (out_of_descriptors && evict_connection()) {
                 reap(); // safe, because no connection's callback is running here
                 continue;
             }
-            if (none_left) {
+            if (out_of_descriptors) {
                 listener.event.disarm(); // until the next tick; otherwise the listener would fire in every turn
             }
             return;
         }
         auto peer = peer_of(fd, generic, size);
-        if (open_ && peer && (connections_.size() < options_.connections || make_room())) {
-            peer->door = listener.door;
+        if (open_ && peer && (connections_.size() < options_.connections || evict_connection())) {
+            peer->port_id = listener.port_id;
             serve(std::move(fd), *peer);
         }
     }
@@ -465,11 +461,11 @@ void HttpServer::serve(UniqueFd fd, const HttpPeer &peer) {
 
 // Closes the connection that would time out first among those that await no response. If there is none, closes a
 // stream, whose client can reconnect and resume. Returns false if no connection can be closed.
-bool HttpServer::make_room() {
+bool HttpServer::evict_connection() {
     HttpConnection *first = nullptr;
     HttpConnection *stream = nullptr;
     for (const auto &[id, connection] : connections_) {
-        if (connection->can_give_way() && (first == nullptr || connection->deadline_ms() < first->deadline_ms())) {
+        if (connection->is_evictable() && (first == nullptr || connection->deadline_ms() < first->deadline_ms())) {
             first = connection.get();
         }
         stream = connection->is_streaming() ? connection.get() : stream;
@@ -505,8 +501,8 @@ bool HttpServer::is_still_waiting(HttpTicket ticket) const {
 void HttpServer::respond(HttpTicket ticket, HttpResponse response) {
     if (HttpConnection *connection = find(ticket)) {
         connection->respond(std::move(response));
-        if (connection->is_left_alone()) {
-            go_on_later(*connection);
+        if (connection->needs_resume()) {
+            resume_later(*connection);
         }
     }
 }
@@ -524,22 +520,22 @@ void HttpServer::end_stream(HttpTicket ticket) {
 
 void HttpServer::closed(HttpConnection &connection) {
     const auto found = connections_.find(connection.id());
-    graveyard_.push_back(std::move(found->second));
+    closed_.push_back(std::move(found->second));
     connections_.erase(found);
 }
 
 // Defers a connection's further requests to the next turn, so a client that sends many at once cannot delay the others.
-void HttpServer::go_on_later(HttpConnection &connection) {
-    more_.push_back(connection.id());
-    if (!more_timer_.pending()) {
-        more_timer_.arm<&HttpServer::on_more>(loop_, 0us, this);
+void HttpServer::resume_later(HttpConnection &connection) {
+    to_resume_.push_back(connection.id());
+    if (!resume_timer_.pending()) {
+        resume_timer_.arm<&HttpServer::resume_deferred>(loop_, 0us, this);
     }
 }
 
-void HttpServer::on_more() {
-    for (const uint64_t id : std::exchange(more_, {})) {
+void HttpServer::resume_deferred() {
+    for (const uint64_t id : std::exchange(to_resume_, {})) {
         if (const auto found = connections_.find(id); found != connections_.end()) {
-            found->second->go_on();
+            found->second->resume();
         }
     }
 }
@@ -550,7 +546,7 @@ void HttpServer::on_tick() {
             listener->event.arm<&Listener::on_readable>(loop_, listener->fd, EV_READ, listener.get());
         }
     }
-    const int64_t now = std::chrono::duration_cast<std::chrono::milliseconds>(coarse_monotonic_now()).count();
+    const int64_t now = now_ms();
     std::vector<HttpConnection *> late;
     for (const auto &[id, connection] : connections_) {
         if (connection->deadline_ms() != 0 && connection->deadline_ms() <= now) {
@@ -561,6 +557,8 @@ void HttpServer::on_tick() {
         connection->time_out();
     }
 }
+
+// ---- TLS ----
 
 Result<TlsContext> make_tls_context(const Config &config) {
     std::vector<std::string> errors;

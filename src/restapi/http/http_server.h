@@ -40,12 +40,12 @@ class HttpServer {
         // A request is complete. The owner must answer it with respond(), at once or later.
         virtual void on_request(HttpTicket ticket, HttpRequest request, const HttpPeer &peer) = 0;
         // The owner's decision on a request head, made before the body arrives. A refusal does not wait for the body.
-        struct HeadVerdict {
+        struct HeadDecision {
             std::optional<HttpResponse> refusal = {};
             size_t body_bytes = SIZE_MAX; // maximum size of this request's body, if below HttpLimits::body_bytes
             std::string_view advice = {}; // a string literal, appended to the error for a longer body
         };
-        virtual HeadVerdict on_head(const HttpRequest &request, const HttpPeer &peer) = 0;
+        virtual HeadDecision on_head(const HttpRequest &request, const HttpPeer &peer) = 0;
         // Returns the response to a malformed or timed-out request. The connection is closed after it.
         virtual HttpResponse on_bad_request(const HttpRequest &request, const HttpPeer &peer, int status,
                                             const std::string &why) = 0;
@@ -64,11 +64,11 @@ class HttpServer {
     HttpServer(EventLoop &loop, Owner &owner, const Options &options);
     ~HttpServer();
 
-    // Accepts connections on `fd`, which must be bound, listening and non-blocking, and stay open until close_door() or
-    // the server's end. `door` is a number of the owner's choice; HttpPeer::door reports it for each request.
-    void listen(int fd, uint32_t door = 0);
-    // Stops accepting on the listeners of that door, and closes the connections that they have accepted.
-    void close_door(uint32_t door);
+    // Accepts connections on `fd`, which must be bound, listening and non-blocking, and stay open until close_port() or
+    // the server's end. `port_id` is a number of the owner's choice; HttpPeer::port_id reports it for each request.
+    void listen(int fd, uint32_t port_id = 0);
+    // Stops accepting on the listeners with that id, and closes the connections that they have accepted.
+    void close_port(uint32_t port_id);
     void configure(const Options &options) { options_ = options; }
     // Sets TLS for new connections; null means plain HTTP. Until the first call, new connections are closed at once.
     void use_tls(TlsContext context) {
@@ -81,7 +81,7 @@ class HttpServer {
     void serve(UniqueFd fd, const HttpPeer &peer);
     size_t connection_count() const { return connections_.size(); }
     // Streams never end, so they may use at most half of the connections.
-    size_t most_streams() const { return (options_.connections + 1) / 2; }
+    size_t max_streams() const { return (options_.connections + 1) / 2; }
     // Whether any connection has unsent output.
     bool has_unsent() const;
 
@@ -100,20 +100,20 @@ class HttpServer {
     friend class HttpConnection;
 
     struct Listener {
-        Listener(HttpServer *owner, int descriptor, uint32_t where) : server(owner), fd(descriptor), door(where) {}
+        Listener(HttpServer *owner, int descriptor, uint32_t where) : server(owner), fd(descriptor), port_id(where) {}
         HttpServer *server;
         int fd;
-        uint32_t door;
+        uint32_t port_id;
         IoEvent event;
         void on_readable(short) { server->accept_from(*this); }
     };
 
     void accept_from(Listener &listener);
-    bool make_room();
+    bool evict_connection();
     HttpConnection *find(HttpTicket ticket) const;
     void closed(HttpConnection &connection);
-    void go_on_later(HttpConnection &connection);
-    void on_more();
+    void resume_later(HttpConnection &connection);
+    void resume_deferred();
     void on_tick();
 
     EventLoop &loop_;
@@ -123,15 +123,14 @@ class HttpServer {
     bool open_ = false;
     std::vector<std::unique_ptr<Listener>> listeners_;
     std::unordered_map<uint64_t, std::unique_ptr<HttpConnection>> connections_;
-    std::vector<std::unique_ptr<HttpConnection>> graveyard_;
-    std::vector<uint64_t> more_; // connections that may have further requests in their input buffers
-    TimerEvent more_timer_;
+    std::vector<std::unique_ptr<HttpConnection>> closed_;
+    std::vector<uint64_t> to_resume_; // connections that may have further requests in their input buffers
+    TimerEvent resume_timer_;
     TimerEvent tick_;
     uint64_t last_id_ = 0;
 };
 
-// PART
-// certificate and key of the HTTPS listener. REST API process.
+// ---- The certificate and key of the HTTPS listener ----
 
 // Makes a context for TLS 1.2 or later from the rest_api_ssl_* files; null if TLS is not configured. An error message
 // names the faulty file.

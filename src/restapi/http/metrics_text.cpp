@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <charconv>
 #include <cmath>
+#include <fmt/core.h>
 
 namespace pgbalancer {
 
@@ -68,14 +69,16 @@ void MetricsText::family(std::string_view name, MetricType type, std::string_vie
     counter_ = type == MetricType::counter;
     // OpenMetrics names a counter's family without `_total`.
     const std::string family = counter_ && format_ == MetricsFormat::prometheus ? name_ + "_total" : name_;
-    text_.append("# HELP ").append(family).append(" ").append(help);
-    text_.append("\n# TYPE ").append(family).append(" ").append(type_name(type)).append("\n");
+    text_ += fmt::format("# HELP {0} {1}\n# TYPE {0} {2}\n", family, help, type_name(type));
 }
 
 void MetricsText::sample(std::string_view ending, MetricLabels labels, double value) {
     text_.append(name_).append(counter_ ? "_total" : ending);
     char before = '{';
     for (const auto &[name, label] : labels) {
+        if (name.empty()) {
+            continue;
+        }
         text_ += before;
         text_.append(name).append("=\"");
         append_escaped(text_, label);

@@ -22,7 +22,10 @@ bool wants_metrics_text(std::string_view accept);
 // A bare_counter is a counter without the `_total` suffix, for names that are older than that convention.
 enum class MetricType : uint8_t { gauge, counter, histogram, summary, bare_counter };
 
-using MetricLabels = std::initializer_list<std::pair<std::string_view, std::string_view>>;
+inline constexpr const char *kPrometheusContentType = "text/plain; version=0.0.4; charset=utf-8";
+
+using MetricLabel = std::pair<std::string_view, std::string_view>; // a label with an empty name is omitted
+using MetricLabels = std::initializer_list<MetricLabel>;
 
 class MetricsText {
   public:
@@ -32,12 +35,14 @@ class MetricsText {
     }
 
     void family(std::string_view name, MetricType type, std::string_view help);
-    void sample(MetricLabels labels, double value) { sample({}, labels, value); }
+    void sample(MetricLabels labels, std::convertible_to<double> auto value) {
+        sample({}, labels, static_cast<double>(value));
+    }
     // `ending` is a suffix of the name, such as a histogram's "_bucket", "_sum" or "_count".
     void sample(std::string_view ending, MetricLabels labels, double value);
 
     // Writes a family that has a single sample without labels.
-    void single(std::string_view name, MetricType type, std::string_view help, double value) {
+    void single(std::string_view name, MetricType type, std::string_view help, std::convertible_to<double> auto value) {
         family(name, type, help);
         sample({}, value);
     }

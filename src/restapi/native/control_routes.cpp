@@ -1,4 +1,5 @@
-// Handlers for control/*: reload, log rotation, pause, maintenance mode and shutdown.
+// control_routes.cpp: shows and controls pgbalancer itself: its state (pause, maintenance, shutdown), its pool of
+// server connections, and its configuration.
 #include "common/number_text.h"
 #include "config/config_loader.h"
 #include "ipc/control_channel.h"
@@ -9,62 +10,59 @@
 #include "shm/names.h"
 
 #include <algorithm>
-#include <cstring>
+#include <fmt/format.h>
 
 namespace pgbalancer {
 
 namespace {
 
-constexpr int kLongestPauseWait = 3600;
+constexpr int kMaxPauseWaitSeconds = 3600;
 
-Reply ask(Api &api, ApiCall &call, const RequestBody &request) {
-    const auto patience = api.config().rest_api_timeout + std::chrono::seconds(request.seconds);
-    return api.requests().ask(call, request, patience, done_reply);
-}
-
-Reply ask_plainly(Api &api, ApiCall &call, RequestKind kind) {
+Reply send_without_arguments(ApiServer &api, ApiCall &call, RequestKind kind) {
     BodyFields body(call.request);
     if (auto problem = body.problem()) {
         return problem;
     }
-    return ask(api, call, request_for(kind));
+    return api.requests().send(call, request_for(kind), done_reply);
 }
 
-} // namespace
+Reply post_reload(ApiServer &api, ApiCall &call) { return send_without_arguments(api, call, RequestKind::reload); }
 
-Reply post_reload(Api &api, ApiCall &call) { return ask_plainly(api, call, RequestKind::reload); }
+Reply post_logrotate(ApiServer &api, ApiCall &call) {
+    return send_without_arguments(api, call, RequestKind::reopen_logs);
+}
 
-Reply post_logrotate(Api &api, ApiCall &call) { return ask_plainly(api, call, RequestKind::reopen_logs); }
-
-Reply post_resume(Api &api, ApiCall &call) { return ask_plainly(api, call, RequestKind::resume); }
+Reply post_resume(ApiServer &api, ApiCall &call) { return send_without_arguments(api, call, RequestKind::resume); }
 
 // Responds when no transaction is running any more, or after wait_seconds.
-Reply post_pause(Api &api, ApiCall &call) {
+Reply post_pause(ApiServer &api, ApiCall &call) {
     constexpr int kWait = 5;
     BodyFields body(call.request);
-    const int seconds = body.integer("wait_seconds", 0, kLongestPauseWait).value_or(kWait);
+    RequestBody request = request_for(RequestKind::pause);
+    request.seconds = static_cast<uint32_t>(body.integer("wait_seconds", 0, kMaxPauseWaitSeconds).value_or(kWait));
     if (auto problem = body.problem()) {
         return problem;
     }
-    return ask(api, call, request_for(RequestKind::pause, -1, false, static_cast<uint32_t>(seconds)));
+    return api.requests().send(call, request, done_reply);
 }
 
-Reply get_maintenance(Api &api, ApiCall &) {
+Reply get_maintenance(ApiServer &api, ApiCall &) {
     return json_response(Json::object(
         {{"enabled", api.shared().in_maintenance()}, {"since", utc_text(api.shared().maintenance_since_us())}}));
 }
 
-Reply post_maintenance(Api &api, ApiCall &call) {
+Reply post_maintenance(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     const bool enabled = body.required_flag("enabled");
     if (auto problem = body.problem()) {
         return problem;
     }
     call.detail = enabled ? "on" : "off";
-    return ask(api, call, request_for(enabled ? RequestKind::begin_maintenance : RequestKind::end_maintenance));
+    return api.requests().send(
+        call, request_for(enabled ? RequestKind::begin_maintenance : RequestKind::end_maintenance), done_reply);
 }
 
-Reply post_stop(Api &api, ApiCall &call) {
+Reply post_stop(ApiServer &api, ApiCall &call) {
     static constexpr std::pair<std::string_view, ShutDownMode> kModes[] = {
         {"smart", ShutDownMode::smart}, {"fast", ShutDownMode::fast}, {"immediate", ShutDownMode::immediate}};
     BodyFields body(call.request);
@@ -77,16 +75,13 @@ Reply post_stop(Api &api, ApiCall &call) {
             call.detail = name;
             RequestBody request = request_for(RequestKind::stop);
             request.mode = mode;
-            return ask(api, call, request);
+            return api.requests().send(call, request, done_reply);
         }
     }
     return error_response(400, "invalid_value", "mode must be smart, fast or immediate");
 }
 
-// PART
-// Handlers for pool/*, which list and replace server connections.
-
-namespace {
+// ---- pool/*, which lists and replaces server connections ----
 
 struct Connection {
     ConnectionInfo info;
@@ -96,21 +91,19 @@ struct Connection {
 Json connection_json(const SharedState &shared, const Connection &connection) {
     const ConnectionInfo &info = connection.info;
     const bool lent = is_lent(connection.lease.state);
-    return Json::object(
-        {{"backend_id", id_of_node(shared, info.node)},
-         {"server_pid", info.server_pid},
-         {"database", info.database.view()},
-         {"username", info.user.view()},
-         {"state", name_of(connection.lease.state)},
-         {"pinned_reason", info.pinned_reason.view().empty() ? Json() : Json(info.pinned_reason.view())},
-         {"create_time", utc_text(info.create_time_us)},
-         {"lease_time", utc_text(connection.lease.lease_time_us)},
-         {"pool_counter", connection.lease.uses},
-         {"client_address", lent ? Json(info.client_address.view()) : Json()},
-         {"application_name", lent ? Json(info.application_name.view()) : Json()},
-         {"client_encryption",
-          lent && !info.client_encryption.view().empty() ? Json(info.client_encryption.view()) : Json()},
-         {"client_user", lent ? Json(info.client_user.view()) : Json()}});
+    return Json::object({{"backend_id", id_of_node(shared, info.node)},
+                         {"server_pid", info.server_pid},
+                         {"database", info.database.view()},
+                         {"username", info.user.view()},
+                         {"state", name_of(connection.lease.state)},
+                         {"pinned_reason", text_or_null(info.pinned_reason.view())},
+                         {"create_time", utc_text(info.create_time_us)},
+                         {"lease_time", utc_text(connection.lease.lease_time_us)},
+                         {"pool_counter", connection.lease.uses},
+                         {"client_address", lent ? Json(info.client_address.view()) : Json()},
+                         {"application_name", lent ? Json(info.application_name.view()) : Json()},
+                         {"client_encryption", lent ? text_or_null(info.client_encryption.view()) : Json()},
+                         {"client_user", lent ? Json(info.client_user.view()) : Json()}});
 }
 
 // Describes one worker. "database" to "backend_id" show its most recently used server connection, or are null.
@@ -142,12 +135,9 @@ Json process_json(const SharedState &shared, int index, bool &active) {
                          {"pools", std::move(pools)}});
 }
 
-} // namespace
-
-Reply get_pool_processes(Api &api, ApiCall &) {
+Reply get_pool_processes(ApiServer &api, ApiCall &) {
     const SharedState &shared = api.shared();
     Json processes = Json::array();
-    int total = 0;
     int active = 0;
     for (int i = 0; i < shared.worker_count(); i++) {
         if (shared.worker(i).pid.load(std::memory_order_relaxed) == 0) {
@@ -155,15 +145,15 @@ Reply get_pool_processes(Api &api, ApiCall &) {
         }
         bool is_active = false;
         processes.add(process_json(shared, i, is_active));
-        total++;
         active += is_active ? 1 : 0;
     }
-    return json_response(Json::object(
-        {{"processes", std::move(processes)}, {"total", total}, {"active", active}, {"idle", total - active}}));
+    const auto total = static_cast<int>(processes.size());
+    return json_response(
+        Json::object({{"processes", processes}, {"total", total}, {"active", active}, {"idle", total - active}}));
 }
 
-Reply get_pool_stats(Api &api, ApiCall &) {
-    const PoolView pool = read_pool(api.shared());
+Reply get_pool_stats(ApiServer &api, ApiCall &) {
+    const PoolReport pool = read_pool(api.shared());
     return json_response(
         Json::object({{"total_capacity", pool.capacity},
                       {"active_connections", pool.active},
@@ -177,11 +167,11 @@ Reply get_pool_stats(Api &api, ApiCall &) {
                       {"num_init_children", api.shared().worker_count()},
                       {"max_pool", api.shared().sizes().max_pool},
                       {"waiting_clients", pool.waiting},
-                      {"max_wait_ms", rounded(static_cast<double>(pool.longest_wait_us) / 1000, 3)},
+                      {"max_wait_ms", us_to_ms(pool.longest_wait_us)},
                       {"clients", pool.clients}}));
 }
 
-Reply post_pool_reconnect(Api &api, ApiCall &call) {
+Reply post_pool_reconnect(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     const auto id = body.integer("node_id", 0, INT32_MAX);
     if (auto problem = body.problem()) {
@@ -192,14 +182,11 @@ Reply post_pool_reconnect(Api &api, ApiCall &call) {
         return unknown_node(std::to_string(*id));
     }
     call.detail = id ? "node " + std::to_string(*id) : std::string("all nodes");
-    return api.requests().ask(call, request_for(RequestKind::reconnect, index), api.config().rest_api_timeout,
-                              done_reply);
+    return api.requests().send(call, request_for(RequestKind::reconnect, index), done_reply);
 }
 
-// PART
-// Handler for routing/tables, which lists the tables that keep reads on the primary.
-
-Reply get_routing_tables(Api &api, ApiCall &call) {
+// Lists the tables that keep reads on the primary.
+Reply get_routing_tables(ApiServer &api, ApiCall &call) {
     const auto limit = parse_number<size_t>(call.request.parameter("limit").value_or("20"));
     if (!limit || *limit == 0) {
         return error_response(400, "invalid_parameter", "limit must be a whole number above 0");
@@ -207,20 +194,16 @@ Reply get_routing_tables(Api &api, ApiCall &call) {
     const std::vector<NamedCount> all = api.shared().counts(Counted::held_reads);
     Json tables = Json::array();
     for (size_t i = 0; i < all.size() && i < *limit; i++) {
-        tables.add(Json::object({{"database", all[i].database},
-                                 {"table", all[i].name.empty() ? Json() : Json(all[i].name)},
-                                 {"reads", all[i].count}}));
+        tables.add(Json::object(
+            {{"database", all[i].database}, {"table", text_or_null(all[i].name)}, {"reads", all[i].count}}));
     }
     return json_response(Json::object({{"tables", std::move(tables)}, {"total", all.size()}}));
 }
 
-// PART
-// Handlers for GET and PATCH config.
-
-namespace {
+// ---- GET and PATCH config ----
 
 // Converts a JSON value to the text of a configuration value. JSON null becomes nullopt.
-Result<std::optional<std::string>> text_of(const char *name, const Json &value) {
+Result<std::optional<std::string>> config_value_text(const char *name, const Json &value) {
     if (value.is_null()) {
         return std::optional<std::string>();
     }
@@ -233,7 +216,7 @@ Result<std::optional<std::string>> text_of(const char *name, const Json &value) 
     if (value.number()) {
         return std::optional(value.dump());
     }
-    return Error{std::string(name) + " must be a string, a number, true, false or null"};
+    return make_error("{} must be a string, a number, true, false or null", name);
 }
 
 struct Changes {
@@ -244,7 +227,7 @@ struct Changes {
 Result<Changes> read_changes(const Json &object) {
     Changes changes;
     for (const char *name : object.names()) {
-        const auto value = text_of(name, object.member(name));
+        const auto value = config_value_text(name, object.member(name));
         const auto line = value ? configuration_line(name, *value) : Result<std::string>(value.error());
         if (!line) {
             return line.error();
@@ -256,14 +239,6 @@ Result<Changes> read_changes(const Json &object) {
         return Error{"the request names no parameter to change"};
     }
     return changes;
-}
-
-std::string joined(const std::vector<std::string> &names) {
-    std::string text;
-    for (const std::string &name : names) {
-        text += (text.empty() ? "" : ", ") + name;
-    }
-    return text;
 }
 
 // Returns `config` with the nodes' current weights, which operators may have changed, in place of the configured ones.
@@ -278,12 +253,10 @@ Config with_weights_in_force(const SharedState &shared, Config config) {
     return config;
 }
 
-} // namespace
-
 // Lists the values in force, in configuration file notation; describe_parameters() masks secrets. Also shows a value
 // that waits for a restart (pending_value), or a configured weight that an operator overrode (configured_value).
-Reply get_config(Api &api, ApiCall &call) {
-    const Viewer viewer = api.is_administrator(call) ? Viewer::administrator : Viewer::anybody;
+Reply get_config(ApiServer &api, ApiCall &call) {
+    const Viewer viewer = api.viewer_of(call);
     Json parameters = Json::array();
     const ConfigLoad &file = api.config_file();
     const std::vector<std::string> pending = changes_needing_restart(api.config(), *file.config);
@@ -316,7 +289,7 @@ Reply get_config(Api &api, ApiCall &call) {
 }
 
 // The supervisor validates all changes together, stores them, and answers when every process has applied them.
-Reply patch_config(Api &api, ApiCall &call) {
+Reply patch_config(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     if (auto problem = body.syntax_problem()) {
         return problem;
@@ -335,10 +308,10 @@ Reply patch_config(Api &api, ApiCall &call) {
     if (!sealed) {
         return error_response(503, "unavailable", sealed.error().message);
     }
-    call.detail = joined(changes->names);
-    return api.requests().ask(
-        call, request_for(RequestKind::configure), api.config().rest_api_timeout,
-        [&api, names = changes->names](ApiCall &, const AnswerBody &answer) -> Reply {
+    call.detail = fmt::format("{}", fmt::join(changes->names, ", "));
+    return api.requests().send(
+        call, request_for(RequestKind::configure),
+        [&api, names = changes->names](ApiCall &, const AnswerBody &answer) {
             const std::vector<std::string> pending = changes_needing_restart(api.config(), *api.config_file().config);
             Json waiting = Json::array();
             for (const std::string &name : names) {
@@ -346,11 +319,41 @@ Reply patch_config(Api &api, ApiCall &call) {
                     waiting.add(name);
                 }
             }
-            const std::string_view message(answer.message, strnlen(answer.message, sizeof answer.message));
-            return json_response(
-                Json::object({{"status", "success"}, {"message", message}, {"pending_restart", std::move(waiting)}}));
+            return json_response(Json::object(
+                {{"status", "success"}, {"message", message_of(answer)}, {"pending_restart", std::move(waiting)}}));
         },
         sealed->get());
+}
+
+} // namespace
+
+RouteTable control_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {post, "/api/v1/control/reload", Access::operate, post_reload, "Reloads the configuration file", "Done", "Nothing", "503 504"},
+        {post, "/api/v1/control/logrotate", Access::operate, post_logrotate, "Reopens the log files", "Done", "Nothing", "503 504"},
+        {post, "/api/v1/control/pause", Access::operate, post_pause, "Makes new transactions wait; clients stay connected", "Done", "Pause", "503 504"},
+        {post, "/api/v1/control/resume", Access::operate, post_resume, "Ends the pause", "Done", "Nothing", "503 504"},
+        {get, "/api/v1/control/maintenance", Access::viewer, get_maintenance, "Shows whether maintenance mode is on", "Maintenance"},
+        {post, "/api/v1/control/maintenance", Access::operate, post_maintenance, "Turns maintenance mode on or off; on disables automatic failover", "Done", "MaintenanceChange", "503 504"},
+        {post, "/api/v1/control/stop", Access::admin, post_stop, "Shuts pgbalancer down", "Done", "Stop", "503 504"},
+        {get, "/api/v1/pool/processes", Access::viewer, get_pool_processes, "Lists the workers and their server connections", "PoolProcesses"},
+        {get, "/api/v1/pool/stats", Access::viewer, get_pool_stats, "Shows the usage of server connections", "PoolStats"},
+        {post, "/api/v1/pool/reconnect", Access::operate, post_pool_reconnect, "Replaces server connections as they become idle", "Done", "Reconnect", "404 503 504"},
+        {get, "/api/v1/routing/tables", Access::viewer, get_routing_tables, "Lists the tables that keep the most reads on the primary", "RoutingTables", {}, "400", "limit"},
+    };
+    // clang-format on
+}
+
+RouteTable config_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {get, "/api/v1/config", Access::viewer, get_config, "Lists all parameters", "Configuration"},
+        {patch, "/api/v1/config", Access::admin, patch_config, "Changes parameters permanently; null restores the configuration file's value", "ConfigurationChanged", "ConfigurationChange", "503 504"},
+    };
+    // clang-format on
 }
 
 } // namespace pgbalancer

@@ -1,4 +1,5 @@
-// GET failover/history and operations/:id.
+// failover_routes.cpp: high availability: the events and operations so far, the forecast for the next failover, and the
+// watchdog.
 #include "common/clock.h"
 #include "common/number_text.h"
 #include "failover/forecast.h"
@@ -9,24 +10,42 @@
 #include "shm/watchdog_report.h"
 
 #include <algorithm>
+#include <functional>
 #include <map>
 #include <utility>
 
 namespace pgbalancer {
 
+namespace {
+
 // Lists all events that are still kept, oldest first.
-Reply get_failover_history(Api &api, ApiCall &) {
+Reply get_failover_history(ApiServer &api, ApiCall &) {
     const SharedState &shared = api.shared();
     Json events = Json::array();
-    uint64_t total = 0;
-    shared.for_each_event([&](const Event &event) {
-        events.add(event_json(shared, event));
-        total++;
-    });
-    return json_response(Json::object({{"events", std::move(events)}, {"total", total}}));
+    shared.for_each_event([&](const Event &event) { events.add(event_json(shared, event)); });
+    return json_response(Json::object({{"events", events}, {"total", events.size()}}));
 }
 
-Reply get_operation(Api &api, ApiCall &call) {
+// Streams the events after the one that the Last-Event-ID header names, or else the events from now on.
+Reply get_events(ApiServer &api, ApiCall &call) {
+    uint64_t last_seen = api.shared().last_event();
+    if (const std::string *text = call.request.header("last-event-id")) {
+        const auto id = parse_number<uint64_t>(*text);
+        if (!id) {
+            return error_response(400, "invalid_parameter", "Last-Event-ID is not a valid event ID");
+        }
+        last_seen = *id;
+    }
+    if (call.request.method == HttpMethod::get && !api.events().add(call, last_seen)) {
+        return error_response(503, "too_many_listeners", "too many clients are listening to events");
+    }
+    // Send the current ID without an event, so a client that is disconnected before the first event can resume.
+    last_seen = std::min(last_seen, api.shared().last_event());
+    return HttpResponse{
+        .content_type = "text/event-stream", .body = fmt::format("retry: 1000\nid: {}\n\n", last_seen), .stream = true};
+}
+
+Reply get_operation(ApiServer &api, ApiCall &call) {
     const auto id = parse_number<uint64_t>(call.arguments[0]);
     Operation operation;
     if (!id || !api.shared().read_operation(*id, operation)) {
@@ -35,10 +54,7 @@ Reply get_operation(Api &api, ApiCall &call) {
     return json_response(operation_json(api.shared(), operation));
 }
 
-// PART
-// GET failover/forecast: which standby would be promoted if the primary failed now, and what the failure would cost.
-
-namespace {
+// ---- GET failover/forecast: which standby would be promoted if the primary failed now, and at what cost ----
 
 double in_seconds(std::chrono::milliseconds time) { return static_cast<double>(time.count()) / 1000; }
 
@@ -97,18 +113,12 @@ Json nodes_json(const SharedState &shared, const Succession &succession) {
     return list;
 }
 
-} // namespace
-
-Reply get_failover_forecast(Api &api, ApiCall &) {
+Reply get_failover_forecast(ApiServer &api, ApiCall &) {
     const SharedState &shared = api.shared();
     const Forecast forecast = forecast_failover(shared, api.config());
     const Affected affected = find_affected(shared, forecast.primary);
     const Assessment *successor = forecast.succession.find(forecast.succession.successor);
     const auto number_of = [&shared](int index) { return index < 0 ? Json() : Json(id_of_node(shared, index)); };
-    Json remarks = Json::array();
-    for (const std::string &remark : forecast.remarks) {
-        remarks.add(remark);
-    }
     const ForecastWait &wait = forecast.wait;
     return json_response(
         Json::object({{"ready", forecast.ready()},
@@ -129,20 +139,12 @@ Reply get_failover_forecast(Api &api, ApiCall &) {
                       {"sessions_ended", affected.sessions},
                       {"sessions", sessions_json(affected)},
                       {"transactions_failed", affected.transactions},
-                      {"remarks", std::move(remarks)}}));
+                      {"remarks", array_json(forecast.remarks, std::identity())}}));
 }
 
-// PART
-// Handlers for watchdog/*: show the pgbalancers and their leader, transfer the leadership, and remove a peer.
-
-namespace {
+// ---- watchdog/*: show the pgbalancers and their leader, transfer the leadership, and remove a peer ----
 
 Json peer_json(const PeerReport &peer, const WatchdogReport &report) {
-    Json lost = Json::array();
-    for (const int node : peer.lost_nodes) {
-        lost.add(node);
-    }
-    const std::string_view version = peer.view.version.view();
     return Json::object(
         {{"node_id", peer.number},
          {"hostname", peer.view.hostname.view()},
@@ -155,31 +157,22 @@ Json peer_json(const PeerReport &peer, const WatchdogReport &report) {
          {"votes", peer.view.voter},
          {"witness", peer.view.witness},
          {"priority", peer.view.priority},
-         {"version", version.empty() ? Json() : Json(version)},
+         {"version", text_or_null(peer.view.version.view())},
          {"revision", peer.view.revision},
-         {"silent_seconds", peer.silent_us < 0 ? Json() : Json(rounded(static_cast<double>(peer.silent_us) / 1e6, 1))},
+         {"silent_seconds", peer.silent_us < 0 ? Json() : Json(rounded(us_to_seconds(peer.silent_us), 1))},
          {"clock_ahead_seconds", peer.number == report.self || peer.silent_us < 0
                                      ? Json()
-                                     : Json(rounded(static_cast<double>(peer.view.clock_ahead_us) / 1e6, 1))},
+                                     : Json(rounded(us_to_seconds(peer.view.clock_ahead_us), 1))},
          {"gap", peer.view.gap.view()},
          {"has_virtual_ip", peer.view.address},
-         {"lost_nodes", std::move(lost)}});
+         {"lost_nodes", array_json(peer.lost_nodes, std::identity())}});
 }
 
-Reply ask_watchdog(Api &api, ApiCall &call, const RequestBody &request) {
-    return api.requests().ask(call, request, api.config().rest_api_timeout, done_reply);
-}
-
-} // namespace
-
-Reply get_watchdog(Api &api, ApiCall &) {
+Reply get_watchdog(ApiServer &api, ApiCall &) {
     const WatchdogReport report = read_watchdog(api.shared(), api.config().use_watchdog);
     const PeerReport *leader = report.leader();
     const std::string &address = api.config().delegate_ip;
-    Json nodes = Json::array();
-    for (const PeerReport &peer : report.peers) {
-        nodes.add(peer_json(peer, report));
-    }
+    const Json nodes = array_json(report.peers, [&](const PeerReport &peer) { return peer_json(peer, report); });
     return json_response(Json::object({{"enabled", report.enabled()},
                                        {"state", report.state_name},
                                        {"reason", report.reason},
@@ -194,22 +187,22 @@ Reply get_watchdog(Api &api, ApiCall &) {
                                        {"cut_off", report.cut_off()},
                                        {"writes", report.writes},
                                        {"refuses_writes_since", utc_text(report.refuses_writes_since_us)},
-                                       {"nodes", std::move(nodes)},
+                                       {"nodes", nodes},
                                        {"virtual_ip", !report.enabled() || address.empty() ? Json() : Json(address)},
                                        {"vip_active", report.address_here}}));
 }
 
-Reply post_watchdog_transfer(Api &api, ApiCall &call) {
+Reply post_watchdog_transfer(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     const int peer = body.integer("node_id", 0, kMostPeers - 1).value_or(-1);
     if (auto problem = body.problem()) {
         return problem;
     }
     call.detail = peer < 0 ? "to any" : "to " + std::to_string(peer);
-    return ask_watchdog(api, call, request_for(RequestKind::transfer_lead, peer));
+    return api.requests().send(call, request_for(RequestKind::transfer_lead, peer), done_reply);
 }
 
-Reply post_watchdog_remove(Api &api, ApiCall &call) {
+Reply post_watchdog_remove(ApiServer &api, ApiCall &call) {
     const auto peer = parse_number<int>(call.arguments[0]);
     BodyFields body(call.request);
     const bool force = body.flag("force");
@@ -220,7 +213,32 @@ Reply post_watchdog_remove(Api &api, ApiCall &call) {
         return error_response(404, "not_found", "invalid pgbalancer number; use the N of its hostnameN parameter");
     }
     call.detail = force ? "force" : "";
-    return ask_watchdog(api, call, request_for(RequestKind::remove_peer, *peer, force));
+    return api.requests().send(call, request_for(RequestKind::remove_peer, *peer, force), done_reply);
+}
+
+} // namespace
+
+RouteTable failover_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {get, "/api/v1/failover/history", Access::viewer, get_failover_history, "Lists recent events", "History"},
+        {get, "/api/v1/failover/forecast", Access::viewer, get_failover_forecast, "Shows what would happen if the primary failed now", "Forecast"},
+        {get, "/api/v1/operations/:id", Access::viewer, get_operation, "Shows the progress of a failover, switchover, recovery or restart", "Operation", {}, "404"},
+        {get, "/api/v1/watchdog", Access::viewer, get_watchdog, "Shows the watchdog cluster as this pgbalancer sees it", "Watchdog"},
+        {post, "/api/v1/watchdog/transfer", Access::operate, post_watchdog_transfer, "Makes another pgbalancer the leader", "Done", "Transfer", "409 503 504"},
+        {post, "/api/v1/watchdog/nodes/:id/remove", Access::admin, post_watchdog_remove, "Removes a permanently lost pgbalancer from the watchdog cluster", "Done", "Force", "404 409 503 504"},
+    };
+    // clang-format on
+}
+
+RouteTable event_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {get, "/api/v1/events", Access::viewer, get_events, "Streams events as they happen (server-sent events)", "text/event-stream", {}, "400 503"},
+    };
+    // clang-format on
 }
 
 } // namespace pgbalancer

@@ -1,4 +1,4 @@
-// Handlers for GET health and health/*, used by people, load balancers and Kubernetes.
+// health_routes.cpp: GET health, health/* and status, used by people, load balancers and Kubernetes.
 #include "common/clock.h"
 #include "config.h"
 #include "config/size_text.h"
@@ -27,8 +27,7 @@ bool any_worker_serves(const SharedState &shared) {
 }
 
 bool is_usable_standby(const NodeReport &node) {
-    return !node.is_primary && node.snapshot.status == NodeStatus::up && node.snapshot.role == NodeRole::standby &&
-           !node.snapshot.unconfirmed;
+    return !node.is_primary && node.is_up() && node.is_confirmed_standby();
 }
 
 bool has_primary(const std::vector<NodeReport> &nodes) { return std::ranges::any_of(nodes, &NodeReport::is_primary); }
@@ -43,7 +42,7 @@ std::vector<std::string> own_problems(const SharedState &shared) {
         problems.emplace_back("the supervisor does not respond");
     }
     if (FixedText<128> names; supervision.silent_children.read(names) && !names.view().empty()) {
-        problems.push_back("a process does not respond: " + std::string(names.view()));
+        problems.push_back(fmt::format("a process does not respond: {}", names.view()));
     }
     if (supervision.health_is_away.load(std::memory_order_relaxed)) {
         problems.emplace_back("the servers are not being checked");
@@ -59,7 +58,7 @@ struct HealthReport {
     std::string reason; // empty if the status is "ok"
 };
 
-HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
+HealthReport health_of(const ApiServer &api, const std::vector<NodeReport> &nodes) {
     const SharedState &shared = api.shared();
     std::string reason = has_primary(nodes)        ? ""
                          : shared.in_maintenance() ? "there is no primary, and maintenance mode prevents a failover"
@@ -71,35 +70,34 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     std::ranges::for_each(own_problems(shared), add);
     for (int i = 0; i < shared.worker_count(); i++) {
         if (shared.worker(i).workload.lacks_descriptors.load(std::memory_order_relaxed) != 0) {
-            add("worker " + std::to_string(i) + " is short of file descriptors");
+            add(fmt::format("worker {} is short of file descriptors", i));
         }
     }
     for (const NodeReport &node : nodes) {
         const NodeSnapshot &snapshot = node.snapshot;
         if ((snapshot.status != NodeStatus::up && !is_taken_out(node.snapshot.status)) || snapshot.refuses_logins) {
             const std::string_view why = snapshot.last_error.view();
-            add("node " + std::to_string(snapshot.id) + " is " + std::string(name_of(snapshot.status)) +
-                (why.empty() ? "" : ": ") + std::string(why));
+            add(fmt::format("node {} is {}{}{}", snapshot.id, name_of(snapshot.status), why.empty() ? "" : ": ", why));
         }
         if (node.seen.is_full && snapshot.status == NodeStatus::up) {
-            add("node " + std::to_string(snapshot.id) + " refuses logins because it has too many connections");
+            add(fmt::format("node {} refuses logins because it has too many connections", snapshot.id));
         }
         // This route needs no login, so omit the servers' error messages, which name users.
         if (const std::string remark = login_remark(node.logins, false);
             !remark.empty() && !is_taken_out(node.snapshot.status)) {
-            add("node " + std::to_string(snapshot.id) + ": " + remark);
+            add(fmt::format("node {}: {}", snapshot.id, remark));
         }
     }
     for (const Problem &problem : find_problems(last_answers(shared, api.config()))) {
         if (problem.prevents(kDegradesHealth)) {
-            add("node " + std::to_string(id_of_node(shared, problem.node)) + ": " + problem.message);
+            add(fmt::format("node {}: {}", id_of_node(shared, problem.node), problem.message));
         }
     }
     if (api.config().enable_pool_hba && shared.role_members().too_many()) {
         add(kTooManyMembers);
     }
-    if (!api.gap().empty()) {
-        add(api.gap());
+    if (!api.port_error().empty()) {
+        add(api.port_error());
     }
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
     if (!watchdog.reason.empty()) {
@@ -110,13 +108,13 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     }
     for (const PeerReport &peer : watchdog.peers) {
         if (peer.view.voter && peer.view.state == PeerState::lost) {
-            add("pgbalancer " + std::to_string(peer.number) + " is lost");
+            add(fmt::format("pgbalancer {} is lost", peer.number));
         }
         if (peer.alive() && peer.view.no_disk) {
-            add("pgbalancer " + std::to_string(peer.number) + " cannot write the watchdog's state to disk");
+            add(fmt::format("pgbalancer {} cannot write the watchdog's state to disk", peer.number));
         }
         if (!peer.view.gap.view().empty()) {
-            add("pgbalancer " + std::to_string(peer.number) + " has not applied all of the shared configuration");
+            add(fmt::format("pgbalancer {} has not applied all of the shared configuration", peer.number));
         }
     }
     if (!watchdog.writes) {
@@ -128,18 +126,15 @@ HealthReport health_of(const Api &api, const std::vector<NodeReport> &nodes) {
     return {.status = !serves ? "down" : reason.empty() ? "ok" : "degraded", .reason = std::move(reason)};
 }
 
-Reply word(bool good, std::string_view code, std::string_view why) {
+Reply check_response(bool good, std::string_view code, std::string_view why) {
     return good ? json_response(Json::object({{"status", "ok"}})) : error_response(503, code, why);
 }
 
-} // namespace
-
-Reply get_health(Api &api, ApiCall &) {
+Reply get_health(ApiServer &api, ApiCall &) {
     const SharedState &shared = api.shared();
     const std::vector<NodeReport> nodes = read_node_reports(shared);
     const HealthReport health = health_of(api, nodes);
-    const auto up =
-        std::ranges::count(nodes, NodeStatus::up, [](const NodeReport &node) { return node.snapshot.status; });
+    const auto up = std::ranges::count_if(nodes, &NodeReport::is_up);
     const auto primary = std::ranges::find_if(nodes, &NodeReport::is_primary);
     const int64_t now = wall_now_us();
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
@@ -158,46 +153,46 @@ Reply get_health(Api &api, ApiCall &) {
                          health.status == "down" ? 503 : 200);
 }
 
-Reply get_health_live(Api &, ApiCall &) { return word(true, {}, {}); }
+Reply get_health_live(ApiServer &, ApiCall &) { return check_response(true, {}, {}); }
 
-Reply get_health_ready(Api &api, ApiCall &) {
-    return word(!api.config().is_witness() && health_of(api, read_node_reports(api.shared())).status != "down",
-                "not_ready", "no client can be served now");
+Reply get_health_ready(ApiServer &api, ApiCall &) {
+    return check_response(!api.config().is_witness() &&
+                              health_of(api, read_node_reports(api.shared())).status != "down",
+                          "not_ready", "no client can be served now");
 }
 
-Reply get_health_primary(Api &api, ApiCall &) {
+Reply get_health_primary(ApiServer &api, ApiCall &) {
     const bool writes = read_watchdog(api.shared(), api.config().use_watchdog).writes;
-    return word(writes && !api.config().is_witness() && any_worker_serves(api.shared()) &&
-                    api.shared().primary_node() >= 0,
-                "no_primary",
-                writes ? "there is no primary to write to"
-                       : "this pgbalancer refuses writes, because another node may have become the primary");
+    return check_response(writes && !api.config().is_witness() && any_worker_serves(api.shared()) &&
+                              api.shared().primary_node() >= 0,
+                          "no_primary",
+                          writes ? "there is no primary to write to"
+                                 : "this pgbalancer refuses writes, because another node may have become the primary");
 }
 
-Reply get_health_replica(Api &api, ApiCall &call) {
-    std::optional<uint64_t> most;
+Reply get_health_replica(ApiServer &api, ApiCall &call) {
+    std::optional<uint64_t> max_lag;
     if (const auto lag = call.request.parameter("lag")) {
-        most = parse_bytes(*lag);
-        if (!most) {
+        max_lag = parse_bytes(*lag);
+        if (!max_lag) {
             return error_response(400, "invalid_parameter", "lag must be a size such as 100, 16kB or 10MB");
         }
     }
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const bool found = !api.config().is_witness() && std::ranges::any_of(nodes, [&](const NodeReport &node) {
-        return is_usable_standby(node) && (!most || (node.lag_bytes && *node.lag_bytes <= *most));
+        return is_usable_standby(node) && (!max_lag || (node.lag_bytes && *node.lag_bytes <= *max_lag));
     });
-    return word(found, "no_replica",
-                most ? "no standby is within the requested lag" : "no standby is available for reads");
+    return check_response(found, "no_replica",
+                          max_lag ? "no standby is within the requested lag" : "no standby is available for reads");
 }
 
-Reply get_health_read_only(Api &api, ApiCall &) {
+Reply get_health_read_only(ApiServer &api, ApiCall &) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
     const bool readable = has_primary(nodes) || std::ranges::any_of(nodes, is_usable_standby);
-    return word(readable && !api.config().is_witness(), "no_node", "no node is available for reads");
+    return check_response(readable && !api.config().is_witness(), "no_node", "no node is available for reads");
 }
 
-Reply get_health_stats(Api &api, ApiCall &) {
-    const auto milliseconds = [](int64_t us) { return rounded(static_cast<double>(us) / 1000, 3); };
+Reply get_health_stats(ApiServer &api, ApiCall &) {
     Json list = Json::array();
     for (const NodeReport &node : read_node_reports(api.shared())) {
         const NodeObservation &seen = node.seen;
@@ -210,10 +205,10 @@ Reply get_health_stats(Api &api, ApiCall &) {
                                {"failures", seen.failures},
                                {"retries", seen.retries},
                                {"consecutive_failures", seen.consecutive_failures},
-                               {"last_duration_ms", milliseconds(seen.last_duration_us)},
-                               {"min_duration_ms", milliseconds(seen.min_duration_us)},
-                               {"max_duration_ms", milliseconds(seen.max_duration_us)},
-                               {"mean_duration_ms", milliseconds(seen.total_duration_us / successes)},
+                               {"last_duration_ms", us_to_ms(seen.last_duration_us)},
+                               {"min_duration_ms", us_to_ms(seen.min_duration_us)},
+                               {"max_duration_ms", us_to_ms(seen.max_duration_us)},
+                               {"mean_duration_ms", us_to_ms(seen.total_duration_us / successes)},
                                {"last_check", utc_text(seen.last_check_us)},
                                {"last_success", utc_text(seen.last_success_us)},
                                {"last_failure", utc_text(seen.last_failure_us)},
@@ -222,17 +217,14 @@ Reply get_health_stats(Api &api, ApiCall &) {
     return json_response(Json::object({{"nodes", std::move(list)}}));
 }
 
-// PART
-// GET status.
-
-Reply get_status(Api &api, ApiCall &) {
+Reply get_status(ApiServer &api, ApiCall &) {
     const SharedState &shared = api.shared();
     const std::vector<NodeReport> nodes = read_node_reports(shared);
-    const PoolView pool = read_pool(shared);
+    const PoolReport pool = read_pool(shared);
     const LoadRates rates = api.rates();
     const WatchdogReport watchdog = read_watchdog(shared, api.config().use_watchdog);
     const auto count = [&](auto test) { return std::ranges::count_if(nodes, test); };
-    const auto up = count([](const NodeReport &node) { return node.snapshot.status == NodeStatus::up; });
+    const auto up = count(&NodeReport::is_up);
     return json_response(Json::object(
         {{"server", Json::object({{"version", "pgbalancer " PGBALANCER_VERSION},
                                   {"uptime_seconds", (wall_now_us() - shared.start_time_us()) / 1000000},
@@ -260,6 +252,24 @@ Reply get_status(Api &api, ApiCall &) {
                                     {"state", watchdog.state_name},
                                     {"quorum", watchdog.quorum},
                                     {"alive_nodes", watchdog.alive()}})}}));
+}
+
+} // namespace
+
+RouteTable health_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {get, "/api/v1/health", Access::anyone, get_health, "Shows the health of the cluster", "Health", {}, "503"},
+        {get, "/api/v1/health/live", Access::anyone, get_health_live, "Checks that pgbalancer is running", "Word"},
+        {get, "/api/v1/health/ready", Access::anyone, get_health_ready, "Checks that clients can be served", "Word", {}, "503"},
+        {get, "/api/v1/health/primary", Access::anyone, get_health_primary, "Checks that writes are possible", "Word", {}, "503"},
+        {get, "/api/v1/health/replica", Access::anyone, get_health_replica, "Checks that a standby is available for reads", "Word", {}, "400 503", "lag"},
+        {get, "/api/v1/health/read-only", Access::anyone, get_health_read_only, "Checks that reads are possible", "Word", {}, "503"},
+        {get, "/api/v1/health/stats", Access::anyone, get_health_stats, "Shows health check statistics for each node", "HealthStats"},
+        {get, "/api/v1/status", Access::viewer, get_status, "Shows a summary of nodes, pool and traffic", "Status"},
+    };
+    // clang-format on
 }
 
 } // namespace pgbalancer

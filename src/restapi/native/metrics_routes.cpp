@@ -1,4 +1,4 @@
-// GET /metrics: all counters and gauges, summed over the workers at the time of the scrape.
+// metrics_routes.cpp: GET /metrics: all counters and gauges, summed over the workers at the time of the scrape.
 #include "restapi/native/native_api.h"
 
 #include "common/json.h"
@@ -20,20 +20,13 @@ namespace {
 
 using enum MetricType;
 
-// A node, with the label values that all its samples carry.
-struct LabelledNode {
-    const NodeReport *view;
-    std::string id;
-    std::string hostname;
-};
-
 std::string seconds_text(uint32_t ms) {
     const std::string text = std::to_string(ms / 1000) + "." + std::to_string(1000 + ms % 1000).substr(1);
     return text.substr(0, std::max(text.find_last_not_of('0'), text.find('.') + 1) + 1);
 }
 
 // Returns the smallest nonzero value of a counter among the workers, or 0 if there is none.
-uint64_t least_of(const SharedState &shared, CounterShm WorkerCountersShm::*counter) {
+uint64_t lowest_nonzero(const SharedState &shared, CounterShm WorkerCountersShm::*counter) {
     uint64_t least = 0;
     for (int i = 0; i < shared.worker_count(); i++) {
         const uint64_t value = (shared.worker(i).counters.*counter).load(std::memory_order_relaxed);
@@ -45,13 +38,7 @@ uint64_t least_of(const SharedState &shared, CounterShm WorkerCountersShm::*coun
 class ClusterMetrics {
   public:
     ClusterMetrics(const SharedState &shared, const Config &config, MetricsFormat format)
-        : shared_(shared), config_(config), nodes_(read_node_reports(shared)), text_(format) {
-        for (const NodeReport &node : nodes_) {
-            labelled_.push_back({.view = &node,
-                                 .id = std::to_string(node.snapshot.id),
-                                 .hostname = valid_utf8(node.snapshot.hostname.view())});
-        }
-    }
+        : shared_(shared), config_(config), nodes_(read_node_reports(shared)), text_(format) {}
 
     std::string write() {
         write_service();
@@ -68,11 +55,17 @@ class ClusterMetrics {
     }
 
   private:
+    // Writes a sample with the labels of the node, and perhaps one more. `ending` is a suffix of the metric's name.
+    void node_sample(const NodeReport &node, auto value, MetricLabel label = {}, std::string_view ending = {}) {
+        const std::string hostname = valid_utf8(node.snapshot.hostname.view());
+        text_.sample(ending, {{"node_id", std::to_string(node.snapshot.id)}, {"hostname", hostname}, label},
+                     static_cast<double>(value));
+    }
     template <class Read>
     void per_node(std::string_view name, MetricType type, std::string_view help, const Read &read) {
         text_.family(name, type, help);
-        for (const LabelledNode &node : labelled_) {
-            text_.sample({{"node_id", node.id}, {"hostname", node.hostname}}, static_cast<double>(read(*node.view)));
+        for (const NodeReport &node : nodes_) {
+            node_sample(node, read(node));
         }
     }
     double sum(CounterShm WorkerCountersShm::*counter) const { return static_cast<double>(sum_of(shared_, counter)); }
@@ -82,48 +75,43 @@ class ClusterMetrics {
         text_.family("version_info", gauge, "Always 1; the version is a label");
         text_.sample({{"version", PGBALANCER_VERSION}}, 1);
         text_.single("start_time_seconds", gauge, "When pgbalancer was started, in seconds since the Unix epoch",
-                     static_cast<double>(shared_.start_time_us()) / 1e6);
+                     us_to_seconds(shared_.start_time_us()));
     }
 
     void write_nodes() {
         per_node("backend_up", gauge, "Backend status (1=up, 0=down)",
-                 [](const NodeReport &node) { return node.snapshot.status == NodeStatus::up ? 1 : 0; });
+                 [](const NodeReport &node) { return node.is_up(); });
         per_node("backend_refuses_logins", gauge,
                  "1 if a node refuses new connections while existing connections work, else 0",
-                 [](const NodeReport &node) { return node.snapshot.refuses_logins ? 1 : 0; });
+                 [](const NodeReport &node) { return node.snapshot.refuses_logins; });
         text_.family("backend_role", gauge,
                      "1 for the current role of a node (primary or standby), 0 for the other role");
-        for (const LabelledNode &node : labelled_) {
+        for (const NodeReport &node : nodes_) {
             for (const NodeRole role : {NodeRole::primary, NodeRole::standby}) {
-                text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"role", name_of(role)}},
-                             node.view->snapshot.role == role ? 1 : 0);
+                node_sample(node, node.snapshot.role == role ? 1 : 0, {"role", name_of(role)});
             }
         }
         per_node("backend_weight", gauge, "Share of the reads, relative to the other nodes' weights",
                  [](const NodeReport &node) { return node.snapshot.weight; });
         text_.family("backend_connections", gauge, "Server connections to a node, in use by a client or idle");
-        for (const LabelledNode &node : labelled_) {
-            const ConnectionCounts &counts = node.view->connections;
-            text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"state", "active"}},
-                         static_cast<double>(counts.active));
-            text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"state", "idle"}},
-                         static_cast<double>(counts.idle));
+        for (const NodeReport &node : nodes_) {
+            const ConnectionCounts &counts = node.connections;
+            node_sample(node, counts.active, {"state", "active"});
+            node_sample(node, counts.idle, {"state", "idle"});
         }
         per_node("backend_queries", counter, "Statements sent to a node",
                  [](const NodeReport &node) { return node.totals.queries(); });
         // A node whose lag is unknown has no sample.
         text_.family("backend_replication_lag_bytes", gauge, "How far a node's replay is behind the primary");
-        for (const LabelledNode &node : labelled_) {
-            if (node.view->lag_bytes) {
-                text_.sample({{"node_id", node.id}, {"hostname", node.hostname}},
-                             static_cast<double>(*node.view->lag_bytes));
+        for (const NodeReport &node : nodes_) {
+            if (node.lag_bytes) {
+                node_sample(node, *node.lag_bytes);
             }
         }
         text_.family("backend_replication_lag_seconds", gauge, "Replication lag of a node in seconds");
-        for (const LabelledNode &node : labelled_) {
-            if (node.view->lag_us) {
-                text_.sample({{"node_id", node.id}, {"hostname", node.hostname}},
-                             static_cast<double>(*node.view->lag_us) / 1e6);
+        for (const NodeReport &node : nodes_) {
+            if (node.lag_us) {
+                node_sample(node, us_to_seconds(*node.lag_us));
             }
         }
     }
@@ -131,18 +119,16 @@ class ClusterMetrics {
     void write_durations() {
         text_.family("query_duration_seconds", histogram,
                      "Time from sending a query or batch to the end of its answer");
-        for (const LabelledNode &node : labelled_) {
-            const NodeTotals &totals = node.view->totals;
+        for (const NodeReport &node : nodes_) {
+            const NodeTotals &totals = node.totals;
             uint64_t count = 0;
             for (size_t i = 0; i < totals.durations.size(); i++) {
                 count += totals.durations[i];
                 const std::string bound = i < kDurationBoundsMs.size() ? seconds_text(kDurationBoundsMs[i]) : "+Inf";
-                text_.sample("_bucket", {{"node_id", node.id}, {"hostname", node.hostname}, {"le", bound}},
-                             static_cast<double>(count));
+                node_sample(node, count, {"le", bound}, "_bucket");
             }
-            text_.sample("_sum", {{"node_id", node.id}, {"hostname", node.hostname}},
-                         static_cast<double>(totals.duration_ms) / 1000);
-            text_.sample("_count", {{"node_id", node.id}, {"hostname", node.hostname}}, static_cast<double>(count));
+            node_sample(node, static_cast<double>(totals.duration_ms) / 1000, {}, "_sum");
+            node_sample(node, count, {}, "_count");
         }
     }
 
@@ -155,12 +141,11 @@ class ClusterMetrics {
                      shared_.in_maintenance() ? 1 : 0);
         // A login that was not tried, or is not needed, has no sample.
         text_.family("backend_login_ok", gauge, "Whether this login works on a node and has the required privileges");
-        for (const LabelledNode &node : labelled_) {
+        for (const NodeReport &node : nodes_) {
             for (const LoginPurpose purpose : kLoginPurposes) {
-                const LoginResult &result = node.view->logins.of(purpose);
+                const LoginResult &result = node.logins.of(purpose);
                 if (result.state != LoginVerdict::unknown) {
-                    text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"login", name_of(purpose)}},
-                                 result.is_bad() ? 0 : 1);
+                    node_sample(node, result.is_bad() ? 0 : 1, {"login", name_of(purpose)});
                 }
             }
         }
@@ -173,17 +158,14 @@ class ClusterMetrics {
         per_node("backend_attach", counter, "Times that a node was attached again",
                  [](const NodeReport &node) { return node.attaches; });
         text_.family("failover", counter, "Changes of the primary: after a failure (failover), or on request");
-        text_.sample({{"reason", "failover"}},
-                     static_cast<double>(shared_.operations_succeeded(OperationKind::failover)));
-        text_.sample({{"reason", "switchover"}},
-                     static_cast<double>(shared_.operations_succeeded(OperationKind::switchover)));
+        text_.sample({{"reason", "failover"}}, shared_.operations_succeeded(OperationKind::failover));
+        text_.sample({{"reason", "switchover"}}, shared_.operations_succeeded(OperationKind::switchover));
         uint64_t restarts = 0;
         for (int i = 0; i < shared_.worker_count(); i++) {
             // A worker's first start is not a restart.
             restarts += std::max(shared_.worker(i).generation.load(std::memory_order_relaxed), 1U) - 1;
         }
-        text_.single("worker_restarts", counter, "Workers that exited and were replaced",
-                     static_cast<double>(restarts));
+        text_.single("worker_restarts", counter, "Workers that exited and were replaced", restarts);
     }
 
     // Writes the watchdog state of this pgbalancer and of its peers.
@@ -191,10 +173,9 @@ class ClusterMetrics {
         const WatchdogReport watchdog = read_watchdog(shared_, config_.use_watchdog);
         text_.single("watchdog_state", gauge,
                      "Watchdog state of this pgbalancer (0=off, 1=joining, 2=isolated, 3=standby, 4=leader)",
-                     static_cast<double>(watchdog.state));
+                     static_cast<int>(watchdog.state));
         text_.single("watchdog_quorum", gauge, "Whether a majority of the pgbalancers is reachable", watchdog.quorum);
-        text_.single("watchdog_term", gauge, "Current election term of the watchdog",
-                     static_cast<double>(watchdog.term));
+        text_.single("watchdog_term", gauge, "Current election term of the watchdog", watchdog.term);
         text_.single("watchdog_writes", gauge, "Whether this pgbalancer accepts writes", watchdog.writes);
         text_.single("watchdog_virtual_ip", gauge, "Whether this pgbalancer holds the virtual IP address",
                      watchdog.address_here);
@@ -203,7 +184,7 @@ class ClusterMetrics {
             for (const PeerReport &peer : watchdog.peers) {
                 text_.sample(
                     {{"peer_id", std::to_string(peer.number)}, {"hostname", valid_utf8(peer.view.hostname.view())}},
-                    static_cast<double>(read(peer)));
+                    read(peer));
             }
         };
         per_peer("watchdog_peer_up", "Whether this pgbalancer receives messages from the peer",
@@ -211,25 +192,22 @@ class ClusterMetrics {
         per_peer("watchdog_peer_leads", "Whether the peer is the leader",
                  [](const PeerReport &peer) { return peer.leads(); });
         per_peer("watchdog_peer_clock_ahead_seconds", "How far the peer's clock is ahead of this pgbalancer's clock",
-                 [](const PeerReport &peer) { return static_cast<double>(peer.view.clock_ahead_us) / 1e6; });
+                 [](const PeerReport &peer) { return us_to_seconds(peer.view.clock_ahead_us); });
         per_peer("watchdog_peer_revision", "Revision of the shared state that the peer has applied",
                  [](const PeerReport &peer) { return peer.view.revision; });
     }
 
     void write_pool() {
-        const PoolView pool = read_pool(shared_);
+        const PoolReport pool = read_pool(shared_);
         text_.family(
             "pool_connections", gauge,
             "Pool capacity by state: connections in use (active), open but unused (idle), or not opened (free)");
-        text_.sample({{"state", "active"}}, static_cast<double>(pool.active));
-        text_.sample({{"state", "idle"}}, static_cast<double>(pool.open - pool.active));
-        text_.sample({{"state", "free"}}, static_cast<double>(pool.capacity - pool.open));
-        text_.single("pool_hits", counter, "Times that a client reused an open server connection",
-                     static_cast<double>(pool.hits));
-        text_.single("pool_misses", counter, "Server connections that had to be opened",
-                     static_cast<double>(pool.misses));
-        text_.single("pool_waiting_clients", gauge, "Clients that wait for a server connection",
-                     static_cast<double>(pool.waiting));
+        text_.sample({{"state", "active"}}, pool.active);
+        text_.sample({{"state", "idle"}}, pool.open - pool.active);
+        text_.sample({{"state", "free"}}, pool.capacity - pool.open);
+        text_.single("pool_hits", counter, "Times that a client reused an open server connection", pool.hits);
+        text_.single("pool_misses", counter, "Server connections that had to be opened", pool.misses);
+        text_.single("pool_waiting_clients", gauge, "Clients that wait for a server connection", pool.waiting);
     }
 
     void write_clients() {
@@ -256,8 +234,8 @@ class ClusterMetrics {
         // Report the earliest expiry among the workers. There is no sample without a certificate.
         text_.family("tls_certificate_expires_seconds", gauge,
                      "Expiry time of the certificate presented to clients, in seconds since the Unix epoch");
-        if (const uint64_t expires = least_of(shared_, &WorkerCountersShm::certificate_expires); expires != 0) {
-            text_.sample({}, static_cast<double>(expires));
+        if (const uint64_t expires = lowest_nonzero(shared_, &WorkerCountersShm::certificate_expires); expires != 0) {
+            text_.sample({}, expires);
         }
         text_.single("errors", counter, "Errors sent to clients by servers or by pgbalancer",
                      sum(&WorkerCountersShm::errors));
@@ -278,8 +256,7 @@ class ClusterMetrics {
         text_.sample({{"status", "committed"}}, transactions - rollbacks);
         text_.sample({{"status", "rolled_back"}}, rollbacks);
         text_.family("retries", counter, "Reads that were retried on another node");
-        text_.sample({{"reason", "standby"}},
-                     static_cast<double>(all.routed[static_cast<size_t>(RouteReason::retried)]));
+        text_.sample({{"reason", "standby"}}, all.routed[static_cast<size_t>(RouteReason::retried)]);
         text_.single("statement_cache_hits", counter,
                      "Statements that were found in the statement cache and needed no parsing",
                      sum(&WorkerCountersShm::statement_hits));
@@ -291,48 +268,51 @@ class ClusterMetrics {
                                                                 {"update", all.updates}, {"delete", all.deletes},
                                                                 {"ddl", all.ddl},        {"other", all.others}};
         for (const auto &[type, count] : kTypes) {
-            text_.sample({{"type", type}}, static_cast<double>(count));
+            text_.sample({{"type", type}}, count);
         }
         text_.family("route", counter, "Queries and batches, by the reason for their routing");
         for (size_t i = 0; i < kRouteReasons; i++) {
-            text_.sample({{"reason", route_reason_text(static_cast<RouteReason>(i))}},
-                         static_cast<double>(all.routed[i]));
+            text_.sample({{"reason", route_reason_text(static_cast<RouteReason>(i))}}, all.routed[i]);
         }
     }
 
     void write_health() {
         text_.family("health_check", counter, "Health checks of a node");
-        for (const LabelledNode &node : labelled_) {
-            text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"result", "success"}},
-                         static_cast<double>(node.view->seen.successes));
-            text_.sample({{"node_id", node.id}, {"hostname", node.hostname}, {"result", "failure"}},
-                         static_cast<double>(node.view->seen.failures));
+        for (const NodeReport &node : nodes_) {
+            node_sample(node, node.seen.successes, {"result", "success"});
+            node_sample(node, node.seen.failures, {"result", "failure"});
         }
         text_.family("health_check_duration_seconds", summary, "Time that successful health checks took");
-        for (const LabelledNode &node : labelled_) {
-            text_.sample("_sum", {{"node_id", node.id}, {"hostname", node.hostname}},
-                         static_cast<double>(node.view->seen.total_duration_us) / 1e6);
-            text_.sample("_count", {{"node_id", node.id}, {"hostname", node.hostname}},
-                         static_cast<double>(node.view->seen.successes));
+        for (const NodeReport &node : nodes_) {
+            node_sample(node, us_to_seconds(node.seen.total_duration_us), {}, "_sum");
+            node_sample(node, node.seen.successes, {}, "_count");
         }
     }
 
     const SharedState &shared_;
     const Config &config_;
     const std::vector<NodeReport> nodes_;
-    std::vector<LabelledNode> labelled_;
     MetricsText text_;
 };
 
-} // namespace
-
-Reply get_metrics(Api &api, ApiCall &call) {
+Reply get_metrics(ApiServer &api, ApiCall &call) {
     const std::string *accept = call.request.header("accept");
     const MetricsFormat format = accept != nullptr ? wanted_format(*accept) : MetricsFormat::prometheus;
     return HttpResponse{.content_type = format == MetricsFormat::openmetrics
                                             ? "application/openmetrics-text; version=1.0.0; charset=utf-8"
-                                            : "text/plain; version=0.0.4; charset=utf-8",
+                                            : kPrometheusContentType,
                         .body = ClusterMetrics(api.shared(), api.config(), format).write()};
+}
+
+} // namespace
+
+RouteTable metrics_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {get, "/metrics", Access::viewer, get_metrics, "Metrics for Prometheus", "text/plain application/openmetrics-text"},
+    };
+    // clang-format on
 }
 
 } // namespace pgbalancer

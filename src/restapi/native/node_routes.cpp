@@ -1,3 +1,4 @@
+// node_routes.cpp: shows and changes nodes, and lists the changes that are scheduled.
 #include "common/clock.h"
 #include "common/number_text.h"
 #include "common/timestamp.h"
@@ -23,7 +24,7 @@ std::string_view public_status(NodeStatus status) {
 }
 
 // Returns why the node is not in use, and any problems it has even while in use.
-std::string remark_on(const Api &api, const NodeReport &node) {
+std::string remark_on(const ApiServer &api, const NodeReport &node) {
     const NodeSnapshot &snapshot = node.snapshot;
     const bool is_at_fault = !snapshot.is_used() || snapshot.refuses_logins;
     std::string text;
@@ -35,71 +36,95 @@ std::string remark_on(const Api &api, const NodeReport &node) {
     return text;
 }
 
-} // namespace
+struct NodeField {
+    const char *name;
+    const char *schema; // JSON Schema, for openapi.json
+    Json (*value)(const ApiServer &api, const NodeReport &node);
+};
 
-Json node_json(Api &api, const NodeReport &node) {
-    const NodeSnapshot &snapshot = node.snapshot;
-    return Json::object(
-        {{"node_id", snapshot.id},
-         {"hostname", snapshot.hostname.view()},
-         {"port", snapshot.port},
-         {"status", public_status(snapshot.status)},
-         {"state", name_of(snapshot.status)},
-         {"role", name_of(snapshot.role)},
-         {"is_primary", node.is_primary},
-         {"takes_writes", node.is_primary && accepts_writes(api.shared())},
-         {"weight", number_json(snapshot.weight)},
-         {"select_cnt", node.totals.selects},
-         {"replication_delay", node.lag_bytes},
-         {"replication_delay_seconds", node.lag_us ? Json(static_cast<double>(*node.lag_us) / 1e6) : Json()},
-         {"replication_state", node.position.replication_state.view()},
-         {"replication_sync_state", node.position.replication_sync_state.view()},
-         {"last_status_change", utc_text(snapshot.last_status_change_us)},
-         {"last_health_check", utc_text(node.seen.last_check_us)},
-         {"health_check_failures", node.seen.consecutive_failures},
-         {"last_error", snapshot.last_error.view()},
-         {"remark", remark_on(api, node)},
-         {"tags", tags_json(api.config(), node.index)},
-         {"connections", Json::object({{"active", node.connections.active},
-                                       {"idle", node.connections.idle},
-                                       {"total", node.connections.total}})}});
+// The fields of a node. Both the responses and the OpenAPI schema are made from this table.
+std::span<const NodeField> node_fields() {
+    using Server = const ApiServer &;
+    using Node = const NodeReport &;
+    constexpr const char *kCount = R"({"type": "integer", "minimum": 0})";
+    constexpr const char *kText = R"({"type": "string"})";
+    constexpr const char *kTime = R"({"type": ["string", "null"], "format": "date-time"})";
+    static constexpr NodeField kFields[] = {
+        {"node_id", kCount, [](Server, Node node) { return Json(node.snapshot.id); }},
+        {"hostname", kText, [](Server, Node node) { return Json(node.snapshot.hostname.view()); }},
+        {"port", kCount, [](Server, Node node) { return Json(node.snapshot.port); }},
+        {"status", R"({"type": "string", "enum": ["up", "down", "detached", "draining", "quarantined"]})",
+         [](Server, Node node) { return Json(public_status(node.snapshot.status)); }},
+        {"state", R"({"type": "string",
+                      "enum": ["connecting", "up", "starting", "down", "draining", "detached", "quarantined"]})",
+         [](Server, Node node) { return Json(name_of(node.snapshot.status)); }},
+        {"role", R"({"type": "string", "enum": ["primary", "standby", "unknown"]})",
+         [](Server, Node node) { return Json(name_of(node.snapshot.role)); }},
+        {"is_primary", R"({"type": "boolean"})", [](Server, Node node) { return Json(node.is_primary); }},
+        {"takes_writes", R"({"type": "boolean",
+            "description": "Whether the node is the primary and this pgbalancer may write to it"})",
+         [](Server api, Node node) { return Json(node.is_primary && accepts_writes(api.shared())); }},
+        {"weight", R"({"type": "number", "minimum": 0})",
+         [](Server, Node node) { return number_json(node.snapshot.weight); }},
+        {"select_cnt", kCount, [](Server, Node node) { return Json(node.totals.selects); }},
+        {"replication_delay", R"({"type": ["integer", "null"], "minimum": 0})",
+         [](Server, Node node) { return Json(node.lag_bytes); }},
+        {"replication_delay_seconds", R"({"type": ["number", "null"], "minimum": 0})",
+         [](Server, Node node) { return node.lag_us ? Json(us_to_seconds(*node.lag_us)) : Json(); }},
+        {"replication_state", kText, [](Server, Node node) { return Json(node.position.replication_state.view()); }},
+        {"replication_sync_state", kText,
+         [](Server, Node node) { return Json(node.position.replication_sync_state.view()); }},
+        {"last_status_change", kTime,
+         [](Server, Node node) { return Json(utc_text(node.snapshot.last_status_change_us)); }},
+        {"last_health_check", kTime, [](Server, Node node) { return Json(utc_text(node.seen.last_check_us)); }},
+        {"health_check_failures", kCount, [](Server, Node node) { return Json(node.seen.consecutive_failures); }},
+        {"last_error", kText, [](Server, Node node) { return Json(node.snapshot.last_error.view()); }},
+        {"remark",
+         R"({"type": "string", "description": "Problems of the node: why it is not used, refused logins, )"
+         R"(a nosync tag on a synchronous standby, and settings that exclude it from reads"})",
+         [](Server api, Node node) { return Json(remark_on(api, node)); }},
+        {"tags", R"({"type": "object", "description": "The tags from backend_tagsN",
+                     "additionalProperties": {"type": ["boolean", "number", "string"]}})",
+         [](Server api, Node node) { return tags_json(api.config(), node.index); }},
+        {"connections", R"({"type": "object", "properties": {"active": {"type": "integer", "minimum": 0},
+            "idle": {"type": "integer", "minimum": 0}, "total": {"type": "integer", "minimum": 0}},
+            "required": ["active", "idle", "total"], "additionalProperties": false})",
+         [](Server, Node node) {
+             const ConnectionCounts &counts = node.connections;
+             return Json::object({{"active", counts.active}, {"idle", counts.idle}, {"total", counts.total}});
+         }},
+    };
+    return kFields;
 }
 
-std::optional<int> find_node(const SharedState &shared, std::string_view name) {
-    const int index = index_of_node(shared, parse_number<int>(name).value_or(-1));
-    return index < 0 ? std::nullopt : std::optional(index);
-}
-
-HttpResponse unknown_node(std::string_view name) {
-    return error_response(404, "unknown_node", "there is no node " + valid_utf8(name.substr(0, 32)));
-}
-
-// PART
-// Handlers for GET nodes and GET nodes/:id.
-
-Reply get_nodes(Api &api, ApiCall &) {
-    Json list = Json::array();
-    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
-    for (const NodeReport &node : nodes) {
-        list.add(node_json(api, node));
+Json node_json(const ApiServer &api, const NodeReport &node) {
+    Json json = Json::object();
+    for (const NodeField &field : node_fields()) {
+        json.set(field.name, field.value(api, node));
     }
-    return json_response(Json::object(
-        {{"nodes", std::move(list)}, {"total", nodes.size()}, {"maintenance", api.shared().in_maintenance()}}));
+    return json;
 }
 
-Reply get_node(Api &api, ApiCall &call) {
-    const std::optional<int> index = find_node(api.shared(), call.arguments[0]);
-    if (!index) {
-        return unknown_node(call.arguments[0]);
-    }
+// Returns the index of the node whose number (N of backend_*N) is in the path, or -1 if there is none.
+int node_in_path(const ApiServer &api, const ApiCall &call) {
+    return index_of_node(api.shared(), parse_number<int>(call.arguments[0]).value_or(-1));
+}
+
+Reply get_nodes(ApiServer &api, ApiCall &) {
     const std::vector<NodeReport> nodes = read_node_reports(api.shared());
-    const auto found = std::ranges::find(nodes, *index, &NodeReport::index);
-    if (found == nodes.end()) { // the node was removed after find_node()
+    const Json list = array_json(nodes, [&](const NodeReport &node) { return node_json(api, node); });
+    return json_response(
+        Json::object({{"nodes", list}, {"total", nodes.size()}, {"maintenance", api.shared().in_maintenance()}}));
+}
+
+Reply get_node(ApiServer &api, ApiCall &call) {
+    const std::vector<NodeReport> nodes = read_node_reports(api.shared());
+    const auto found = std::ranges::find(nodes, node_in_path(api, call), &NodeReport::index);
+    if (found == nodes.end()) {
         return unknown_node(call.arguments[0]);
     }
     const NodeReport &node = *found;
-    const LoadRates rates = api.rates_of(*index);
-    const bool up = node.snapshot.status == NodeStatus::up;
+    const LoadRates rates = api.rates_of(node.index);
     const int64_t since = node.snapshot.last_status_change_us;
     const int version = node.seen.server_version;
     return json_response(
@@ -111,45 +136,45 @@ Reply get_node(Api &api, ApiCall &call) {
                                         {"queries_per_second", rounded(rates.queries_per_second, 2)},
                                         {"avg_response_time_ms", rounded(rates.avg_response_time_ms, 3)},
                                         {"error_rate", rounded(rates.error_rate, 6)}}))
-            .set("health",
-                 Json::object({{"last_check", utc_text(node.seen.last_check_us)},
-                               {"consecutive_failures", node.seen.consecutive_failures},
-                               {"uptime_seconds", up ? (wall_now_us() - since) / 1000000 : 0},
-                               {"latency_ms", rounded(static_cast<double>(node.seen.last_duration_us) / 1000, 3)}}))
+            .set("health", Json::object({{"last_check", utc_text(node.seen.last_check_us)},
+                                         {"consecutive_failures", node.seen.consecutive_failures},
+                                         {"uptime_seconds", node.is_up() ? (wall_now_us() - since) / 1000000 : 0},
+                                         {"latency_ms", us_to_ms(node.seen.last_duration_us)}}))
             .set("lsn", node.position.lsn == 0 ? Json() : Json(lsn_text(node.position.lsn)))
             .set("timeline", node.seen.timeline == 0 ? Json() : Json(node.seen.timeline))
             .set("server_version", version == 0 ? Json() : Json(version_name(version))));
 }
 
-// PART
-// Handlers that change nodes: weight, detach, attach, promote, recovery, restart. They ask the supervisor, and respond
-// when the change is in force or, for a long operation, when it has begun.
-
-namespace {
+// ---- Changing nodes ----
+//
+// These handlers ask the supervisor, and respond when the change is in force or, for a long operation, when it has
+// begun.
 
 using namespace std::chrono_literals;
 
-constexpr double kMostWeight = 1000000; // the same limit as for backend_weightN
-constexpr int kLongestDrain = 7 * 86400;
-constexpr int kLongestWait = 3600;
+constexpr double kMaxNodeWeight = 1000000; // the same limit as for backend_weightN
+constexpr int kMaxDrainSeconds = 7 * 86400;
+constexpr int kMaxWaitSeconds = 3600;
 
 // Parses ?wait=SECONDS. Returns 0 if the parameter is absent, and nullopt if it is invalid.
 std::optional<std::chrono::seconds> wait_of(const HttpRequest &request) {
     const auto seconds = parse_number<int>(request.parameter("wait").value_or("0"));
-    return seconds && *seconds >= 0 && *seconds <= kLongestWait ? std::optional(std::chrono::seconds(*seconds))
-                                                                : std::nullopt;
+    return seconds && *seconds >= 0 && *seconds <= kMaxWaitSeconds ? std::optional(std::chrono::seconds(*seconds))
+                                                                   : std::nullopt;
 }
 
-// Builds the supervisor request for the node in the path; `take` reads the body's fields. Or returns an error response.
-template <class Take>
-Result<RequestBody, HttpResponse> read_request(const Api &api, ApiCall &call, RequestKind kind, const Take &take) {
-    const std::optional<int> index = find_node(api.shared(), call.arguments[0]);
-    if (!index) {
+// Builds the supervisor request for the node in the path; `read_fields` reads the body's fields. Or returns an error
+// response.
+template <class ReadFields>
+Result<RequestBody, HttpResponse> read_request(const ApiServer &api, ApiCall &call, RequestKind kind,
+                                               ReadFields read_fields) {
+    const int index = node_in_path(api, call);
+    if (index < 0) {
         return unknown_node(call.arguments[0]);
     }
     BodyFields body(call.request);
-    RequestBody request = request_for(kind, *index);
-    take(body, request);
+    RequestBody request = request_for(kind, index);
+    read_fields(body, request);
     if (auto problem = body.problem()) {
         return std::move(*problem);
     }
@@ -160,80 +185,72 @@ Result<RequestBody, HttpResponse> read_request(const Api &api, ApiCall &call, Re
     return request;
 }
 
-void take_force(BodyFields &body, RequestBody &request) { request.force = body.flag("force"); }
+void read_force_fields(BodyFields &body, RequestBody &request) { request.force = body.flag("force"); }
 
-void take_promotion(BodyFields &body, RequestBody &request) {
-    take_force(body, request);
+void read_promotion_fields(BodyFields &body, RequestBody &request) {
+    read_force_fields(body, request);
     request.at_us = body.time("at").value_or(0);
 }
 
-void take_restart(BodyFields &body, RequestBody &request) {
-    take_promotion(body, request);
-    request.seconds = static_cast<uint32_t>(body.integer("timeout_seconds", 1, kLongestWait).value_or(0));
+void read_restart_fields(BodyFields &body, RequestBody &request) {
+    read_promotion_fields(body, request);
+    request.seconds = static_cast<uint32_t>(body.integer("timeout_seconds", 1, kMaxWaitSeconds).value_or(0));
     request.conditions.pending = body.flag("if_pending") ? 1 : 0;
     if (const auto role = body.text("if_role")) {
         request.conditions.role = *role == name_of(NodeRole::primary) ? NodeRole::primary : NodeRole::standby;
         if (*role != name_of(request.conditions.role)) {
-            body.complain("if_role", "must be primary or standby");
+            body.reject("if_role", "must be primary or standby");
         }
     }
     if (const auto version = body.text("if_older_than")) {
         request.conditions.older_than = version_number(*version).value_or(0);
         if (request.conditions.older_than == 0) {
-            body.complain("if_older_than", "must be a version of PostgreSQL, such as \"16.4\"");
+            body.reject("if_older_than", "must be a version of PostgreSQL, such as \"16.4\"");
         }
     }
 }
 
-Reply change_node(Api &api, ApiCall &call, const RequestBody &request) {
+Reply change_node(ApiServer &api, ApiCall &call, const RequestBody &request) {
     const int id = id_of_node(api.shared(), request.node);
-    return api.requests().ask(
-        call, request, api.config().rest_api_timeout, [id](ApiCall &, const AnswerBody &answer) -> Reply {
-            return json_response(Json::object({{"status", "success"}, {"node_id", id}, {"message", text_of(answer)}}));
-        });
+    return api.requests().send(call, request, [id](ApiCall &, const AnswerBody &answer) {
+        return json_response(Json::object({{"status", "success"}, {"node_id", id}, {"message", message_of(answer)}}));
+    });
 }
 
 // Starts or schedules an operation. Responds when it has begun or, with ?wait, when it has ended.
-Reply begin_operation(Api &api, ApiCall &call, const RequestBody &request, std::string message) {
+Reply begin_operation(ApiServer &api, ApiCall &call, const RequestBody &request, std::string message) {
     const auto wait = wait_of(call.request);
     if (!wait) {
         return error_response(400, "invalid_parameter",
-                              "wait must be a number of seconds from 0 to " + std::to_string(kLongestWait));
+                              fmt::format("wait must be a number of seconds from 0 to {}", kMaxWaitSeconds));
     }
     const auto describe = [&shared = api.shared(), message = std::move(message)](const Operation &operation) {
-        const int node = id_of_node(shared, operation.node);
-        const int old_primary = id_of_node(shared, operation.old_primary);
         Json body = Json::object({{"status", "success"}, {"message", message}, {"operation_id", operation.id}});
         if (operation.kind == OperationKind::recovery || operation.kind == OperationKind::restart) {
-            body.set("node_id", node);
+            body.set("node_id", id_of_node(shared, operation.node));
         } else {
-            body.set("old_primary", old_primary < 0 ? Json() : Json(old_primary))
-                .set("new_primary", node < 0 ? Json() : Json(node));
+            body.set("old_primary", node_id_json(shared, operation.old_primary))
+                .set("new_primary", node_id_json(shared, operation.node));
         }
         return body;
     };
     const auto outcome = [&shared = api.shared(), describe](const Operation &operation) {
         if (operation.state == OperationState::failed) {
-            return json_response(Json::object({{"error", operation.message.view()},
-                                               {"code", "operation_failed"},
-                                               {"status", 503},
-                                               {"operation_id", operation.id}}),
-                                 503);
+            Json error = error_json(503, "operation_failed", operation.message.view());
+            return json_response(error.set("operation_id", operation.id), 503);
         }
         return json_response(describe(operation)
                                  .set("message", operation.message.view())
                                  .set("operation", operation_json(shared, operation)));
     };
-    return api.requests().ask(
-        call, request, api.config().rest_api_timeout,
-        [&api, wait, describe, outcome](ApiCall &asked, const AnswerBody &answer) -> Reply {
+    return api.requests().send(
+        call, request, [&api, wait, describe, outcome](ApiCall &waiting, const AnswerBody &answer) -> Reply {
             if (answer.schedule != 0) {
                 return json_response(Json::object(
-                    {{"status", "scheduled"}, {"message", text_of(answer)}, {"schedule_id", answer.schedule}}));
+                    {{"status", "scheduled"}, {"message", message_of(answer)}, {"schedule_id", answer.schedule}}));
             }
             if (*wait > 0s) {
-                api.requests().follow(asked, answer.operation, *wait, outcome);
-                return std::nullopt;
+                return api.requests().wait_for_operation(waiting, answer.operation, *wait, outcome);
             }
             Operation operation;
             operation.id = answer.operation;
@@ -242,64 +259,60 @@ Reply begin_operation(Api &api, ApiCall &call, const RequestBody &request, std::
         });
 }
 
-} // namespace
-
-Reply post_node_weight(Api &api, ApiCall &call) {
-    const auto request = read_request(api, call, RequestKind::set_weight, [](BodyFields &body, RequestBody &asked) {
-        asked.weight = body.required_number("weight", 0, kMostWeight);
+Reply post_node_weight(ApiServer &api, ApiCall &call) {
+    const auto request = read_request(api, call, RequestKind::set_weight, [](BodyFields &body, RequestBody &parsed) {
+        parsed.weight = body.required_number("weight", 0, kMaxNodeWeight);
     });
     if (!request) {
         return request.error();
     }
     call.detail = "weight " + number_json(request->weight).dump();
-    return api.requests().ask(call, *request, api.config().rest_api_timeout,
-                              [&shared = api.shared(), asked = *request](ApiCall &, const AnswerBody &answer) -> Reply {
-                                  NodeSnapshot node;
-                                  (void)shared.read_node(asked.node, node);
-                                  return json_response(Json::object({{"node_id", node.id},
-                                                                     {"hostname", node.hostname.view()},
-                                                                     {"old_weight", number_json(answer.former_weight)},
-                                                                     {"new_weight", number_json(asked.weight)},
-                                                                     {"message", text_of(answer)}}));
-                              });
+    return api.requests().send(call, *request, [&api, sent = *request](ApiCall &, const AnswerBody &answer) {
+        const NodeSnapshot node = read_node_report(api.shared(), sent.node).snapshot;
+        return json_response(Json::object({{"node_id", node.id},
+                                           {"hostname", node.hostname.view()},
+                                           {"old_weight", number_json(answer.former_weight)},
+                                           {"new_weight", number_json(sent.weight)},
+                                           {"message", message_of(answer)}}));
+    });
 }
 
-Reply post_node_detach(Api &api, ApiCall &call) {
-    const auto request = read_request(api, call, RequestKind::detach, [](BodyFields &body, RequestBody &asked) {
-        take_force(body, asked);
-        asked.seconds = static_cast<uint32_t>(body.integer("drain_seconds", 0, kLongestDrain).value_or(0));
+Reply post_node_detach(ApiServer &api, ApiCall &call) {
+    const auto request = read_request(api, call, RequestKind::detach, [](BodyFields &body, RequestBody &parsed) {
+        read_force_fields(body, parsed);
+        parsed.seconds = static_cast<uint32_t>(body.integer("drain_seconds", 0, kMaxDrainSeconds).value_or(0));
     });
     if (!request) {
         return request.error();
     }
-    call.detail += (request->force ? ", drain_seconds " : "drain_seconds ") + std::to_string(request->seconds);
+    call.detail += fmt::format("{}drain_seconds {}", request->force ? ", " : "", request->seconds);
     return change_node(api, call, *request);
 }
 
-Reply post_node_attach(Api &api, ApiCall &call) {
-    const auto request = read_request(api, call, RequestKind::attach, take_force);
+Reply post_node_attach(ApiServer &api, ApiCall &call) {
+    const auto request = read_request(api, call, RequestKind::attach, read_force_fields);
     return request ? change_node(api, call, *request) : Reply(request.error());
 }
 
-Reply post_node_promote(Api &api, ApiCall &call) {
-    const auto request = read_request(api, call, RequestKind::promote, take_promotion);
+Reply post_node_promote(ApiServer &api, ApiCall &call) {
+    const auto request = read_request(api, call, RequestKind::promote, read_promotion_fields);
     return request ? begin_operation(api, call, *request, "Promotion initiated") : Reply(request.error());
 }
 
-Reply post_node_recovery(Api &api, ApiCall &call) {
-    const auto request = read_request(api, call, RequestKind::recover, take_force);
+Reply post_node_recovery(ApiServer &api, ApiCall &call) {
+    const auto request = read_request(api, call, RequestKind::recover, read_force_fields);
     return request ? begin_operation(api, call, *request, "Recovery initiated") : Reply(request.error());
 }
 
-Reply post_node_restart(Api &api, ApiCall &call) {
-    const auto request = read_request(api, call, RequestKind::restart, take_restart);
+Reply post_node_restart(ApiServer &api, ApiCall &call) {
+    const auto request = read_request(api, call, RequestKind::restart, read_restart_fields);
     return request ? begin_operation(api, call, *request, "Restart initiated") : Reply(request.error());
 }
 
-Reply post_failover_promote(Api &api, ApiCall &call) {
+Reply post_failover_promote(ApiServer &api, ApiCall &call) {
     BodyFields body(call.request);
     RequestBody request = request_for(RequestKind::promote);
-    take_promotion(body, request);
+    read_promotion_fields(body, request);
     const auto id = body.integer("node_id", 0, INT32_MAX);
     if (auto problem = body.problem()) {
         return problem;
@@ -314,20 +327,16 @@ Reply post_failover_promote(Api &api, ApiCall &call) {
     return begin_operation(api, call, request, "Manual failover initiated");
 }
 
-// PART
-// Handlers that list and delete scheduled switchovers and restarts. The usual requests create them when given `at`.
-
-namespace {
+// ---- Scheduled switchovers and restarts. The usual requests create them when given `at`. ----
 
 Json schedule_json(const SharedState &shared, const Schedule &schedule) {
     const RestartConditions &conditions = schedule.conditions;
-    const int candidate = id_of_node(shared, schedule.candidate);
     return Json::object(
         {{"schedule_id", schedule.id},
          {"type", name_of(schedule.kind)},
          {"at", utc_text(schedule.at_us)},
          {"node_id", id_of_node(shared, schedule.node)},
-         {"candidate", candidate < 0 ? Json() : Json(candidate)},
+         {"candidate", node_id_json(shared, schedule.candidate)},
          {"force", schedule.force},
          {"if_pending", conditions.pending != 0},
          {"if_role", conditions.role == NodeRole::unknown ? Json() : Json(name_of(conditions.role))},
@@ -335,24 +344,51 @@ Json schedule_json(const SharedState &shared, const Schedule &schedule) {
          {"timeout_seconds", schedule.seconds == 0 ? Json() : Json(schedule.seconds)}});
 }
 
-} // namespace
-
-Reply get_schedules(Api &api, ApiCall &) {
-    Json schedules = Json::array();
-    for (const Schedule &schedule : api.shared().schedules()) {
-        schedules.add(schedule_json(api.shared(), schedule));
-    }
-    return json_response(Json::object({{"schedules", std::move(schedules)}}));
+Reply get_schedules(ApiServer &api, ApiCall &) {
+    const auto convert = [&](const Schedule &schedule) { return schedule_json(api.shared(), schedule); };
+    return json_response(Json::object({{"schedules", array_json(api.shared().schedules(), convert)}}));
 }
 
-Reply delete_schedule(Api &api, ApiCall &call) {
+Reply delete_schedule(ApiServer &api, ApiCall &call) {
     const auto id = parse_number<uint64_t>(call.arguments[0]);
     if (!id) {
         return error_response(404, "not_found", "the schedule ID must be a number");
     }
     RequestBody request = request_for(RequestKind::unschedule);
     request.schedule = *id;
-    return api.requests().ask(call, request, api.config().rest_api_timeout, done_reply);
+    return api.requests().send(call, request, done_reply);
+}
+
+} // namespace
+
+Json node_schema() {
+    Json properties = Json::object();
+    for (const NodeField &field : node_fields()) {
+        properties.set(field.name, *Json::parse(field.schema));
+    }
+    return Json::object({{"type", "object"},
+                         {"required", array_json(node_fields(), [](const NodeField &field) { return field.name; })},
+                         {"description", "A PostgreSQL server. replication_delay is in bytes, or null if unknown"},
+                         {"properties", properties}});
+}
+
+RouteTable node_routes() {
+    using enum HttpMethod;
+    // clang-format off
+    return {
+        {get, "/api/v1/nodes", Access::viewer, get_nodes, "Lists all nodes", "Nodes"},
+        {get, "/api/v1/nodes/:id", Access::viewer, get_node, "Shows one node, with statistics", "NodeDetails", {}, "404"},
+        {post, "/api/v1/nodes/:id/weight", Access::operate, post_node_weight, "Sets a node's share of the reads; 0 means no reads", "WeightChanged", "WeightChange", "404 503 504"},
+        {post, "/api/v1/nodes/:id/detach", Access::operate, post_node_detach, "Stops sending queries to a node", "NodeChanged", "Detach", "404 409 503 504"},
+        {post, "/api/v1/nodes/:id/attach", Access::operate, post_node_attach, "Checks a node and resumes sending queries to it", "NodeChanged", "Force", "404 409 503 504"},
+        {post, "/api/v1/nodes/:id/promote", Access::operate, post_node_promote, "Makes a standby the primary", "Promotion", "PromoteNode", "404 409 503 504", "wait"},
+        {post, "/api/v1/nodes/:id/recovery", Access::operate, post_node_recovery, "Makes a node a standby of the current primary", "Recovery", "Force", "404 409 503 504", "wait"},
+        {post, "/api/v1/nodes/:id/restart", Access::operate, post_node_restart, "Restarts a server", "Restart", "RestartNode", "404 409 503 504", "wait"},
+        {post, "/api/v1/failover/promote", Access::operate, post_failover_promote, "Makes the named standby, or else the most advanced standby, the primary", "Promotion", "Promote", "404 409 503 504", "wait"},
+        {get, "/api/v1/schedules", Access::viewer, get_schedules, "Lists scheduled switchovers and restarts", "Schedules"},
+        {delete_, "/api/v1/schedules/:id", Access::operate, delete_schedule, "Cancels a scheduled switchover or restart", "Done", {}, "404 503 504"},
+    };
+    // clang-format on
 }
 
 } // namespace pgbalancer

@@ -19,7 +19,7 @@ namespace pgbalancer {
 namespace {
 
 constexpr int kFileVersion = 1;
-constexpr size_t kMostBytesKept = 1 << 20;
+constexpr size_t kMaxDocumentBytes = 1 << 20;
 
 std::string path_of(const Config &config) { return config.work_dir + "/pgbalancer.patroni.json"; }
 
@@ -41,7 +41,7 @@ std::optional<uint64_t> parse_whole_seconds(std::string_view text) {
 
 // A key of the document that maps to a parameter of pgbalancer. If the document lacks the key, the key is shown only
 // when the parameter differs from its default.
-struct Counterpart {
+struct MappedKey {
     std::array<const char *, 2> keys; // the key's current name and its former name
     const char *parameter;
     std::optional<uint64_t> (*parse)(std::string_view);
@@ -50,7 +50,7 @@ struct Counterpart {
     const char *unit;
 };
 
-constexpr Counterpart kCounterparts[] = {
+constexpr MappedKey kMappedKeys[] = {
     // 0 allows no lag in Patroni, but any lag in pgbalancer. Use 1 instead: every WAL record is longer than a byte.
     {{"maximum_lag_on_failover", "maximum_lag_on_failover"},
      "failover_require_lag_below",
@@ -66,13 +66,13 @@ constexpr Counterpart kCounterparts[] = {
      "s"},
 };
 
-bool is_default(const Counterpart &counterpart, const Config &config) {
-    return counterpart.in_force(config) == counterpart.in_force(Config());
+bool is_default(const MappedKey &mapped, const Config &config) {
+    return mapped.in_force(config) == mapped.in_force(Config());
 }
 
-Json member_of(const Json &document, const Counterpart &counterpart) {
-    const Json value = document.member(counterpart.keys[0]);
-    return !value.is_missing() ? value : document.member(counterpart.keys[1]);
+Json member_of(const Json &document, const MappedKey &mapped) {
+    const Json value = document.member(mapped.keys[0]);
+    return !value.is_missing() ? value : document.member(mapped.keys[1]);
 }
 
 bool is_paused(const Json &document) { return BodyReader(document).flag("pause"); }
@@ -108,23 +108,23 @@ Json masked_value(const Json &value, bool hidden, Viewer viewer) {
     return is_secret ? Json(kMask) : value;
 }
 
-// `kept` is the value at the same place in the stored document; it may be missing.
-Json unmasked_value(const Json &value, const Json &kept) {
+// `stored` is the value at the same place in the stored document; it may be missing.
+Json unmasked_value(const Json &value, const Json &stored) {
     if (value.is_object()) {
         Json result = Json::object();
         for (const char *key : value.names()) {
-            result.set(key, unmasked_value(value.member(key), kept.member(key)));
+            result.set(key, unmasked_value(value.member(key), stored.member(key)));
         }
         return result;
     }
     const auto is_mask = [](const Json &one) { return one.string() == kMask; };
     if (!value.is_array()) {
-        return is_mask(value) && !kept.is_missing() ? kept : value;
+        return is_mask(value) && !stored.is_missing() ? stored : value;
     }
     // A list such as pg_hba may have gained lines, so match its masks to the stored lines with passwords in order.
     std::vector<Json> with_password;
-    for (size_t i = kept.size(); i > 0; i--) {
-        const Json line = kept.element(i - 1);
+    for (size_t i = stored.size(); i > 0; i--) {
+        const Json line = stored.element(i - 1);
         if (line.string() && holds_password(*line.string())) {
             with_password.push_back(line);
         }
@@ -136,7 +136,7 @@ Json unmasked_value(const Json &value, const Json &kept) {
             result.add(with_password.back());
             with_password.pop_back();
         } else {
-            result.add(unmasked_value(item, kept.element(i)));
+            result.add(unmasked_value(item, stored.element(i)));
         }
     }
     return result;
@@ -157,14 +157,14 @@ Result<Json> load_dynamic_config(const Config &config) {
     const Json version = file ? file->member("version") : Json();
     const Json document = file ? file->member("config") : Json();
     if (version.integer() != kFileVersion || !document.is_object()) {
-        return Error{path + " is damaged, or was written by a newer version of pgbalancer"};
+        return make_error("{} is damaged, or was written by a newer version of pgbalancer", path);
     }
     return document;
 }
 
 Status save_dynamic_config(const Config &config, const Json &document) {
     const std::string text = Json::object({{"version", kFileVersion}, {"config", document}}).dump() + "\n";
-    if (text.size() > kMostBytesKept) {
+    if (text.size() > kMaxDocumentBytes) {
         return Error{"the document is larger than a megabyte"};
     }
     return replace_file(path_of(config), text, 0600);
@@ -188,16 +188,16 @@ Json patched(const Json &document, const Json &patch) {
 
 Json with_values_in_force(const Json &document, const Config &config, bool in_maintenance) {
     Json result = Json::object().merge(document);
-    for (const Counterpart &counterpart : kCounterparts) {
-        const auto meant = number_in(member_of(document, counterpart), counterpart.parse);
-        if (meant && counterpart.to_parameter(*meant) == counterpart.in_force(config)) {
+    for (const MappedKey &mapped : kMappedKeys) {
+        const auto wanted = number_in(member_of(document, mapped), mapped.parse);
+        if (wanted && mapped.to_parameter(*wanted) == mapped.in_force(config)) {
             continue; // the stored value matches, so keep its notation
         }
-        for (const char *key : counterpart.keys) {
+        for (const char *key : mapped.keys) {
             result.remove(key);
         }
-        if (!is_default(counterpart, config)) {
-            result.set(counterpart.keys[0], counterpart.in_force(config));
+        if (!is_default(mapped, config)) {
+            result.set(mapped.keys[0], mapped.in_force(config));
         }
     }
     if (is_paused(document) != in_maintenance) {
@@ -211,23 +211,22 @@ Json with_values_in_force(const Json &document, const Config &config, bool in_ma
 
 Json with_masks(const Json &document, Viewer viewer) { return masked_value(document, false, viewer); }
 
-Json without_masks(const Json &document, const Json &kept) { return unmasked_value(document, kept); }
+Json without_masks(const Json &document, const Json &stored) { return unmasked_value(document, stored); }
 
 Result<DynamicChanges> changes_for(const Json &document, const Config &config, bool in_maintenance) {
     DynamicChanges changes;
-    for (const Counterpart &counterpart : kCounterparts) {
-        const Json value = member_of(document, counterpart);
-        const auto number = number_in(value, counterpart.parse);
+    for (const MappedKey &mapped : kMappedKeys) {
+        const Json value = member_of(document, mapped);
+        const auto number = number_in(value, mapped.parse);
         if (!value.is_missing() && !number) {
-            return Error{std::string(counterpart.keys[0]) + " has an invalid value"};
+            return make_error("{} has an invalid value", mapped.keys[0]);
         }
-        if (number ? counterpart.to_parameter(*number) == counterpart.in_force(config)
-                   : is_default(counterpart, config)) {
+        if (number ? mapped.to_parameter(*number) == mapped.in_force(config) : is_default(mapped, config)) {
             continue;
         }
         const auto text =
-            number ? std::optional(std::to_string(counterpart.to_parameter(*number)) + counterpart.unit) : std::nullopt;
-        const auto line = configuration_line(counterpart.parameter, text);
+            number ? std::optional(std::to_string(mapped.to_parameter(*number)) + mapped.unit) : std::nullopt;
+        const auto line = configuration_line(mapped.parameter, text);
         if (!line) {
             return line.error();
         }
@@ -239,12 +238,11 @@ Result<DynamicChanges> changes_for(const Json &document, const Config &config, b
     return changes;
 }
 
-// PART
-// Handlers of the Patroni face for /config, the dynamic configuration that all members share.
+// ---- The routes of /config ----
 
 namespace {
 
-Json document_in_force(const Api &api, const Json &document) {
+Json document_in_force(const ApiServer &api, const Json &document) {
     return with_values_in_force(document, api.config(), api.shared().in_maintenance());
 }
 
@@ -255,20 +253,16 @@ struct Change {
     Viewer viewer; // decides which values the response masks
 };
 
-Viewer viewer_of(Api &api, ApiCall &call) {
-    return api.is_administrator(call) ? Viewer::administrator : Viewer::anybody;
-}
-
-Result<Json> document_with(const Api &api, const Change &change) {
-    const auto kept = load_dynamic_config(api.config());
+Result<Json> document_with(const ApiServer &api, const Change &change) {
+    const auto stored = load_dynamic_config(api.config());
     if (!change.is_patch) {
-        return without_masks(patched(Json::object(), change.json), kept ? *kept : Json::object());
+        return without_masks(patched(Json::object(), change.json), stored ? *stored : Json::object());
     }
-    return kept ? without_masks(patched(document_in_force(api, *kept), change.json), *kept) : kept;
+    return stored ? without_masks(patched(document_in_force(api, *stored), change.json), *stored) : stored;
 }
 
 // Stores the document. Runs last, so a refused change is never stored. Rereads the file, which may have changed.
-HttpResponse keep(const Api &api, const Change &change) {
+HttpResponse store_document(const ApiServer &api, const Change &change) {
     const auto document = document_with(api, change);
     const Status saved = document ? save_dynamic_config(api.config(), *document) : Status(document.error());
     if (!saved) {
@@ -278,24 +272,24 @@ HttpResponse keep(const Api &api, const Change &change) {
     return json_response(with_masks(document_in_force(api, *document), change.viewer));
 }
 
-Reply turn_maintenance(Api &api, ApiCall &call, const Change &change, std::optional<bool> on) {
+Reply set_maintenance(ApiServer &api, ApiCall &call, const Change &change, std::optional<bool> on) {
     if (!on) {
-        return keep(api, change);
+        return store_document(api, change);
     }
-    return api.requests().ask(call, request_for(*on ? RequestKind::begin_maintenance : RequestKind::end_maintenance),
-                              api.config().rest_api_timeout,
-                              [&api, change](ApiCall &, const AnswerBody &answer) -> Reply {
-                                  return answer.not_stored ? text_response(503, text_of(answer)) : keep(api, change);
-                              });
+    return api.requests().send(call, request_for(*on ? RequestKind::begin_maintenance : RequestKind::end_maintenance),
+                               [&api, change](ApiCall &, const AnswerBody &answer) {
+                                   return answer.not_stored ? text_response(503, message_of(answer))
+                                                            : store_document(api, change);
+                               });
 }
 
 // Changes the parameters first, because the supervisor may refuse them. It answers when they are in force.
-Reply bring_into_force(Api &api, ApiCall &call, bool is_patch) {
+Reply apply_change(ApiServer &api, ApiCall &call, bool is_patch) {
     const auto body = read_object(call.request, BodyNeed::required);
     if (!body) {
         return body.error();
     }
-    const Change change{.json = *body, .is_patch = is_patch, .viewer = viewer_of(api, call)};
+    const Change change{.json = *body, .is_patch = is_patch, .viewer = api.viewer_of(call)};
     const auto document = document_with(api, change);
     if (!document) {
         return text_response(503, document.error().message);
@@ -305,30 +299,39 @@ Reply bring_into_force(Api &api, ApiCall &call, bool is_patch) {
         return text_response(400, needed.error().message);
     }
     if (needed->lines.empty()) {
-        return turn_maintenance(api, call, change, needed->maintenance);
+        return set_maintenance(api, call, change, needed->maintenance);
     }
     const auto sealed = seal_text(needed->lines);
     if (!sealed) {
         return text_response(503, sealed.error().message);
     }
-    return api.requests().ask(
-        call, request_for(RequestKind::configure), api.config().rest_api_timeout,
-        [&api, change, maintenance = needed->maintenance](ApiCall &asked, const AnswerBody &) -> Reply {
-            return turn_maintenance(api, asked, change, maintenance);
+    return api.requests().send(
+        call, request_for(RequestKind::configure),
+        [&api, change, maintenance = needed->maintenance](ApiCall &waiting, const AnswerBody &) -> Reply {
+            return set_maintenance(api, waiting, change, maintenance);
         },
         sealed->get());
 }
 
-} // namespace
-
-Reply get_patroni_config(Api &api, ApiCall &call) {
+Reply get_patroni_config(ApiServer &api, ApiCall &call) {
     const auto document = load_dynamic_config(api.config());
-    return document ? json_response(with_masks(document_in_force(api, *document), viewer_of(api, call)))
+    return document ? json_response(with_masks(document_in_force(api, *document), api.viewer_of(call)))
                     : text_response(502, document.error().message);
 }
 
-Reply patch_patroni_config(Api &api, ApiCall &call) { return bring_into_force(api, call, true); }
+Reply patch_patroni_config(ApiServer &api, ApiCall &call) { return apply_change(api, call, true); }
 
-Reply put_patroni_config(Api &api, ApiCall &call) { return bring_into_force(api, call, false); }
+Reply put_patroni_config(ApiServer &api, ApiCall &call) { return apply_change(api, call, false); }
+
+} // namespace
+
+RouteTable patroni_config_routes() {
+    using enum HttpMethod;
+    return {
+        {get, "/config", Access::viewer, get_patroni_config},
+        {patch, "/config", Access::admin, patch_patroni_config},
+        {put, "/config", Access::admin, put_patroni_config},
+    };
+}
 
 } // namespace pgbalancer

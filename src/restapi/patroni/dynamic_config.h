@@ -29,8 +29,8 @@ Json with_values_in_force(const Json &document, const Config &config, bool in_ma
 
 // Returns the document with passwords masked. Commands are also masked unless the viewer is an administrator.
 Json with_masks(const Json &document, Viewer viewer);
-// Replaces masks with the values in `kept`. A client that reads the document and writes it back sends masks.
-Json without_masks(const Json &document, const Json &kept);
+// Replaces masks with the values in `stored`. A client that reads the document and writes it back sends masks.
+Json without_masks(const Json &document, const Json &stored);
 
 // The changes that the supervisor must make to put a document into force.
 struct DynamicChanges {

@@ -3,9 +3,9 @@
 #include "common/timestamp.h"
 #include "config.h"
 #include "config/size_text.h"
+#include "pgclient/server_version.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
-#include "restapi/patroni/patroni_api.h"
 
 #include <algorithm>
 
@@ -30,31 +30,24 @@ void find_lag(const SharedState &shared, ClusterMember &member) {
     }
     const auto behind = [end](uint64_t lsn) { return end > lsn ? end - lsn : 0; };
     // A standby that has caught up has no lag, even if it holds the start of a record whose end is not flushed yet.
-    const bool level = position.timeline != 0 && position.delay_us == 0 && position.received_lsn == end;
-    member.replay_lag = level ? 0 : behind(position.lsn);
+    const bool caught_up = position.timeline != 0 && position.delay_us == 0 && position.received_lsn == end;
+    member.replay_lag = caught_up ? 0 : behind(position.lsn);
     member.receive_lag = behind(std::max(position.lsn, position.received_lsn));
 }
 
-ClusterMember member_at(const Api &api, int index, const std::vector<std::string> &names) {
+ClusterMember member_at(const ApiServer &api, int index, const std::vector<std::string> &names) {
     const SharedState &shared = api.shared();
-    ClusterMember member;
-    member.index = index;
     // Read the hold before the primary. No member leads while the primary is being replaced or restarted, or may have
     // been replaced. In this order, two members that are read one after the other never both lead.
     const bool held = (shared.hold() & (kHoldsToStop | kHoldFailover | kHoldIsolated)) != 0;
-    member.leads = !held && shared.primary_node() == index;
-    (void)shared.read_node(index, member.snapshot);
-    (void)shared.read_observation(index, member.seen);
-    NodePosition position; // a local copy: g++ 12 mistakes a nested NodePosition for its first member
-    (void)shared.read_position(index, position);
-    member.position = position;
-    (void)shared.read_details(index, member.details);
-    member.leads = member.leads && member.snapshot.is_used();
+    ClusterMember member;
+    static_cast<NodeReport &>(member) = read_node_report(shared, index);
+    member.leads = !held && member.is_primary && member.snapshot.is_used();
     const auto place = static_cast<size_t>(index);
     // A node that was just added may not be in this process's configuration yet.
     member.name = place < names.size() && !names[place].empty()
                       ? names[place]
-                      : std::string(member.snapshot.hostname.view()) + ":" + std::to_string(member.snapshot.port);
+                      : fmt::format("{}:{}", member.snapshot.hostname.view(), member.snapshot.port);
     if (place < api.config().backends.size() && api.config().backends[place].id == member.snapshot.id) {
         member.tags = api.config().backends[place].tags;
     }
@@ -64,7 +57,7 @@ ClusterMember member_at(const Api &api, int index, const std::vector<std::string
     return member;
 }
 
-bool is_done_to(const Api &api, const ClusterMember &member, OperationKind kind) {
+bool has_running_operation(const ApiServer &api, const ClusterMember &member, OperationKind kind) {
     bool found = false;
     api.shared().for_each_operation([&](const Operation &operation) {
         found = found || (operation.state == OperationState::running && operation.kind == kind &&
@@ -80,7 +73,7 @@ bool ClusterMember::is_running() const {
     case NodeStatus::up: return true;
     case NodeStatus::draining:
     case NodeStatus::detached:
-    case NodeStatus::quarantined: return seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::alive;
+    case NodeStatus::quarantined: return responds();
     default: return false;
     }
 }
@@ -94,24 +87,24 @@ std::vector<std::string> member_names(const Config &config) {
     for (size_t i = 0; i < names.size(); i++) {
         if (std::ranges::count(wanted, wanted[i]) > 1 && !wanted[i].empty()) {
             const BackendConfig &backend = config.backends[i];
-            names[i] = backend.hostname + ":" + std::to_string(backend.port);
+            names[i] = fmt::format("{}:{}", backend.hostname, backend.port);
         }
     }
-    const std::vector<std::string> nearly = names;
+    const std::vector<std::string> renamed = names;
     for (size_t i = 0; i < names.size(); i++) {
-        if (std::ranges::count(nearly, nearly[i]) > 1 && !nearly[i].empty()) {
+        if (std::ranges::count(renamed, renamed[i]) > 1 && !renamed[i].empty()) {
             names[i] += "-" + std::to_string(config.backends[i].id);
         }
     }
     return names;
 }
 
-ClusterMember read_member(const Api &api, int id) {
+ClusterMember read_member(const ApiServer &api, int id) {
     const int index = index_of_node(api.shared(), id);
     return index < 0 ? ClusterMember() : member_at(api, index, member_names(api.config()));
 }
 
-std::vector<ClusterMember> read_members(const Api &api) {
+std::vector<ClusterMember> read_members(const ApiServer &api) {
     const std::vector<std::string> names = member_names(api.config());
     std::vector<ClusterMember> members;
     for (int i = 0; i < api.shared().node_count(); i++) {
@@ -124,20 +117,11 @@ std::vector<ClusterMember> read_members(const Api &api) {
     return members;
 }
 
-std::optional<ClusterMember> find_member(const Api &api, std::string_view name) {
-    for (ClusterMember &member : read_members(api)) {
-        if (member.name == name) {
-            return std::move(member);
-        }
-    }
-    return std::nullopt;
-}
-
-std::string_view state_of(const Api &api, const ClusterMember &member) {
-    if (member.index >= 0 && is_done_to(api, member, OperationKind::recovery)) {
+std::string_view state_of(const ApiServer &api, const ClusterMember &member) {
+    if (member.index >= 0 && has_running_operation(api, member, OperationKind::recovery)) {
         return "creating replica";
     }
-    if (member.index >= 0 && is_done_to(api, member, OperationKind::restart)) {
+    if (member.index >= 0 && has_running_operation(api, member, OperationKind::restart)) {
         return "restarting";
     }
     if (member.is_running()) {
@@ -156,6 +140,8 @@ std::string_view replication_state_of(const ClusterMember &member) {
     }
     return member.seen.receiving ? "streaming" : member.details.has_archive ? "in archive recovery" : "";
 }
+
+// ---- Health checks ----
 
 namespace {
 
@@ -222,6 +208,8 @@ bool is_ready(const ClusterMember &member, const HttpRequest &request) {
            (member.is_replica() && has_lag_below(writes ? member.receive_lag : member.replay_lag, request));
 }
 
+// ---- Status ----
+
 namespace {
 
 Json known_time(int64_t wall_us) { return wall_us == 0 ? Json() : Json(iso_time(wall_us, ' ')); }
@@ -237,15 +225,14 @@ Json xlog_json(const ClusterMember &member) {
 }
 
 Json replication_json(const NodeDetails &details) {
-    const auto shown = [](std::string_view text) { return text.empty() ? Json() : Json(text); };
     Json list = Json::array();
     for (uint32_t i = 0; i < details.receivers; i++) {
         const WalReceiver &receiver = details.receiver[i];
-        list.add(Json::object({{"usename", shown(receiver.user.view())},
-                               {"application_name", shown(receiver.application_name.view())},
-                               {"client_addr", shown(receiver.address.view())},
-                               {"state", shown(receiver.state.view())},
-                               {"sync_state", shown(receiver.sync_state.view())},
+        list.add(Json::object({{"usename", text_or_null(receiver.user.view())},
+                               {"application_name", text_or_null(receiver.application_name.view())},
+                               {"client_addr", text_or_null(receiver.address.view())},
+                               {"state", text_or_null(receiver.state.view())},
+                               {"sync_state", text_or_null(receiver.sync_state.view())},
                                {"sync_priority", receiver.sync_priority}}));
     }
     return list;
@@ -277,7 +264,41 @@ void add_server(Json &status, const ClusterMember &member) {
     }
 }
 
+std::optional<Schedule> first_of(const SharedState &shared, OperationKind kind, int node) {
+    for (const Schedule &schedule : shared.schedules()) {
+        if (schedule.kind == kind && (node < 0 || schedule.node == node)) {
+            return schedule;
+        }
+    }
+    return std::nullopt;
+}
+
 } // namespace
+
+std::optional<Schedule> scheduled_switchover(const SharedState &shared) {
+    return first_of(shared, OperationKind::switchover, -1);
+}
+
+std::optional<Schedule> scheduled_restart(const SharedState &shared, int node) {
+    return node < 0 ? std::nullopt : first_of(shared, OperationKind::restart, node);
+}
+
+Json restart_json(const Schedule &schedule) {
+    Json json = Json::object({{"schedule", iso_time(schedule.at_us)}});
+    if (schedule.conditions.pending != 0) {
+        json.set("restart_pending", true);
+    }
+    if (schedule.conditions.role != NodeRole::unknown) {
+        json.set("role", schedule.conditions.role == NodeRole::primary ? "master" : "replica");
+    }
+    if (schedule.conditions.older_than != 0) {
+        json.set("postgres_version", version_name(schedule.conditions.older_than));
+    }
+    if (schedule.seconds != 0) {
+        json.set("timeout", schedule.seconds);
+    }
+    return json;
+}
 
 std::string iso_time(int64_t wall_us, char separator) {
     std::string text = utc_time(wall_us, wall_us % 1000000 != 0 ? 6 : 0);
@@ -286,7 +307,7 @@ std::string iso_time(int64_t wall_us, char separator) {
     return text + "+00:00";
 }
 
-Json status_json(const Api &api, const ClusterMember &member) {
+Json status_json(const ApiServer &api, const ClusterMember &member) {
     const SharedState &shared = api.shared();
     Json status = Json::object({{"state", state_of(api, member)},
                                 {"role", !member.is_running()  ? "uninitialized"

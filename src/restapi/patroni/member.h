@@ -1,11 +1,11 @@
-// member.h: a node as Patroni's tools see it: a named member of a cluster. Runs in the REST API process, and only reads
+// member.h: a node as Patroni's tools see it: a named member of a cluster, its health checks and its status. Only reads
 // shared memory.
 #pragma once
 
 #include "common/json.h"
 #include "config/config.h"
 #include "restapi/http/http_message.h"
-#include "shm/shared_state.h"
+#include "shm/node_report.h"
 
 #include <cstdint>
 #include <optional>
@@ -16,28 +16,23 @@
 
 namespace pgbalancer {
 
-class Api;
+class ApiServer;
 
 // Whether commits on the primary wait for a standby: no, as a synchronous standby, or as one of a quorum.
 enum class SyncRole : uint8_t { none, sync, quorum };
 
-struct ClusterMember {
-    int index = -1; // index in the node table; -1 if there is no such node
+// `index` is -1 if there is no such node.
+struct ClusterMember : NodeReport {
     std::string name;
-    NodeSnapshot snapshot;
-    NodeObservation seen;
-    NodePosition position;
-    NodeDetails details;
     NodeTags tags;
     bool leads = false;       // the member is the primary and accepts writes
     bool is_balanced = false; // the member may receive reads
     SyncRole sync = SyncRole::none;
-    std::optional<uint64_t> replay_lag; // bytes behind the primary, or behind its last known position
+    // Bytes behind the primary. Unlike lag_bytes, these use the primary's last known position while there is none.
+    std::optional<uint64_t> replay_lag;
     std::optional<uint64_t> receive_lag;
 
-    bool is_replica() const {
-        return !leads && snapshot.is_used() && snapshot.role == NodeRole::standby && !snapshot.unconfirmed;
-    }
+    bool is_replica() const { return !leads && snapshot.is_used() && is_confirmed_standby(); }
     // Whether the server responds, even if pgbalancer does not use it.
     bool is_running() const;
     bool is_standby() const { return is_running() && !leads && seen.in_recovery; }
@@ -48,18 +43,16 @@ struct ClusterMember {
 std::vector<std::string> member_names(const Config &config);
 
 // `id` is the N of backend_*N.
-ClusterMember read_member(const Api &api, int id);
+ClusterMember read_member(const ApiServer &api, int id);
 // Returns all members, sorted by name.
-std::vector<ClusterMember> read_members(const Api &api);
-std::optional<ClusterMember> find_member(const Api &api, std::string_view name);
+std::vector<ClusterMember> read_members(const ApiServer &api);
 
 // "running", "starting", "restarting", "creating replica", "stopped" or "unknown".
-std::string_view state_of(const Api &api, const ClusterMember &member);
+std::string_view state_of(const ApiServer &api, const ClusterMember &member);
 // Returns "streaming", "in archive recovery" or an empty string.
 std::string_view replication_state_of(const ClusterMember &member);
 
-// PART
-// decides whether a member passes each of Patroni's health checks. Pure.
+// ---- Health checks. Pure. ----
 //
 // Load balancers and probes read only the HTTP status, and then send statements to the member. So a check passes only
 // if pgbalancer itself would send such a statement there.
@@ -109,13 +102,17 @@ bool passes(MemberCheck check, const ClusterMember &member, const HttpRequest &r
 // counts, or with mode=write the receive lag.
 bool is_ready(const ClusterMember &member, const HttpRequest &request);
 
-// PART
-// a member's status in Patroni's format, returned by each health check and by /patroni.
+// ---- The status in Patroni's format, returned by each health check and by /patroni ----
 
 // The Patroni release that this API is compatible with, as reported to tools.
 inline constexpr std::string_view kPatroniVersion = "3.0.3";
 
-Json status_json(const Api &api, const ClusterMember &member);
+Json status_json(const ApiServer &api, const ClusterMember &member);
+
+std::optional<Schedule> scheduled_switchover(const SharedState &shared);
+// `node` is an index in the node table.
+std::optional<Schedule> scheduled_restart(const SharedState &shared, int node);
+Json restart_json(const Schedule &schedule);
 
 // Formats a time like 2019-09-24T10:36:00.123456+00:00. `separator` is ISO 8601's 'T', or a blank.
 std::string iso_time(int64_t wall_us, char separator = 'T');

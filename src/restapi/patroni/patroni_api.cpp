@@ -1,8 +1,12 @@
-// Health checks and the status of one member. They read only shared memory, so a hanging server cannot delay them.
+// patroni_api.cpp: Patroni's read-only routes, and the helpers that all its routes share. The routes read only shared
+// memory, so a hanging server cannot delay them.
 #include "restapi/patroni/patroni_api.h"
 
 #include "common/clock.h"
 #include "common/host_port.h"
+#include "common/timestamp.h"
+#include "common/words.h"
+#include "config/duration_text.h"
 #include "pgclient/lsn_text.h"
 #include "restapi/core/api_server.h"
 #include "restapi/core/reports.h"
@@ -11,7 +15,6 @@
 #include "restapi/patroni/member.h"
 
 #include <algorithm>
-#include <array>
 #include <vector>
 
 namespace pgbalancer {
@@ -36,9 +39,7 @@ std::chrono::milliseconds longest_check(const Config &config, int index) {
            backend.health_check_max_retries * (backend.health_check_timeout + backend.health_check_retry_delay);
 }
 
-} // namespace
-
-Reply get_patroni_check(Api &api, ApiCall &call) {
+Reply get_patroni_check(ApiServer &api, ApiCall &call) {
     const ClusterMember member = read_member(api, call.node);
     const auto check = check_named(call.request.path);
     const bool good = check && passes(*check, member, call.request);
@@ -47,28 +48,23 @@ Reply get_patroni_check(Api &api, ApiCall &call) {
 }
 
 // Passes if the server was checked recently, whatever the result, or if maintenance mode is on.
-Reply get_patroni_liveness(Api &api, ApiCall &call) {
+Reply get_patroni_liveness(ApiServer &api, ApiCall &call) {
     const SharedState &shared = api.shared();
     const ClusterMember member = read_member(api, call.node);
-    const auto patience = kTtl * (member.leads ? 1 : 2) + longest_check(api.config(), member.index);
+    const auto max_age = kTtl * (member.leads ? 1 : 2) + longest_check(api.config(), member.index);
     const int64_t last_us = std::max(member.seen.last_check_us, shared.start_time_us());
-    return plain_status(shared.in_maintenance() || std::chrono::microseconds(wall_now_us() - last_us) < patience);
+    return plain_status(shared.in_maintenance() || std::chrono::microseconds(wall_now_us() - last_us) < max_age);
 }
 
-Reply get_patroni_readiness(Api &api, ApiCall &call) {
+Reply get_patroni_readiness(ApiServer &api, ApiCall &call) {
     return plain_status(is_ready(read_member(api, call.node), call.request));
 }
 
-Reply get_patroni_status(Api &api, ApiCall &call) {
+Reply get_patroni_status(ApiServer &api, ApiCall &call) {
     return json_response(status_json(api, read_member(api, call.node)));
 }
 
-// PART
-// GET metrics of the Patroni face. It uses Patroni's metric names, so that existing dashboards and alerts keep working.
-
-namespace {
-
-double seconds_of(int64_t us) { return static_cast<double>(us) / 1e6; }
+// ---- GET /metrics, with Patroni's metric names, so that existing dashboards and alerts keep working ----
 
 // 3.0.3 → 30003
 int padded_version(std::string_view version) {
@@ -85,9 +81,7 @@ int padded_version(std::string_view version) {
     return padded * 100 + part;
 }
 
-} // namespace
-
-Reply get_patroni_metrics(Api &api, ApiCall &call) {
+Reply get_patroni_metrics(ApiServer &api, ApiCall &call) {
     using enum MetricType;
     const SharedState &shared = api.shared();
     const ClusterMember member = read_member(api, call.node);
@@ -98,7 +92,7 @@ Reply get_patroni_metrics(Api &api, ApiCall &call) {
     MetricsText text(MetricsFormat::prometheus, "patroni_");
     const auto add = [&](std::string_view name, MetricType type, std::string_view help, auto value) {
         text.family(name, type, help);
-        text.sample({{"scope", scope}, {"name", member.name}}, static_cast<double>(value));
+        text.sample({{"scope", scope}, {"name", member.name}}, value);
     };
     const uint64_t lsn = running ? member.position.lsn : 0;
     const double leads = member.leads ? 1 : 0;
@@ -106,7 +100,7 @@ Reply get_patroni_metrics(Api &api, ApiCall &call) {
         padded_version(kPatroniVersion));
     add("postgres_running", gauge, "1 if the server runs, else 0.", running);
     add("postmaster_start_time", gauge, "When the PostgreSQL server was started, in seconds since the epoch.",
-        seconds_of(member.details.postmaster_start_us));
+        us_to_seconds(member.details.postmaster_start_us));
     add("master", gauge, "1 if this node accepts writes, else 0.", leads);
     add("primary", gauge, "1 if this node accepts writes, else 0.", leads);
     add("xlog_location", bare_counter, "Position in the write-ahead log; 0 if this is not the primary.",
@@ -124,7 +118,7 @@ Reply get_patroni_metrics(Api &api, ApiCall &call) {
         "WAL position that the standby has replayed; 0 if this is not a standby.", standby ? lsn : 0);
     add("xlog_replayed_timestamp", gauge,
         "Commit time of the last transaction that the standby replayed; 0 if not known.",
-        standby ? seconds_of(member.details.replayed_commit_us) : 0);
+        standby ? us_to_seconds(member.details.replayed_commit_us) : 0);
     add("xlog_paused", gauge, "1 if replay is paused, else 0.", member.details.replay_paused);
     add("postgres_streaming", gauge, "1 if the server streams WAL from another server, else 0.",
         replication == "streaming");
@@ -138,13 +132,10 @@ Reply get_patroni_metrics(Api &api, ApiCall &call) {
         member.seen.last_check_us / 1000000);
     add("pending_restart", gauge, "1 if the server needs a restart, else 0.", member.details.pending_restart);
     add("is_paused", gauge, "1 if there is no automatic failover, else 0.", shared.in_maintenance());
-    return HttpResponse{.content_type = "text/plain; version=0.0.4; charset=utf-8", .body = text.finish()};
+    return HttpResponse{.content_type = kPrometheusContentType, .body = text.finish()};
 }
 
-// PART
-// Handlers of the Patroni face for the whole cluster: its members and its timeline history.
-
-namespace {
+// ---- The whole cluster: its members and its timeline history ----
 
 std::string_view role_of(const ClusterMember &member) {
     if (member.leads) {
@@ -164,7 +155,30 @@ void add_lag(Json &json, const char *lag_name, const char *lsn_name, const std::
     json.set(lsn_name, lsn != 0 ? Json(lsn_text(lsn)) : Json("unknown"));
 }
 
-Json member_json(const Api &api, const ApiCall &call, const ClusterMember &member) {
+// The sum cannot overflow: a valid rest_api_patroni_port leaves room for the highest node number.
+uint16_t port_of(const Config &config, int id) { return static_cast<uint16_t>(config.rest_api_patroni_port + id); }
+
+// Returns the base URL of that node's Patroni API, with the host name that the caller used.
+std::string patroni_url(const ApiServer &api, const ApiCall &call, int id) {
+    const Config &config = api.config();
+    const std::string *host = call.request.header("host");
+    const std::string_view name = host != nullptr ? host_of(*host) : config.rest_api_hostname;
+    return (config.rest_api_ssl_cert.empty() ? "http://" : "https://") + host_and_port(name, port_of(config, id));
+}
+
+Json switchover_json(const Schedule &schedule, const std::vector<ClusterMember> &members) {
+    Json json = Json::object({{"at", iso_time(schedule.at_us)}});
+    const auto add = [&](const char *what, int node) {
+        if (const auto member = std::ranges::find(members, node, &ClusterMember::index); member != members.end()) {
+            json.set(what, member->name);
+        }
+    };
+    add("from", schedule.node);
+    add("to", schedule.candidate);
+    return json;
+}
+
+Json member_json(const ApiServer &api, const ApiCall &call, const ClusterMember &member) {
     Json json = Json::object({{"name", member.name},
                               {"role", role_of(member)},
                               {"state", state_of(api, member)},
@@ -197,19 +211,19 @@ Json member_json(const Api &api, const ApiCall &call, const ClusterMember &membe
     return json;
 }
 
-struct PastSuccession {
+struct PrimaryChange {
     int64_t time_us;
     int node;
 };
 
 // Returns the changes of the primary in the event history. Finding the first primary does not count as a change.
-std::vector<PastSuccession> read_successions(const Api &api) {
-    std::vector<PastSuccession> found;
+std::vector<PrimaryChange> read_primary_changes(const ApiServer &api) {
+    std::vector<PrimaryChange> found;
     int primary = -1;
     api.shared().for_each_event([&](const Event &event) {
         const bool operation = event.type == EventType::failover || event.type == EventType::switchover;
-        const bool tells = operation || event.type == EventType::primary_changed;
-        if (!tells || event.node < 0 || event.node == primary) {
+        const bool changes_primary = operation || event.type == EventType::primary_changed;
+        if (!changes_primary || event.node < 0 || event.node == primary) {
             return;
         }
         if (operation || primary >= 0) {
@@ -220,15 +234,10 @@ std::vector<PastSuccession> read_successions(const Api &api) {
     return found;
 }
 
-} // namespace
-
-Reply get_patroni_cluster(Api &api, ApiCall &call) {
+Reply get_patroni_cluster(ApiServer &api, ApiCall &call) {
     const std::vector<ClusterMember> nodes = read_members(api);
-    Json members = Json::array();
-    for (const ClusterMember &member : nodes) {
-        members.add(member_json(api, call, member));
-    }
-    Json cluster = Json::object({{"members", std::move(members)}, {"scope", api.config().rest_api_patroni_scope}});
+    const Json members = array_json(nodes, [&](const ClusterMember &member) { return member_json(api, call, member); });
+    Json cluster = Json::object({{"members", members}, {"scope", api.config().rest_api_patroni_scope}});
     if (api.shared().in_maintenance()) {
         cluster.set("pause", true);
     }
@@ -239,7 +248,7 @@ Reply get_patroni_cluster(Api &api, ApiCall &call) {
 }
 
 // Lists [timeline, position, reason, time, member]: how each timeline ended, and when and where the next one began.
-Reply get_patroni_history(Api &api, ApiCall &) {
+Reply get_patroni_history(ApiServer &api, ApiCall &) {
     TimelineHistory history;
     (void)api.shared().read_timelines(history);
     const std::vector<ClusterMember> members = read_members(api);
@@ -248,17 +257,17 @@ Reply get_patroni_history(Api &api, ApiCall &) {
     // changes may share a time. That time belongs to a file that may be written after the change.
     constexpr int64_t kSoonUs = 60000000;
     constexpr int64_t kBeforeUs = 5000000;
-    const std::vector<PastSuccession> successions = read_successions(api);
-    auto next = successions.begin();
+    const std::vector<PrimaryChange> changes = read_primary_changes(api);
+    auto next = changes.begin();
     for (uint32_t i = 0; i < history.count; i++) {
         const TimelineEnd &end = history.ends[i];
         Json line = Json::array();
         line.add(end.timeline).add(end.lsn).add(end.reason.view());
         if (end.time_us != 0) {
             line.add(iso_time(end.time_us));
-            next = std::find_if(next, successions.end(),
-                                [&end](const PastSuccession &s) { return s.time_us >= end.time_us - kBeforeUs; });
-            if (next != successions.end() && next->time_us < end.time_us + kSoonUs) {
+            next = std::find_if(next, changes.end(),
+                                [&end](const PrimaryChange &s) { return s.time_us >= end.time_us - kBeforeUs; });
+            if (next != changes.end() && next->time_us < end.time_us + kSoonUs) {
                 const auto member = std::ranges::find(members, next->node, &ClusterMember::index);
                 if (member != members.end()) {
                     line.add(member->name);
@@ -272,54 +281,21 @@ Reply get_patroni_history(Api &api, ApiCall &) {
 }
 
 // Patroni's failsafe mode is for times when the leader cannot be determined. pgbalancer does not need that mode.
-Reply get_patroni_failsafe(Api &, ApiCall &call) {
-    return call.face->refuse(502, "no_failsafe_mode", "failsafe_mode is not enabled");
+Reply get_patroni_failsafe(ApiServer &, ApiCall &call) {
+    return call.error(502, "no_failsafe_mode", "failsafe_mode is not enabled");
 }
 
-namespace {
-
-using enum HttpMethod;
+// ---- Routing ----
 
 constexpr std::string_view kNodes = "/nodes/";
 
-constexpr ApiRoute kOtherRoutes[] = {
-    {get, "/liveness", Access::anyone, get_patroni_liveness},
-    {get, "/readiness", Access::anyone, get_patroni_readiness},
-    {get, "/patroni", Access::viewer, get_patroni_status},
-    {get, "/metrics", Access::viewer, get_patroni_metrics},
-    {get, "/cluster", Access::viewer, get_patroni_cluster},
-    {get, "/history", Access::viewer, get_patroni_history},
-    {get, "/failsafe", Access::viewer, get_patroni_failsafe},
-    {post, "/failsafe", Access::operate, get_patroni_failsafe},
-    {get, "/config", Access::viewer, get_patroni_config},
-    {patch, "/config", Access::admin, patch_patroni_config},
-    {put, "/config", Access::admin, put_patroni_config},
-    {post, "/switchover", Access::operate, post_patroni_switchover},
-    {delete_, "/switchover", Access::operate, delete_patroni_switchover},
-    {post, "/failover", Access::operate, post_patroni_failover},
-    {post, "/restart", Access::operate, post_patroni_restart},
-    {delete_, "/restart", Access::operate, delete_patroni_restart},
-    {post, "/reinitialize", Access::operate, post_patroni_reinitialize},
-    {post, "/reload", Access::operate, post_patroni_reload},
-    {post, "/citus", Access::operate, refuse_patroni_path},
-    {post, "/mpp", Access::operate, refuse_patroni_path},
-    {post, "/sigterm", Access::operate, refuse_patroni_path},
-};
-
-constexpr auto kPatroniRoutes = [] {
-    std::array<ApiRoute, std::size(kMemberChecks) + std::size(kOtherRoutes)> routes{};
-    auto *next = std::ranges::transform(kMemberChecks, routes.begin(), [](const auto &check) {
-                     return ApiRoute{get, check.first, Access::anyone, get_patroni_check};
-                 }).out;
-    std::ranges::copy(kOtherRoutes, next);
-    return routes;
-}();
-
-bool is_probe(std::string_view path) { return check_named(path) || path == "/liveness" || path == "/readiness"; }
+bool is_patroni_health_check(std::string_view path) {
+    return check_named(path) || path == "/liveness" || path == "/readiness";
+}
 
 // Strips "/nodes/NAME" from the path and selects that node. An unknown name stays in the path, so no route matches.
 // Also treats OPTIONS as HEAD for health checks.
-void read_path(const Api &api, ApiCall &call) {
+void select_node_by_path(const ApiServer &api, ApiCall &call) {
     std::string &path = call.request.path;
     if (path.starts_with(kNodes)) {
         for (const ClusterMember &member : read_members(api)) {
@@ -332,39 +308,56 @@ void read_path(const Api &api, ApiCall &call) {
             }
         }
     }
-    if (call.request.method == options && is_probe(path)) {
-        call.request.method = head;
+    if (call.request.method == HttpMethod::options && is_patroni_health_check(path)) {
+        call.request.method = HttpMethod::head;
     }
 }
 
-HttpResponse refuse_as_patroni(int status, std::string_view, std::string_view message) {
+HttpResponse patroni_error(int status, std::string_view, std::string_view message) {
     return text_response(status, message);
 }
 
-constexpr Face kPatroniFace{.name = "Patroni",
-                            .routes = kPatroniRoutes,
-                            .refuse = refuse_as_patroni,
-                            .is_probe = is_probe,
-                            .way_out = "this port serves Patroni's REST API",
-                            .challenge = "Basic realm=\"pgbalancer\"",
-                            .takes_passwords = true,
-                            .is_open_to_readers = true,
-                            .read_path = read_path};
-
-// The sum cannot overflow: a valid rest_api_patroni_port leaves room for the highest node number.
-uint16_t port_of(const Config &config, int id) { return static_cast<uint16_t>(config.rest_api_patroni_port + id); }
+RouteTable patroni_read_routes() {
+    using enum HttpMethod;
+    RouteTable routes{
+        {get, "/liveness", Access::anyone, get_patroni_liveness},
+        {get, "/readiness", Access::anyone, get_patroni_readiness},
+        {get, "/patroni", Access::viewer, get_patroni_status},
+        {get, "/metrics", Access::viewer, get_patroni_metrics},
+        {get, "/cluster", Access::viewer, get_patroni_cluster},
+        {get, "/history", Access::viewer, get_patroni_history},
+        {get, "/failsafe", Access::viewer, get_patroni_failsafe},
+        {post, "/failsafe", Access::operate, get_patroni_failsafe},
+    };
+    for (const auto &[path, check] : kMemberChecks) {
+        routes.push_back({get, path, Access::anyone, get_patroni_check});
+    }
+    return routes;
+}
 
 } // namespace
 
-const Face &patroni_face() { return kPatroniFace; }
+const ApiDefinition &patroni_api() {
+    static const ApiDefinition api{
+        .name = "Patroni",
+        .routes = join_routes({patroni_read_routes(), patroni_config_routes(), patroni_change_routes()}),
+        .format_error = patroni_error,
+        .is_health_check = is_patroni_health_check,
+        .unknown_path_hint = "this port serves Patroni's REST API",
+        .challenge = "Basic realm=\"pgbalancer\"",
+        .accepts_passwords = true,
+        .allows_anonymous_reads = true,
+        .rewrite_path = select_node_by_path};
+    return api;
+}
 
-std::vector<FacePorts::Wanted> patroni_ports(const Api &api) {
-    std::vector<FacePorts::Wanted> ports;
+std::vector<ApiPort> patroni_ports(const ApiServer &api) {
+    std::vector<ApiPort> ports;
     if (api.config().rest_api_patroni_port == 0) {
         return ports;
     }
     const auto add = [&](int id) {
-        ports.push_back({.port = port_of(api.config(), id), .face = &patroni_face(), .node = id});
+        ports.push_back({.port = port_of(api.config(), id), .definition = &patroni_api(), .node = id});
     };
     add(0);
     for (const ClusterMember &member : read_members(api)) {
@@ -375,11 +368,78 @@ std::vector<FacePorts::Wanted> patroni_ports(const Api &api) {
     return ports;
 }
 
-std::string patroni_url(const Api &api, const ApiCall &call, int id) {
-    const Config &config = api.config();
-    const std::string *host = call.request.header("host");
-    const std::string_view name = host != nullptr ? host_of(*host) : config.rest_api_hostname;
-    return (config.rest_api_ssl_cert.empty() ? "http://" : "https://") + host_and_port(name, port_of(config, id));
+// ---- Request bodies and responses ----
+
+HttpResponse text_response(int status, std::string_view text) {
+    return {.status = status, .content_type = "text/plain; charset=utf-8", .body = std::string(text)};
+}
+
+Result<Json, HttpResponse> read_object(const HttpRequest &request, BodyNeed need) {
+    if (request.body.empty()) {
+        if (need == BodyNeed::optional) {
+            return Json::object();
+        }
+        const bool has_length =
+            request.header("content-length") != nullptr || request.header("transfer-encoding") != nullptr;
+        return text_response(has_length ? 400 : 411, "a JSON object is needed");
+    }
+    auto parsed = parse_body(request.body);
+    if (!parsed) {
+        return text_response(400, parsed.error().message);
+    }
+    if (!parsed->is_object() || (parsed->names().empty() && need == BodyNeed::required)) {
+        return text_response(400, "the body must be a non-empty JSON object");
+    }
+    return std::move(*parsed);
+}
+
+std::optional<std::string> BodyReader::text(const char *name) {
+    const Json value = object_.member(name);
+    if (value.is_null()) {
+        return std::nullopt;
+    }
+    if (value.integer()) {
+        return std::to_string(*value.integer()); // a timeout or a version may be sent as a number
+    }
+    if (!value.string()) {
+        problem_ = std::string(name) + " must be a string";
+        return std::nullopt;
+    }
+    return std::string(*value.string());
+}
+
+bool BodyReader::flag(const char *name) const {
+    const Json value = object_.member(name);
+    if (value.string()) {
+        static constexpr std::string_view kYes[] = {"on", "true", "yes", "1"};
+        return std::ranges::any_of(kYes, [&](std::string_view yes) { return same_word(*value.string(), yes); });
+    }
+    return value.boolean() == true || value.integer() == 1;
+}
+
+ScheduledTime read_schedule(std::string_view text, std::string_view action, int64_t now_us) {
+    const auto time = parse_timestamp(text);
+    if (!time && time.error() == TimestampFault::no_zone) {
+        return {.status = 400,
+                .problem = fmt::format("Timezone information is mandatory for the scheduled {}", action)};
+    }
+    if (!time) {
+        return {.status = 422,
+                .problem = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"};
+    }
+    if (*time <= now_us) {
+        return {.status = 422, .problem = fmt::format("Cannot schedule {} in the past", action)};
+    }
+    return {.at_us = *time};
+}
+
+std::optional<uint32_t> read_seconds(std::string_view text) {
+    constexpr std::chrono::seconds kMax = std::chrono::days(30);
+    const auto duration = parse_duration(text, DurationUnit::seconds).value_or(std::chrono::milliseconds(0));
+    const auto seconds = std::chrono::duration_cast<std::chrono::seconds>(duration);
+    return seconds.count() > 0 && seconds == duration && seconds <= kMax
+               ? std::optional(static_cast<uint32_t>(seconds.count()))
+               : std::nullopt;
 }
 
 } // namespace pgbalancer

@@ -6,10 +6,7 @@
 #pragma once
 
 #include "common/json.h"
-#include "restapi/core/api_server.h"
 #include "restapi/core/route.h"
-#include "restapi/patroni/member.h"
-#include "shm/shared_state.h"
 
 #include <chrono>
 #include <cstdint>
@@ -20,23 +17,16 @@
 
 namespace pgbalancer {
 
-const Face &patroni_face();
+RouteTable patroni_config_routes(); // in dynamic_config.cpp
+RouteTable patroni_change_routes(); // in change_routes.cpp
 
 // Returns one port for each current node. The port of node 0 is included even if that node does not exist.
-std::vector<FacePorts::Wanted> patroni_ports(const Api &api);
+std::vector<ApiPort> patroni_ports(const ApiServer &api);
 
-// Returns the base URL of that node's Patroni API, with the host name that the caller used.
-std::string patroni_url(const Api &api, const ApiCall &call, int id);
-
-// PART
-// helpers of the Patroni face: request bodies as Patroni's tools send them, and plain text responses.
-// Pure.
+// ---- Request bodies as Patroni's tools send them, and plain text responses. Pure. ----
 
 // Responds as text/plain, so that a member name in the text is never interpreted as markup.
 HttpResponse text_response(int status, std::string_view text);
-
-// How long a request waits for an operation. This is long because operations always end, and a client can disconnect.
-inline constexpr std::chrono::hours kLongestOperation{24};
 
 // read_object() parses the body as a JSON object. It ignores Content-Type, because curl -d declares a form.
 enum class BodyNeed : uint8_t { required, optional };
@@ -68,48 +58,5 @@ ScheduledTime read_schedule(std::string_view text, std::string_view action, int6
 
 // Parses "90", "90s", "5min" or "1h" as whole seconds, from 1 second to 30 days. Returns nullopt otherwise.
 std::optional<uint32_t> read_seconds(std::string_view text);
-
-// PART
-// shows and deletes scheduled switchovers and restarts in the format of Patroni's API.
-
-std::optional<Schedule> scheduled_switchover(const SharedState &shared);
-// `node` is an index in the node table.
-std::optional<Schedule> scheduled_restart(const SharedState &shared, int node);
-
-Json switchover_json(const Schedule &schedule, const std::vector<ClusterMember> &members);
-Json restart_json(const Schedule &schedule);
-
-// Deletes the schedule and responds with the text `deleted`. Without a schedule, responds 404 with the text `none`.
-Reply delete_schedule(Api &api, ApiCall &call, const std::optional<Schedule> &schedule, std::string_view deleted,
-                      std::string_view none);
-
-// PART
-// the handlers of the route table in patroni_face.cpp, grouped by source file.
-
-// patroni_health.cpp
-Reply get_patroni_check(Api &api, ApiCall &call);
-Reply get_patroni_liveness(Api &api, ApiCall &call);
-Reply get_patroni_readiness(Api &api, ApiCall &call);
-Reply get_patroni_status(Api &api, ApiCall &call);
-// patroni_metrics.cpp
-Reply get_patroni_metrics(Api &api, ApiCall &call);
-// patroni_cluster.cpp
-Reply get_patroni_cluster(Api &api, ApiCall &call);
-Reply get_patroni_history(Api &api, ApiCall &call);
-Reply get_patroni_failsafe(Api &api, ApiCall &call);
-// patroni_config.cpp
-Reply get_patroni_config(Api &api, ApiCall &call);
-Reply patch_patroni_config(Api &api, ApiCall &call);
-Reply put_patroni_config(Api &api, ApiCall &call);
-// patroni_switchover.cpp
-Reply post_patroni_switchover(Api &api, ApiCall &call);
-Reply delete_patroni_switchover(Api &api, ApiCall &call);
-Reply post_patroni_failover(Api &api, ApiCall &call);
-// patroni_server.cpp
-Reply post_patroni_restart(Api &api, ApiCall &call);
-Reply delete_patroni_restart(Api &api, ApiCall &call);
-Reply post_patroni_reinitialize(Api &api, ApiCall &call);
-Reply post_patroni_reload(Api &api, ApiCall &call);
-Reply refuse_patroni_path(Api &api, ApiCall &call);
 
 } // namespace pgbalancer

@@ -25,7 +25,7 @@ void mark_session(void *, void *, CRYPTO_EX_DATA *data, int index, long, void *)
 
 struct Nobody final : HttpServer::Owner {
     void on_request(HttpTicket, HttpRequest, const HttpPeer &) override {}
-    HeadVerdict on_head(const HttpRequest &, const HttpPeer &) override { return {}; }
+    HeadDecision on_head(const HttpRequest &, const HttpPeer &) override { return {}; }
     HttpResponse on_bad_request(const HttpRequest &, const HttpPeer &, int, const std::string &) override { return {}; }
 };
 

@@ -23,7 +23,7 @@ struct Answering final : HttpServer::Owner {
         }
         server->respond(ticket, std::move(response));
     }
-    HeadVerdict on_head(const HttpRequest &, const HttpPeer &) override { return {}; }
+    HeadDecision on_head(const HttpRequest &, const HttpPeer &) override { return {}; }
     HttpResponse on_bad_request(const HttpRequest &, const HttpPeer &, int, const std::string &) override { return {}; }
 };
 

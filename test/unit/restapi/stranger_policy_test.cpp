@@ -54,7 +54,7 @@ TEST(changes_come_from_this_machine) {
             request.headers.push_back({.name = "origin", .value = c.origin});
         }
         const auto peer = PeerAddress::from_text(c.peer);
-        if (!peer || judge_stranger(config, kMachine, kOwner, request, *peer) != c.expected) {
+        if (!peer || unauthenticated_access(config, kMachine, kOwner, request, *peer) != c.expected) {
             fail_msg("from %s, origin %s, host %s", c.peer, c.origin != nullptr ? c.origin : "none", c.host);
         }
     }
@@ -91,8 +91,8 @@ TEST(accounts_are_told_apart_on_a_socket) {
         request.headers.push_back({.name = c.header, .value = "localhost"});
         Config open = config;
         open.rest_api_allow_unauthenticated_changes = true;
-        const Access access = judge_stranger(config, kMachine, c.ours, request, c.peer);
-        const bool wide = judge_stranger(open, kMachine, c.ours, request, c.peer) == Access::admin;
+        const Access access = unauthenticated_access(config, kMachine, c.ours, request, c.peer);
+        const bool wide = unauthenticated_access(open, kMachine, c.ours, request, c.peer) == Access::admin;
         if (access != c.expected || wide != (std::string_view(c.header) != "origin")) {
             fail_msg("case %zu", i);
         }
@@ -105,8 +105,8 @@ TEST(a_proxy_is_somebody_else) {
     for (const char *name : {"x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via"}) {
         HttpRequest request;
         request.headers = {{.name = "host", .value = "localhost"}, {.name = name, .value = ""}};
-        if (judge_stranger(config_with(false, nullptr), kMachine, kOwner, request, *here) != Access::viewer ||
-            judge_stranger(config_with(true, nullptr), kMachine, kOwner, request, *here) != Access::admin) {
+        if (unauthenticated_access(config_with(false, nullptr), kMachine, kOwner, request, *here) != Access::viewer ||
+            unauthenticated_access(config_with(true, nullptr), kMachine, kOwner, request, *here) != Access::admin) {
             fail_msg("%s", name);
         }
     }

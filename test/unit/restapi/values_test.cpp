@@ -1,9 +1,8 @@
 // The small values that answers are made of: JSON, metrics, rates, and which route a path means.
 #include "common/json.h"
 #include "restapi/core/reports.h"
-#include "restapi/helios/helios_face.h"
-#include "restapi/http/metrics_text.h"
 #include "restapi/http/http_message.h"
+#include "restapi/http/metrics_text.h"
 #include "restapi/native/native_api.h"
 
 #include <cmath>
@@ -118,16 +117,16 @@ TEST(rates_are_those_of_the_last_seconds) {
 }
 
 TEST(paths_mean_routes) {
-    const RouteMatch node = find_route(native_face().routes, HttpMethod::head, "/api/v1/nodes/7");
+    const RouteMatch node = find_route(native_api().routes, HttpMethod::head, "/api/v1/nodes/7");
     const std::string argument = node.arguments.empty() ? "" : node.arguments[0];
-    const RouteMatch wrong_method = find_route(native_face().routes, HttpMethod::put, "/api/v1/nodes/7");
+    const RouteMatch wrong_method = find_route(native_api().routes, HttpMethod::put, "/api/v1/nodes/7");
     assert_true(node.route != nullptr && node.route->pattern == "/api/v1/nodes/:id");
     assert_string_equal(argument.c_str(), "7");
     assert_null(wrong_method.route);
     assert_string_equal(wrong_method.allowed.c_str(), "GET, HEAD, OPTIONS");
     for (const char *path :
          {"", "*", "/api/v1/nodes/", "/api/v1/nodes/7/", "/api/v1/nodes//weight", "/api/v1", "//", "x"}) {
-        const bool found = !find_route(native_face().routes, HttpMethod::get, path).allowed.empty();
+        const bool found = !find_route(native_api().routes, HttpMethod::get, path).allowed.empty();
         if (found) {
             fail_msg("\"%s\" is a path of something", path);
         }
@@ -137,10 +136,10 @@ TEST(paths_mean_routes) {
 // Two routes of the same method on one path: the second would never be reached.
 TEST(routes_are_unique) {
     std::set<std::string> seen;
-    for (const ApiRoute &route : native_face().routes) {
+    for (const ApiRoute &route : native_api().routes) {
         const std::string name = std::string(method_text(route.method)) + " " + std::string(route.pattern);
         const bool fresh = seen.insert(name).second;
-        if (!fresh || route.handler == nullptr || route.summary.empty() || route.answer.empty()) {
+        if (!fresh || route.handler == nullptr || route.summary.empty() || route.response.empty()) {
             fail_msg("%s", name.c_str());
         }
     }
@@ -162,7 +161,7 @@ TEST(some_arguments_have_several_parts) {
         {HttpMethod::get, "/nodes/", nullptr},
     };
     for (const auto &[method, path, argument] : cases) {
-        const RouteMatch match = find_route(helios_face().routes, method, path);
+        const RouteMatch match = find_route(helios_api().routes, method, path);
         const std::string got = match.route != nullptr ? match.arguments.at(0) : "none";
         assert_string_equal(got.c_str(), argument == nullptr ? "none" : argument);
     }
