@@ -1,4 +1,4 @@
-// Who may do what where nobody is asked for credentials: it depends on where he is, and on whom he speaks for.
+// The rights of callers when rest_api_auth is off. They depend on the caller's address, account and headers.
 #include "restapi/access/access_policy.h"
 
 #include "unit/test.h"
@@ -11,20 +11,20 @@ constexpr const char *kMachine = "box";
 constexpr uid_t kOwner = 26;
 constexpr uid_t kNobody = 65534;
 
-Config config_with(bool trusts_everybody, const char *origins) {
+Config config_with(bool allows_changes, const char *origins) {
     Config config;
     config.rest_api_hostname = "DB.example";
     config.rest_api_cors_enabled = origins != nullptr;
     config.rest_api_cors_origins = origins != nullptr ? origins : "*";
-    config.rest_api_allow_unauthenticated_changes = trusts_everybody;
+    config.rest_api_allow_unauthenticated_changes = allows_changes;
     return config;
 }
 
 TEST(changes_come_from_this_machine) {
     const struct {
         const char *peer;
-        bool trusts_everybody; // rest_api_allow_unauthenticated_changes
-        const char *origin;    // null: no browser
+        bool allows_changes; // rest_api_allow_unauthenticated_changes
+        const char *origin;  // null: no browser
         const char *host;
         Access expected;
     } cases[] = {
@@ -47,7 +47,7 @@ TEST(changes_come_from_this_machine) {
         {kAway, false, "http://localhost:8080", "localhost:8080", Access::viewer},
     };
     for (const auto &c : cases) {
-        const Config config = config_with(c.trusts_everybody, "https://other.example, https://listed.example");
+        const Config config = config_with(c.allows_changes, "https://other.example, https://listed.example");
         HttpRequest request;
         request.headers.push_back({.name = "host", .value = c.host});
         if (c.origin != nullptr) {
@@ -60,7 +60,7 @@ TEST(changes_come_from_this_machine) {
     }
 }
 
-TEST(accounts_are_told_apart_on_a_socket) {
+TEST(the_account_counts_on_a_unix_socket) {
     using enum LocalChanges;
     const HttpPeer here = *PeerAddress::from_text(kHere);
     const auto account = [](uid_t uid) { return HttpPeer(PeerAddress(), uid); };
@@ -68,7 +68,7 @@ TEST(accounts_are_told_apart_on_a_socket) {
         LocalChanges whose;
         HttpPeer peer;
         uid_t ours;
-        const char *header; // "host" says nothing
+        const char *header; // "host" is a header without effect
         Access expected;
     } cases[] = {
         {anyone, here, kOwner, "host", Access::admin},
@@ -81,7 +81,7 @@ TEST(accounts_are_told_apart_on_a_socket) {
         {owner, account(0), kOwner, "x-forwarded-for", Access::viewer},
         {owner, account(0), kOwner, "origin", Access::viewer},
         {owner, account(0), kNobody, "host", Access::admin},
-        {owner, account(kNobody), kNobody, "host", Access::viewer}, // may be anybody's, from outside a container
+        {owner, account(kNobody), kNobody, "host", Access::viewer}, // may be any account outside a container
     };
     for (size_t i = 0; i < std::size(cases); i++) {
         const auto &c = cases[i];
@@ -99,8 +99,8 @@ TEST(accounts_are_told_apart_on_a_socket) {
     }
 }
 
-// Whom a proxy speaks for may be anywhere.
-TEST(a_proxy_is_somebody_else) {
+// A proxy's clients may be on any machine.
+TEST(a_local_proxy_may_only_read) {
     const auto here = PeerAddress::from_text(kHere);
     for (const char *name : {"x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via"}) {
         HttpRequest request;
@@ -112,7 +112,7 @@ TEST(a_proxy_is_somebody_else) {
     }
 }
 
-TEST(names_that_were_made_to_point_here) {
+TEST(dns_rebinding_is_refused) {
     const struct {
         const char *peer;
         const char *host;
@@ -132,7 +132,7 @@ TEST(names_that_were_made_to_point_here) {
         {kHere, "127.0.0.1.evil.example", nullptr, true},
         // Prometheus on another machine knows this one by some name.
         {kAway, "pgbalancer.example:8080", nullptr, false},
-        // Pages of these may read in any case.
+        // Pages of these origins may read anyway.
         {kHere, "admin.example", "https://admin.example", false},
         {kHere, "admin.example", "*", false},
         {kHere, "evil.example", "https://admin.example", true},

@@ -1,4 +1,4 @@
-// The small values that answers are made of: JSON, metrics, rates, and which route a path means.
+// The parts that the APIs are made of: JSON, metrics, rates, routes, and the files of the dashboard.
 #include "common/json.h"
 #include "restapi/core/reports.h"
 #include "restapi/http/http_message.h"
@@ -29,11 +29,8 @@ TEST(json_holds_any_text) {
                                       "\"nan\":null,\"whole\":9007199254740993,\"yes\":true,\"none\":null}");
 }
 
-TEST(what_is_no_utf8_is_replaced) {
-    struct {
-        const char *text;
-        const char *valid;
-    } const cases[] = {
+TEST(invalid_utf8_is_replaced) {
+    const std::pair<const char *, const char *> cases[] = {
         {"\xf0\x9f\x98\x80", "\xf0\x9f\x98\x80"},
         {"\xc0\x80", "\xef\xbf\xbd\xef\xbf\xbd"},                 // overlong
         {"\xed\xa0\x80", "\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd"}, // a surrogate
@@ -41,19 +38,14 @@ TEST(what_is_no_utf8_is_replaced) {
         {"\xf4\x90\x80\x80", "\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd\xef\xbf\xbd"},
     };
     for (const auto &[text, valid] : cases) {
-        const std::string got = valid_utf8(text);
-        assert_string_equal(got.c_str(), valid);
+        assert_true(valid_utf8(text) == valid);
     }
 }
 
-TEST(a_body_that_is_no_json_says_where) {
+TEST(a_json_error_gives_its_position) {
     const auto broken = parse_body("{\"a\": }");
-    const auto twice = parse_body("{\"a\":1,\"a\":2}");
-    const auto deep = parse_body(std::string(100000, '['));
-    const auto number = parse_body("1");
-    const std::string message = broken ? "" : broken.error().message;
-    assert_true(message.find("line 1, column 7") != std::string::npos);
-    assert_false(twice || deep || number);
+    assert_true(!broken && broken.error().message.find("line 1, column 7") != std::string::npos);
+    assert_false(parse_body("{\"a\":1,\"a\":2}") || parse_body(std::string(100000, '[')) || parse_body("1"));
 }
 
 std::string metrics(MetricsFormat format) {
@@ -66,7 +58,7 @@ std::string metrics(MetricsFormat format) {
     return text.finish();
 }
 
-TEST(openmetrics_is_for_who_wants_it) {
+TEST(the_accept_header_selects_openmetrics) {
     using enum MetricsFormat;
     constexpr std::pair<const char *, MetricsFormat> cases[] = {
         {"", prometheus},
@@ -120,7 +112,7 @@ TEST(rates_are_those_of_the_last_seconds) {
     assert_true(rates.error_rate == 0.25);
 }
 
-TEST(paths_mean_routes) {
+TEST(a_path_selects_its_route) {
     const RouteMatch node = find_route(native_api().routes, HttpMethod::head, "/api/v1/nodes/7");
     const std::string argument = node.arguments.empty() ? "" : node.arguments[0];
     const RouteMatch wrong_method = find_route(native_api().routes, HttpMethod::put, "/api/v1/nodes/7");
@@ -130,14 +122,11 @@ TEST(paths_mean_routes) {
     assert_string_equal(wrong_method.allowed.c_str(), "GET, HEAD, OPTIONS");
     for (const char *path :
          {"", "*", "/api/v1/nodes/", "/api/v1/nodes/7/", "/api/v1/nodes//weight", "/api/v1", "//", "x"}) {
-        const bool found = !find_route(native_api().routes, HttpMethod::get, path).allowed.empty();
-        if (found) {
-            fail_msg("\"%s\" is a path of something", path);
-        }
+        assert_true(find_route(native_api().routes, HttpMethod::get, path).allowed.empty());
     }
 }
 
-// Two routes of the same method on one path: the second would never be reached.
+// If two routes had the same method and path, the second would never be reached.
 TEST(routes_are_unique) {
     std::set<std::string> seen;
     for (const ApiRoute &route : native_api().routes) {
@@ -171,8 +160,8 @@ TEST(some_arguments_have_several_parts) {
     }
 }
 
-// The first is Prometheus' own header, the last but one what browsers' libraries send.
-TEST(exposition_text_is_for_who_names_it) {
+// The first header is Prometheus' own. The last but one is what browsers' libraries send.
+TEST(the_accept_header_selects_metrics_text) {
     const std::pair<const char *, bool> cases[] = {
         {"application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.2", true},
         {"text/plain", true},
@@ -185,10 +174,9 @@ TEST(exposition_text_is_for_who_names_it) {
     }
 }
 
-// PART
-// The dashboard as it is in the binary: whole, and nothing from elsewhere.
+// ---- The dashboard as compiled into the program: it is complete, and loads nothing from elsewhere ----
 
-// What stands between `before` and the next `after`, each time.
+// Returns each text between `before` and the next `after`.
 std::vector<std::string> between(std::string_view text, std::string_view before, char after) {
     std::vector<std::string> found;
     for (size_t at = text.find(before); at != std::string_view::npos; at = text.find(before, at + 1)) {
@@ -198,7 +186,7 @@ std::vector<std::string> between(std::string_view text, std::string_view before,
     return found;
 }
 
-TEST(everything_named_is_there) {
+TEST(the_dashboard_has_all_files_it_names) {
     const std::string_view page = find_static_file("index.html")->content;
     size_t named = 0;
     for (const char *attribute : {"href=\"ui/", "src=\"ui/"}) {
@@ -210,7 +198,7 @@ TEST(everything_named_is_there) {
         }
     }
     assert_true(named >= 4);
-    // Modules name each other; each is reached from the first.
+    // Follow the imports, starting at the first module.
     std::vector<std::string> modules = {"main.mjs"};
     for (size_t i = 0; i < modules.size(); i++) {
         const StaticFile *file = find_static_file(modules[i]);

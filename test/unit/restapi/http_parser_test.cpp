@@ -1,4 +1,4 @@
-// Requests in any pieces; and all that is refused because someone else might read it differently.
+// Parsing requests that arrive in any pieces, and refusing all that a proxy might read differently.
 #include "restapi/http/http_parser.h"
 
 #include <vector>
@@ -32,7 +32,7 @@ std::string read_whole(std::string_view text) {
     return outcome(parser);
 }
 
-// The same bytes in two pieces, cut at each place, and one by one: it must not matter.
+// The result must be the same if the bytes arrive in two pieces, cut at any place, or one by one.
 std::string read_in_pieces(std::string_view text) {
     const std::string whole = read_whole(text);
     for (size_t cut = 0; cut <= text.size(); cut++) {
@@ -79,7 +79,7 @@ TEST(requests_are_read) {
     }
 }
 
-TEST(what_is_ambiguous_or_wrong_is_refused) {
+TEST(ambiguous_or_invalid_requests_are_refused) {
     const std::string long_target = "GET /" + std::string(120, 'x') + " HTTP/1.1\r\nHost: a\r\n\r\n";
     const std::string long_line = "GET /" + std::string(400, 'x');
     const std::string long_head = "GET / HTTP/1.1\r\nHost: " + std::string(400, 'x');
@@ -151,7 +151,7 @@ TEST(one_request_follows_the_other) {
     assert_string_equal(two.c_str(), "GET /2 host=a");
 }
 
-TEST(a_client_may_wait_for_permission) {
+TEST(a_client_may_expect_100_continue) {
     HttpParser parser(kSmall);
     parser.feed("POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n");
     const bool first = parser.take_expectation();
@@ -170,8 +170,8 @@ TEST(parameters_are_decoded) {
     assert_true(a == "1" && b == "x y&z" && c == "" && !d);
 }
 
-// Whoever decides about it sees the head before the body is there, and may take less of it.
-TEST(heads_come_first) {
+// The server's owner sees the head before the body arrives, and may lower the body limit.
+TEST(the_head_is_available_before_the_body) {
     HttpParser parser(kSmall);
     parser.feed("POST /x HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r");
     const bool early = parser.take_head();

@@ -1,4 +1,4 @@
-// The HTTP server over socket pairs, turn by turn: a large answer holds up nobody, and what follows it waits for it.
+// The HTTP server over socket pairs, turn by turn: large responses, their order, and a lack of memory.
 #include "common/event_loop.h"
 #include "restapi/http/http_server.h"
 
@@ -15,14 +15,16 @@ using namespace pgbalancer;
 constexpr size_t kPieces = 200;
 constexpr size_t kPieceBytes = 10000;
 
-struct Answering final : HttpServer::Owner {
-    HttpServer *server = nullptr;
+// A server that answers every request at once.
+struct TestServer final : HttpServer::Owner {
+    EventLoop loop;
+    HttpServer server{loop, *this, {}};
     void on_request(HttpTicket ticket, HttpRequest request, const HttpPeer &) override {
         HttpResponse response{.body = "begin"};
         if (request.path == "/large") {
             response.more.assign(kPieces, std::string(kPieceBytes, 'x'));
         }
-        server->respond(ticket, std::move(response));
+        server.respond(ticket, std::move(response));
     }
     HeadDecision on_head(const HttpRequest &, const HttpPeer &) override { return {}; }
     HttpResponse on_bad_request(const HttpRequest &, const HttpPeer &, int, const std::string &) override { return {}; }
@@ -37,21 +39,19 @@ class Client {
             server.serve(UniqueFd(ends[0]), *PeerAddress::from_text("127.0.0.1"));
         }
     }
-    void ask(const std::string &path, const std::string &fields = "") {
+    void get(const std::string &path, const std::string &fields = "") {
         const std::string request = "GET " + path + " HTTP/1.1\r\nHost: localhost\r\n" + fields + "\r\n";
         (void)!write(fd_.get(), request.data(), request.size());
     }
-    // What has come since the last time.
+    // Returns the number of bytes that have arrived since the last call.
     size_t read() {
         char bytes[65536];
         const size_t before = got_.size();
-        for (ssize_t n = 0; (n = ::read(fd_.get(), bytes, sizeof bytes)) != -1;
-             got_.append(bytes, static_cast<size_t>(n))) {
-            if (n == 0) {
-                closed_ = true;
-                break;
-            }
+        ssize_t n = 0;
+        while ((n = ::read(fd_.get(), bytes, sizeof bytes)) > 0) {
+            got_.append(bytes, static_cast<size_t>(n));
         }
+        closed_ = closed_ || n == 0;
         return got_.size() - before;
     }
     const std::string &got() const { return got_; }
@@ -63,21 +63,18 @@ class Client {
     bool closed_ = false;
 };
 
-TEST(nobody_waits_for_a_large_answer) {
-    EventLoop loop;
-    Answering owner;
-    HttpServer server(loop, owner, {});
-    owner.server = &server;
-    Client large(server);
-    Client small(server);
-    large.ask("/large");
+TEST(a_large_response_delays_no_other_client) {
+    TestServer test;
+    Client large(test.server);
+    Client small(test.server);
+    large.get("/large");
     size_t most_in_a_turn = 0;
-    while (large.got().empty() && loop.turn()) {
+    while (large.got().empty() && test.loop.turn()) {
         most_in_a_turn = std::max(most_in_a_turn, large.read());
     }
-    small.ask("/small");
+    small.get("/small");
     size_t meanwhile = 0;
-    while (small.got().empty() && loop.turn()) {
+    while (small.got().empty() && test.loop.turn()) {
         const size_t more = large.read();
         most_in_a_turn = std::max(most_in_a_turn, more);
         meanwhile += more;
@@ -87,16 +84,13 @@ TEST(nobody_waits_for_a_large_answer) {
     assert_true(meanwhile <= 6 * kPieceBytes);
 }
 
-TEST(answers_keep_their_order) {
-    EventLoop loop;
-    Answering owner;
-    HttpServer server(loop, owner, {});
-    owner.server = &server;
-    Client client(server);
-    client.ask("/large");
-    client.ask("/small");
-    client.ask("/large", "Connection: close\r\n");
-    while (!client.closed() && loop.turn()) {
+TEST(responses_keep_their_order) {
+    TestServer test;
+    Client client(test.server);
+    client.get("/large");
+    client.get("/small");
+    client.get("/large", "Connection: close\r\n");
+    while (!client.closed() && test.loop.turn()) {
         client.read();
     }
     const std::string large = "begin" + std::string(kPieces * kPieceBytes, 'x');
@@ -108,13 +102,12 @@ TEST(answers_keep_their_order) {
     assert_true(first != std::string::npos && second != std::string::npos && whole);
 }
 
-// PART
-// The HTTP server when libevent has no memory for a connection. A program of its own: it gives libevent its memory.
+// ---- libevent gets its memory from allocate(), so that a test can make it fail ----
 
-bool none_left = false;
+bool out_of_memory = false;
 int sessions_freed = 0;
 
-void *allocate(size_t size) { return none_left ? nullptr : malloc(size); }
+void *allocate(size_t size) { return out_of_memory ? nullptr : malloc(size); }
 
 void on_session_freed(void *, void *ours, CRYPTO_EX_DATA *, int, long, void *) {
     sessions_freed += ours != nullptr ? 1 : 0;
@@ -123,29 +116,21 @@ void mark_session(void *, void *, CRYPTO_EX_DATA *data, int index, long, void *)
     CRYPTO_set_ex_data(data, index, &sessions_freed);
 }
 
-struct Nobody final : HttpServer::Owner {
-    void on_request(HttpTicket, HttpRequest, const HttpPeer &) override {}
-    HeadDecision on_head(const HttpRequest &, const HttpPeer &) override { return {}; }
-    HttpResponse on_bad_request(const HttpRequest &, const HttpPeer &, int, const std::string &) override { return {}; }
-};
-
 TEST(a_tls_connection_that_cannot_be_made_is_closed) {
     SSL_get_ex_new_index(0, nullptr, mark_session, nullptr, on_session_freed);
-    EventLoop loop;
-    Nobody nobody;
-    HttpServer server(loop, nobody, {});
-    server.use_tls(TlsContext(SSL_CTX_new(TLS_server_method())));
+    TestServer test;
+    test.server.use_tls(TlsContext(SSL_CTX_new(TLS_server_method())));
     int ends[2];
     const bool made = socketpair(AF_UNIX, SOCK_STREAM, 0, ends) == 0;
-    none_left = true;
-    server.serve(UniqueFd(ends[0]), *PeerAddress::from_text("127.0.0.1"));
-    none_left = false;
+    out_of_memory = true;
+    test.server.serve(UniqueFd(ends[0]), *PeerAddress::from_text("127.0.0.1"));
+    out_of_memory = false;
     char byte = 0;
     const bool closed = recv(ends[1], &byte, 1, MSG_DONTWAIT) == 0;
     close(ends[1]);
     assert_true(made && closed);
     assert_int_equal(sessions_freed, 1);
-    assert_int_equal(server.connection_count(), 0);
+    assert_int_equal(test.server.connection_count(), 0);
 }
 
 BEFORE_TESTS { event_set_mem_functions(allocate, realloc, free); }

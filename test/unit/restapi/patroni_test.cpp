@@ -1,4 +1,4 @@
-// Which of Patroni's health checks says yes of a node in which state, and what nodes are called there.
+// Patroni's API: the health checks that a member passes, members' names, the dynamic configuration, and request bodies.
 #include "restapi/patroni/dynamic_config.h"
 #include "restapi/patroni/member.h"
 #include "restapi/patroni/patroni_api.h"
@@ -37,7 +37,7 @@ ClusterMember standby(SyncRole sync = SyncRole::none) {
     return member;
 }
 
-HttpRequest asked(const std::string &target) {
+HttpRequest request_to(const std::string &target) {
     HttpRequest request;
     request.method = HttpMethod::get;
     request.path = target.substr(0, target.find('?'));
@@ -45,25 +45,24 @@ HttpRequest asked(const std::string &target) {
     return request;
 }
 
-// The paths that say yes, with blanks between them.
-std::string yes_of(const ClusterMember &member) {
+// Returns the paths of the checks that the member passes, separated by blanks.
+std::string passing_paths(const ClusterMember &member) {
     std::string paths;
     for (const auto &[path, check] : kMemberChecks) {
-        if (passes(check, member, asked(std::string(path)))) {
+        if (passes(check, member, request_to(std::string(path)))) {
             paths += (paths.empty() ? "" : " ") + std::string(path);
         }
     }
     return paths;
 }
 
-TEST(each_state_has_its_paths) {
+TEST(each_member_state_passes_its_checks) {
     const std::string leads = "/ /primary /master /read-write /leader /read-only /read-only-sync "
                               "/read-only-synchronous /read-only-quorum /health";
     ClusterMember unbalanced = standby();
     unbalanced.is_balanced = false;
-    ClusterMember held = primary(); // while another takes its place
+    ClusterMember held = primary(); // during a switchover
     held.leads = false;
-    ClusterMember nobody;
     const struct {
         const char *what;
         ClusterMember member;
@@ -83,16 +82,16 @@ TEST(each_state_has_its_paths) {
         {"down", member_with(NodeStatus::down, NodeRole::standby), ""},
         {"starting", member_with(NodeStatus::starting, NodeRole::standby), ""},
         {"no role", member_with(NodeStatus::up, NodeRole::unknown), ""},
-        {"no such node", nobody, ""},
+        {"no such node", ClusterMember(), ""},
     };
     for (const auto &c : cases) {
-        if (yes_of(c.member) != c.yes) {
-            fail_msg("%s: %s", c.what, yes_of(c.member).c_str());
+        if (passing_paths(c.member) != c.yes) {
+            fail_msg("%s: %s", c.what, passing_paths(c.member).c_str());
         }
     }
 }
 
-TEST(a_query_asks_for_more) {
+TEST(query_parameters_restrict_a_check) {
     ClusterMember tagged = standby();
     tagged.tags = *NodeTags::parse("region=eu, rack=7, clonefrom");
     ClusterMember unknown = standby();
@@ -105,7 +104,7 @@ TEST(a_query_asks_for_more) {
         const char *target;
         bool expected;
     } cases[] = {
-        {standby(), "/replica?lag=16384", true}, // so far behind it is
+        {standby(), "/replica?lag=16384", true}, // exactly the standby's lag
         {standby(), "/replica?lag=16383", false},
         {standby(), "/replica?lag=16kB", true},
         {standby(), "/replica?lag=15kB", false},
@@ -136,7 +135,7 @@ TEST(a_query_asks_for_more) {
         {standby(), "/replica?other=1", true},
     };
     for (const auto &c : cases) {
-        const HttpRequest request = asked(c.target);
+        const HttpRequest request = request_to(c.target);
         const auto check = check_named(request.path);
         if (!check || passes(*check, c.member, request) != c.expected) {
             fail_msg("%s", c.target);
@@ -144,20 +143,15 @@ TEST(a_query_asks_for_more) {
     }
 }
 
-TEST(readiness_goes_by_what_is_shown_or_by_what_is_had) {
-    const bool shown = is_ready(standby(), asked("/readiness?lag=1kB"));
-    const bool had = is_ready(standby(), asked("/readiness?lag=1kB&mode=write"));
-    const bool any = is_ready(standby(), asked("/readiness"));
-    const bool leader = is_ready(primary(), asked("/readiness?lag=0"));
-    const bool detached = is_ready(member_with(NodeStatus::detached, NodeRole::standby), asked("/readiness"));
-    assert_false(shown);
-    assert_true(had);
-    assert_true(any);
-    assert_true(leader);
-    assert_false(detached);
+TEST(readiness_uses_replay_or_receive_lag) {
+    assert_false(is_ready(standby(), request_to("/readiness?lag=1kB")));
+    assert_true(is_ready(standby(), request_to("/readiness?lag=1kB&mode=write")));
+    assert_true(is_ready(standby(), request_to("/readiness")));
+    assert_true(is_ready(primary(), request_to("/readiness?lag=0")));
+    assert_false(is_ready(member_with(NodeStatus::detached, NodeRole::standby), request_to("/readiness")));
 }
 
-TEST(members_have_names_of_their_own) {
+TEST(member_names_are_unique) {
     Config config;
     const auto add = [&config](const char *name, const char *host, uint16_t port, bool removed = false) {
         BackendConfig backend;
@@ -181,19 +175,15 @@ TEST(members_have_names_of_their_own) {
 }
 
 TEST(times_are_as_python_writes_them) {
-    const std::string whole = iso_time(1569321360000000);
-    const std::string fraction = iso_time(1569321360000042, ' ');
-    assert_string_equal(whole.c_str(), "2019-09-24T10:36:00+00:00");
-    assert_string_equal(fraction.c_str(), "2019-09-24 10:36:00.000042+00:00");
+    assert_true(iso_time(1569321360000000) == "2019-09-24T10:36:00+00:00");
+    assert_true(iso_time(1569321360000042, ' ') == "2019-09-24 10:36:00.000042+00:00");
 }
 
-// PART
-// Patroni's dynamic configuration: what a patch makes of a document, what of it is pgbalancer's own; and the texts that
-// come with changes.
+// ---- The dynamic configuration ----
 
 Json json(const char *text) { return *Json::parse(text); }
 
-TEST(patches_go_into_the_depth) {
+TEST(patches_apply_recursively) {
     const struct {
         const char *document, *patch, *expected;
     } cases[] = {
@@ -212,7 +202,7 @@ TEST(patches_go_into_the_depth) {
     }
 }
 
-TEST(own_parameters_are_shown_as_they_are) {
+TEST(mapped_keys_show_the_values_in_force) {
     const Config plain;
     Config changed;
     changed.failover_require_lag_below = 1 << 20;
@@ -241,7 +231,7 @@ TEST(own_parameters_are_shown_as_they_are) {
     }
 }
 
-TEST(the_supervisor_is_asked_for_what_is_new) {
+TEST(only_changed_parameters_go_to_the_supervisor) {
     const Config plain;
     Config changed;
     changed.failover_require_lag_below = 1 << 20;
@@ -264,43 +254,25 @@ TEST(the_supervisor_is_asked_for_what_is_new) {
             fail_msg("%s: %s", c.document, changes ? changes->lines.c_str() : changes.error().message.c_str());
         }
     }
-    const bool bad = !changes_for(json(R"({"maximum_lag_on_failover":"much"})"), plain, false) &&
-                     !changes_for(json(R"({"primary_start_timeout":-1})"), plain, false);
-    assert_true(bad);
+    assert_true(!changes_for(json(R"({"maximum_lag_on_failover":"much"})"), plain, false));
+    assert_true(!changes_for(json(R"({"primary_start_timeout":-1})"), plain, false));
 }
 
-TEST(times_to_come) {
+TEST(a_schedule_needs_a_future_time_with_a_zone) {
     constexpr int64_t kNow = 1569321360000000; // 2019-09-24T10:36:00Z
-    const struct {
-        const char *text;
-        int status;
-    } cases[] = {
-        {"2019-09-24T12:00+00", 0},
-        {"2019-09-24T12:37:00+02:00", 0},
-        {"2019-09-24T12:36:00+02:00", 422},
-        {"2019-09-24T10:36:00Z", 422},
-        {"2019-09-24T12:00", 400},
-        {"tomorrow", 422},
-        {"", 422},
-    };
-    for (const auto &c : cases) {
-        if (read_schedule(c.text, "restart", kNow).status != c.status) {
-            fail_msg("%s", c.text);
-        }
+    const auto status = [](const char *text) { return read_schedule(text, "restart", kNow).status; };
+    assert_int_equal(status("2019-09-24T12:00+00"), 0);
+    assert_int_equal(status("2019-09-24T12:37:00+02:00"), 0);
+    assert_int_equal(status("2019-09-24T12:00"), 400);
+    for (const char *text : {"2019-09-24T12:36:00+02:00", "2019-09-24T10:36:00Z", "tomorrow", ""}) {
+        assert_int_equal(status(text), 422);
     }
 }
 
 TEST(seconds_with_and_without_a_unit) {
-    const struct {
-        const char *text;
-        std::optional<uint32_t> expected;
-    } cases[] = {
-        {"30", 30}, {"30s", 30}, {"5 min", 300}, {"1h", 3600},  {"0", {}},
-        {"-1", {}}, {"x", {}},   {"", {}},       {"9999d", {}},
-    };
-    for (const auto &c : cases) {
-        if (read_seconds(c.text) != c.expected) {
-            fail_msg("%s", c.text);
-        }
+    assert_true(read_seconds("30") == 30U && read_seconds("30s") == 30U);
+    assert_true(read_seconds("5 min") == 300U && read_seconds("1h") == 3600U);
+    for (const char *text : {"0", "-1", "x", "", "9999d"}) {
+        assert_false(read_seconds(text).has_value());
     }
 }

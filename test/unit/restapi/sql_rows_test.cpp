@@ -1,9 +1,10 @@
-// Answers of statements as JSON: in full, and in small steps.
+// Converting the rows of a statement to JSON, in steps of limited size.
 #include "common/json.h"
 #include "pgclient/libpq_handles.h"
 #include "restapi/core/sql_rows.h"
 
 #include <algorithm>
+#include <numeric>
 #include <optional>
 #include <utility>
 
@@ -31,14 +32,6 @@ LibpqAnswer row_of(const std::vector<std::pair<Oid, Value>> &values) {
                    values[i].second ? static_cast<int>(text.size()) : -1);
     }
     return row;
-}
-
-std::string joined(const std::vector<std::string> &pieces) {
-    std::string all;
-    for (const std::string &piece : pieces) {
-        all += piece;
-    }
-    return all;
 }
 
 TEST(text_is_written_in_steps_of_any_size) {
@@ -92,14 +85,13 @@ TEST(a_large_row_takes_many_turns) {
         const size_t bytes = rows.bytes();
         const std::vector<std::string> pieces = rows.take_text();
         const size_t largest = std::ranges::max(pieces, {}, &std::string::size).size();
-        const bool same = joined(pieces) == expected;
-        assert_true(same);
+        assert_true(std::accumulate(pieces.begin(), pieces.end(), std::string()) == expected);
         assert_true(turns >= bytes / (most + 100) && most_written <= most + 100);
         assert_true(largest <= SqlRows::kPieceBytes + 100);
     }
 }
 
-// What is left of the room is for the next row of the same turn.
+// The budget that a row leaves over is available to the next row of the same turn.
 TEST(small_rows_share_a_turn) {
     const LibpqAnswer row = row_of({{kText, std::string(1000, 'x')}});
     SqlRows rows;
