@@ -1,6 +1,12 @@
 #include "child/session/serving_worker.h"
 
+#include "child/login/door.h"
+#include "child/protocol/wire.h"
 #include "common/log.h"
+
+#include <algorithm>
+#include <chrono>
+#include <sys/socket.h>
 
 namespace pgbalancer {
 
@@ -174,6 +180,259 @@ void ServingWorker::session_closed(Session &session) {
     free_sessions_.push_back(index);
     session_count_--;
     drop(counters().sockets);
+}
+
+// PART
+// the limits on clients that are logging in ("at the door"), and ending slow logins to make room.
+
+namespace {
+
+// relieve_door() disconnects only clients that have been logging in for at least this long.
+constexpr int64_t kPatienceMs = 1000;
+// relieve_door() examines at most this many session slots. When many clients log in, a sample is enough.
+constexpr size_t kLooks = 64;
+
+// Refuses a client without parsing its first packet. An error is a valid answer to any, even to a request for TLS.
+void refuse_unheard(const UniqueFd &fd, const ClientError &error) {
+    char unread[1024]; // unread bytes would turn the close into a TCP reset, which can overtake the error
+    (void)recv(fd.get(), unread, sizeof unread, MSG_DONTWAIT);
+    std::string out;
+    append_error(out, "FATAL", error);
+    (void)send(fd.get(), out.data(), out.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+    shutdown(fd.get(), SHUT_WR);
+}
+
+ClientError too_many_logins() {
+    return {"53300", "sorry, too many clients are logging in already",
+            "pgbalancer has reached max_login_connections or max_client_conn.", "Try again later."};
+}
+
+} // namespace
+
+ClientError too_many_clients() {
+    return {"53300", "sorry, too many clients already", "pgbalancer has reached max_client_conn.",
+            "Close unused connections, or raise max_client_conn."};
+}
+
+void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
+    bump(counters().connections);
+    const bool proxied = this->proxied().trusts(address); // behind a proxy, the client's address is not known yet
+    std::optional<ClientError> full = proxied ? std::nullopt : too_many_from(address);
+    if (!full && !has_room_at_door()) {
+        full = too_many_logins();
+    }
+    const auto index = !full ? find_place() : std::nullopt;
+    if (!index) {
+        refuse_unheard(fd, full ? *full : too_many_clients());
+        bump(counters().disconnections);
+        return;
+    }
+    sessions_[*index] = std::make_unique<Session>(*this, std::move(fd), *index, make_login(address, false));
+    session_count_++;
+    bump(counters().sockets);
+    if (proxied) {
+        sessions_[*index]->start_proxied();
+    } else {
+        sessions_[*index]->start_accepted();
+    }
+}
+
+std::unique_ptr<Login> ServingWorker::make_login(const PeerAddress &address, bool has_asked_for_tls) {
+    auto login = has_asked_for_tls ? Login::after_request(address) : std::make_unique<Login>(address);
+    login->enter(std::make_unique<DoorPlace>(shared(), index(), address, now_ms()));
+    return login;
+}
+
+std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &address) {
+    const int most = config().max_login_connections_per_address;
+    if (most == 0 || clients_at_door(shared(), address) < static_cast<uint64_t>(most)) {
+        return std::nullopt;
+    }
+    note_refusal("max_login_connections_per_address", address);
+    return ClientError{"53300", "too many connections from " + address.text() + " are logging in",
+                       "The address has reached pgbalancer's max_login_connections_per_address.", "Try again later."};
+}
+
+bool ServingWorker::is_door_full() {
+    const int most = config().max_login_connections;
+    return shared().logging_in_total() >= static_cast<uint64_t>(most == 0 ? config().max_client_conn : most);
+}
+
+bool ServingWorker::is_full() {
+    return is_door_full() || shared().places_taken(kAllClients) >= static_cast<uint32_t>(config().max_client_conn);
+}
+
+bool ServingWorker::has_room_at_door() {
+    if (!is_door_full() || relieve_door(false)) {
+        return true;
+    }
+    note_refusal("max_login_connections", PeerAddress());
+    return false;
+}
+
+bool ServingWorker::relieve_door(bool counted) {
+    for (size_t i = 0; i < kLooks && i < sessions_.size(); i++) {
+        next_to_leave_ = (next_to_leave_ + 1) % sessions_.size();
+        Session *session = sessions_[next_to_leave_].get();
+        if (session != nullptr && session->is_stranger() && now_ms() - session->came_ms() >= kPatienceMs &&
+            (!counted || session->is_authenticating())) {
+            note_refusal(counted ? "max_client_conn" : "max_login_connections", PeerAddress());
+            session->end(too_many_logins());
+            return true;
+        }
+    }
+    return false;
+}
+
+void ServingWorker::note_refusal(const char *limit, const PeerAddress &address) {
+    bump(counters().door_refusals);
+    if (refusals_.allow()) {
+        log_at(LogLevel::warning, "{} reached: refused a client{}{} before login ({} refused so far)", limit,
+               address.is_local_socket() ? "" : " from ", address.is_local_socket() ? "" : address.text().c_str(),
+               counters().door_refusals.load(std::memory_order_relaxed));
+    }
+}
+
+// PART
+// passing a cancel request to the worker that has the target session, and notifying the sender when
+// the request has taken effect.
+
+namespace {
+
+// The most cancel requests that a worker sends to peer pgbalancers in one tick.
+constexpr int kMostDistantCancels = 50;
+// How long the sender waits for peer pgbalancers, which do not reply. Enough to reach their servers in a local network.
+constexpr int64_t kDistantCancelMs = 200;
+// The sender waits this much longer than connect_timeout, and then gives up: the target's worker may have died.
+constexpr int64_t kLostCancelMs = 2000;
+
+} // namespace
+
+void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool terminates) {
+    const CancelBody request{
+        .worker = 0, // pass_cancel() fills in this field and the next two
+        .worker_generation = 0,
+        .session = 0,
+        .key_pid = static_cast<uint32_t>(key >> 32),
+        .key_secret = static_cast<uint32_t>(key),
+        .terminates = terminates,
+        .sender = {.identity = sender.identity(),
+                   .worker = static_cast<uint32_t>(index()),
+                   .worker_generation = shared().worker(index()).generation.load(std::memory_order_relaxed),
+                   .session = sender.index()}};
+    awaited_cancels_.push_back({request.sender, now_ms() + config().connect_timeout.count() + kLostCancelMs});
+    if (!pass_cancel(request)) {
+        cancel_again({.request = request, .by_client = sender.is_stranger()});
+    }
+}
+
+void ServingWorker::terminate_clients(std::string_view database) {
+    for (const uint64_t key : shared().cancel_keys_in(database)) {
+        CancelBody request{};
+        request.key_pid = static_cast<uint32_t>(key >> 32);
+        request.key_secret = static_cast<uint32_t>(key);
+        request.terminates = true;
+        late_cancels_.push_back({.request = request});
+    }
+    late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), std::chrono::microseconds(0), this);
+}
+
+// Retries a cancel request whose key no worker has, because the session may be in a handover. If the retry finds no
+// session either, the session has ended or belongs to another pgbalancer.
+void ServingWorker::cancel_again(const LateCancel &cancel) {
+    late_cancels_.push_back(cancel);
+    if (!late_cancels_event_.pending()) {
+        late_cancels_event_.arm<&ServingWorker::on_late_cancels>(loop(), kHandoverTime, this);
+    }
+}
+
+void ServingWorker::on_late_cancels() {
+    for (const LateCancel &cancel : std::exchange(late_cancels_, {})) {
+        if (!pass_cancel(cancel.request) && !(cancel.by_client && send_to_peers(cancel.request))) {
+            on_cancel_done(cancel.request.sender);
+        }
+    }
+}
+
+bool ServingWorker::send_to_peers(const CancelBody &request) {
+    // The number of requests is limited: a client needs no login to send wrong keys, and each goes to all peers.
+    if (!config().use_watchdog || distant_cancels_ >= kMostDistantCancels) {
+        return false;
+    }
+    distant_cancels_++;
+    for (AwaitedCancel &awaited : awaited_cancels_) {
+        if (awaited.sender.identity == request.sender.identity) {
+            awaited.until_ms = now_ms() + kDistantCancelMs;
+        }
+    }
+    return control().send_body(ControlType::distant_cancel,
+                               DistantCancelBody{.key_pid = request.key_pid, .key_secret = request.key_secret});
+}
+
+// Delivers the request to the worker that has its session. Returns false if no session has the key.
+bool ServingWorker::pass_cancel(CancelBody request) {
+    const auto owner = shared().find_cancel_key(uint64_t{request.key_pid} << 32 | request.key_secret);
+    if (!owner) {
+        return false;
+    }
+    request.worker = static_cast<uint32_t>(owner->worker);
+    request.worker_generation = owner->worker_generation;
+    request.session = owner->session;
+    if (owner->worker == index()) {
+        on_cancel_message(request);
+    } else if (!control().send_body(ControlType::cancel, request)) {
+        log_at(LogLevel::warning, "could not forward a cancel request to another worker");
+        on_cancel_done(request.sender);
+    }
+    return true;
+}
+
+void ServingWorker::on_cancel_message(const CancelBody &body) {
+    Session *target = session(body.session);
+    const uint64_t key = uint64_t{body.key_pid} << 32 | body.key_secret;
+    if (target == nullptr || key == 0 || target->registration.cancel_key() != key) {
+        cancel_again({.request = body});
+    } else if (body.terminates) {
+        target->terminate();
+        on_cancel_done(body.sender);
+    } else if (!target->cancel(body.sender)) {
+        on_cancel_done(body.sender);
+    }
+}
+
+void ServingWorker::on_cancel_done(const CancelSender &sender) {
+    if (sender.identity == 0) {
+        return;
+    }
+    if (sender.worker != static_cast<uint32_t>(index())) {
+        (void)control().send_body(ControlType::cancel_done, sender); // if this message is lost, the sender times out
+        return;
+    }
+    const auto awaited = std::ranges::find_if(awaited_cancels_, [&sender](const AwaitedCancel &cancel) {
+        return cancel.sender.identity == sender.identity && cancel.sender.worker_generation == sender.worker_generation;
+    });
+    if (awaited == awaited_cancels_.end()) {
+        return;
+    }
+    awaited_cancels_.erase(awaited);
+    Session *waiting = session(sender.session);
+    if (waiting != nullptr && waiting->identity() == sender.identity) {
+        waiting->on_cancel_done();
+        to_clients().flush();
+    }
+}
+
+void ServingWorker::tick_cancels() {
+    distant_cancels_ = 0;
+    std::vector<CancelSender> overdue;
+    for (const AwaitedCancel &awaited : awaited_cancels_) {
+        if (now_ms() >= awaited.until_ms) {
+            overdue.push_back(awaited.sender);
+        }
+    }
+    for (const CancelSender &sender : overdue) {
+        on_cancel_done(sender);
+    }
 }
 
 } // namespace pgbalancer

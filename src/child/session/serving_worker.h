@@ -5,8 +5,8 @@
 
 #include "child/base/worker_state.h"
 #include "child/pool/pool.h"
+#include "child/session/client_login.h"
 #include "child/session/session.h"
-#include "child/session/tls_turns.h"
 #include "common/log.h"
 
 #include <chrono>

@@ -1,11 +1,13 @@
 #include "child/state/prepared_statement.h"
 
 #include "child/protocol/wire.h"
+#include "common/random.h"
 
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
 #include <functional>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -214,6 +216,169 @@ bool ShapeHash::add_columns(std::string_view body) {
         fields.u16();      // format
     }
     return fields.ok();
+}
+
+void UnnamedChanges::take_back(size_t count, Lost lost, ClientStatement &clients, Unnamed &servers) {
+    if (count == 0) {
+        return;
+    }
+    Unnamed clients_before = lost.clients ? Unnamed() : std::move(changes_.front().clients);
+    Unnamed servers_before = lost.servers ? Unnamed() : std::move(changes_.front().servers);
+    for (; count > 0; count--) {
+        confirm();
+    }
+    if (!changes_.empty()) {
+        changes_.front().clients = std::move(clients_before);
+        changes_.front().servers = std::move(servers_before);
+        return;
+    }
+    clients.materialised = clients_before.exists && !clients_before.statement;
+    clients.statement = std::move(clients_before.statement);
+    clients.version = clients_before.version;
+    clients.shape = clients_before.shape;
+    servers = std::move(servers_before);
+}
+
+void UnnamedChanges::set_shape(const PreparedStatementRef &statement, uint64_t shape) {
+    if (changes_.empty()) {
+        return;
+    }
+    for (Unnamed *before : {&changes_.front().clients, &changes_.front().servers}) {
+        if (before->statement == statement) {
+            before->shape = shape;
+        }
+    }
+}
+
+void BoundNames::pop() {
+    first_ += front().size() + 1;
+    if (first_ == names_.size()) {
+        names_.clear();
+        first_ = 0;
+        if (names_.capacity() > kKeptBytes) {
+            names_.shrink_to_fit();
+        }
+    } else if (first_ > kKeptBytes && first_ > names_.size() / 2) {
+        names_.erase(0, first_);
+        first_ = 0;
+    }
+}
+
+namespace {
+
+bool named_before(const NamedStatement &statement, std::string_view name) { return statement.name < name; }
+
+bool is_settled(const NamedStatement &named) { return !named.materialised && !named.closed && named.undecided == 0; }
+
+} // namespace
+
+NamedStatement *ClientStatements::find_named(std::string_view name) {
+    const auto at = std::lower_bound(named_.begin(), named_.end(), name, named_before);
+    return at != named_.end() && at->name == name ? &*at : nullptr;
+}
+
+void ClientStatements::define(NamedStatement statement) {
+    if (statement.name.empty()) {
+        unnamed_ = std::move(statement);
+        return;
+    }
+    const auto at = std::lower_bound(named_.begin(), named_.end(), statement.name, named_before);
+    if (at != named_.end() && at->name == statement.name) {
+        *at = std::move(statement);
+        return;
+    }
+    if (named_.capacity() == named_.size() && named_.size() < 4) {
+        named_.reserve(named_.size() + 1); // most sessions have few, and there are many sessions
+        named_.insert(std::lower_bound(named_.begin(), named_.end(), statement.name, named_before),
+                      std::move(statement));
+        return;
+    }
+    named_.insert(at, std::move(statement));
+}
+
+void ClientStatements::remove(std::string_view name) {
+    if (name.empty()) {
+        unnamed_ = {};
+        return;
+    }
+    const auto at = std::lower_bound(named_.begin(), named_.end(), name, named_before);
+    if (at != named_.end() && at->name == name) {
+        named_.erase(at);
+    }
+}
+
+NamedStatement ClientStatements::copy(std::string_view name) {
+    const NamedStatement *named = find_named(name);
+    return named != nullptr ? *named : NamedStatement(name, name.empty() ? unnamed_ : ClientStatement());
+}
+
+void ClientStatements::put_back(NamedStatement &&before) {
+    before.undecided = 0; // answered since
+    if (before.name.empty() || (before.statement && !before.closed)) {
+        define(std::move(before));
+    } else {
+        remove(before.name);
+    }
+}
+
+bool ClientStatements::settled() const { return !unnamed_.materialised && std::ranges::all_of(named_, is_settled); }
+
+void ClientStatements::decided(std::string_view name, uint32_t note) {
+    NamedStatement *named = find_named(name);
+    if (named == nullptr || named->undecided != note) {
+        return;
+    }
+    named->undecided = 0;
+    if (named->closed) {
+        remove(name);
+    }
+}
+
+void ClientStatements::failed(const Note &parse) {
+    if (!parse.materialise) {
+        remove(parse.name);
+    } else if (NamedStatement *named = find_named(parse.name)) {
+        named->materialised = false;
+    }
+}
+
+void ClientStatements::kept(const Note &close) {
+    if (close.statement) {
+        NamedStatement named(close.name, close.statement);
+        named.shape = close.shape;
+        named.version = close.version;
+        define(std::move(named));
+    }
+}
+
+void ClientStatements::described(const Note &note, uint64_t shape) {
+    ClientStatement *known = note.unnamed ? &unnamed_ : find_named(note.name);
+    if (known != nullptr && known->statement == note.statement) {
+        known->shape = shape;
+    }
+}
+
+void StatementsHere::mean_something_else() {
+    const uint64_t number = random_u64();
+    own_meaning_ = std::make_unique<std::string>(1, '\0'); // no setting's name begins with a NUL
+    own_meaning_->append(reinterpret_cast<const char *>(&number), sizeof number);
+}
+
+uint32_t StatementsHere::version_of(const ClientStatement &known) const {
+    return !own_meaning_ || known.statement->settings() == *own_meaning_ ? known.version : 0;
+}
+
+StatementsHere::Need StatementsHere::need_of(const ClientStatement &known, There there) {
+    // After a comparison, version 0 is enough, because the statement was just parsed for this use.
+    const uint32_t enough = std::exchange(compared_, nullptr) == &*known.statement ? 0 : known.version;
+    if (!there.exists || there.version < enough) {
+        // If the client has seen no description, there is nothing to compare: it learns the columns with the result.
+        return known.shape == 0 ? Need::parse : Need::parse_and_compare;
+    }
+    if (known.shape == 0 || known.shape == there.shape) {
+        return Need::nothing;
+    }
+    return there.shape == 0 ? Need::compare : Need::refusal;
 }
 
 } // namespace pgbalancer

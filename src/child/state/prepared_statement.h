@@ -7,9 +7,14 @@
 // connection) lists what is prepared there, least recently used first. Single-threaded.
 #pragma once
 
+#include "child/protocol/expectation.h"
+#include "child/state/parameter_set.h"
 #include "sql/statement_cache.h"
 
+#include <array>
+#include <cstddef>
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -220,6 +225,218 @@ class ShapeHash {
   private:
     void mix(uint64_t v);
     uint64_t hash_ = 0x9e3779b97f4a7c15;
+};
+
+// PART
+// what is needed to undo messages about prepared statements, as long as the server may still
+// fail or skip these messages.
+//
+// An expected reply (expectation.h) refers to a Note by number. Or it has the number kUnnamedNote or kBoundNote, and
+// then an entry in UnnamedChanges or BoundNames. These two queues run parallel to the queue of expected replies.
+
+// Rarely needed details of an expected reply.
+struct Note {
+    std::string name;               // the client's statement name
+    PreparedStatementRef statement; // the statement parsed, described or closed
+    uint64_t shape = 0;
+    uint32_t version = 0;
+    bool unnamed = false;     // the statement is the unnamed one
+    bool materialise = false; // the statement was being prepared under the client's own name
+    std::string substitute;   // unless empty, the ErrorResponse that the client gets instead of the server's
+};
+// Used instead of a Note for frequent messages: the message has an entry in UnnamedChanges, or in BoundNames.
+constexpr uint32_t kUnnamedNote = UINT32_MAX;
+constexpr uint32_t kBoundNote = kUnnamedNote - 1;
+
+// The unnamed statement of a client or of a server connection.
+struct Unnamed {
+    bool exists = false;
+    PreparedStatementRef statement; // null if the statement's text is not known
+    uint32_t version = 0;
+    uint64_t shape = 0;
+};
+
+// The client's and the server's unnamed statement as they were before each unanswered Parse, Close or Query.
+class UnnamedChanges {
+  public:
+    bool empty() const { return changes_.empty(); }
+    // Whether the last change is unanswered and belongs to an earlier batch, so that the server may still skip it.
+    bool in_doubt(uint32_t batch) const { return !changes_.empty() && changes_.back().batch != batch; }
+    void add(const ClientStatement &clients, Unnamed servers, uint32_t batch) {
+        changes_.push({{clients.statement || clients.materialised, clients.statement, clients.version, clients.shape},
+                       std::move(servers),
+                       batch});
+    }
+    // Drops the oldest change, which the server has carried out.
+    void confirm() {
+        changes_.front() = {};
+        changes_.pop();
+    }
+    // take_back() undoes the oldest `count` changes, which failed or were skipped. The earlier state goes to the next
+    // change, or else to `clients` and `servers`. Lost says which side has lost its statement all the same.
+    struct Lost {
+        bool clients;
+        bool servers;
+    };
+    void take_back(size_t count, Lost lost, ClientStatement &clients, Unnamed &servers);
+    // Records the description that the client has seen for `statement`. All earlier changes are already confirmed.
+    void set_shape(const PreparedStatementRef &statement, uint64_t shape);
+
+  private:
+    struct Change {
+        Unnamed clients;
+        Unnamed servers;
+        uint32_t batch = 0;
+    };
+    Ring<Change> changes_;
+};
+
+// A queue of the client's names for the statements that are being bound under pgbalancer's names.
+class BoundNames {
+  public:
+    void push(std::string_view name) { names_.append(name).push_back('\0'); }
+    std::string_view front() const { return names_.c_str() + first_; }
+    void pop();
+
+  private:
+    static constexpr size_t kKeptBytes = 4096;
+    std::string names_; // each name is followed by a NUL
+    size_t first_ = 0;
+};
+
+// PART
+// one client's prepared statements under the client's own names, which servers normally never see.
+//
+// A Parse or Close takes effect here when it is sent, and is undone if the server fails or skips it. Until the reply,
+// the name is *undecided*, and a later batch that uses the name must wait. Many more messages change the unnamed
+// statement, so the server connection keeps its earlier states (UnnamedChanges). Single-threaded, no I/O.
+
+class ClientStatements {
+  public:
+    // Returns null if the client has no statement of this name. An empty name gives the unnamed statement's entry,
+    // which always exists but may be empty. The pointer is valid until the next change.
+    ClientStatement *find(std::string_view name) { return name.empty() ? &unnamed_ : find_named(name); }
+    // Like find(), but never returns the unnamed statement, to which SQL commands cannot refer.
+    NamedStatement *find_named(std::string_view name);
+    ClientStatement &unnamed() { return unnamed_; }
+    std::vector<NamedStatement> &named() { return named_; } // sorted
+    const std::vector<NamedStatement> &named() const { return named_; }
+
+    void define(NamedStatement statement);
+    void remove(std::string_view name);
+    void remove_named() { named_ = {}; }
+    // Copies the entry of this name for put_back(). An empty or closed entry means the client has no such statement.
+    NamedStatement copy(std::string_view name);
+    void put_back(NamedStatement &&before);
+
+    // Whether statements are prepared under the client's own names, because SQL commands (EXECUTE) may refer to them.
+    bool real_names() const { return real_names_; }
+    void use_real_names() { real_names_ = true; }
+
+    // Whether every Parse and Close has been answered, and every statement can be prepared on another connection.
+    bool settled() const;
+
+    // -- Recording the server's replies.
+    void decided(std::string_view name, uint32_t note); // the Parse or Close was answered
+    void failed(const Note &parse);                     // undoes a Parse that failed or was skipped
+    void kept(const Note &close);                       // undoes a Close that was skipped
+    void described(const Note &note, uint64_t shape);
+
+  private:
+    std::vector<NamedStatement> named_;
+    ClientStatement unnamed_; // if `materialised` is set, the text is not known because it was too large to keep
+    bool real_names_ = false;
+};
+
+// PART
+// how a client's prepared statements relate to its leased server connection: what a text means
+// there, and what must be sent before a statement can be used. Discarded when the lease ends.
+
+class StatementsHere {
+  public:
+    // Returns the key under which texts are parsed now: the session's private key, or else ParameterSet::meaning().
+    const std::string &meaning(const ParameterSet &settings) const {
+        return own_meaning_ ? *own_meaning_ : settings.meaning();
+    }
+    // Takes a new private key, because the session has set or defined something that other sessions do not see.
+    void mean_something_else();
+    bool means_something_else() const { return own_meaning_ != nullptr; }
+    void mean_the_same() { own_meaning_.reset(); }
+    // Returns the version to record when the statement is parsed here now. If it gets a private meaning that it was not
+    // defined with, the version is 0, so that it is used only once.
+    uint32_t version_of(const ClientStatement &known) const;
+
+    // Identifies the meaning that texts have now, if the statement was prepared with another one; otherwise 0. Also 0
+    // for a statement that no other session can share.
+    uint64_t other_meaning(const PreparedStatement &statement, const ParameterSet &settings) const {
+        const std::string &now = meaning(settings);
+        const bool is_private = !statement.settings().empty() && statement.settings().front() == '\0';
+        return now == statement.settings() || is_private ? 0 : std::hash<std::string>()(now) | 1;
+    }
+
+    // What the session must do before a Bind or Describe of a statement.
+    enum class Need : uint8_t {
+        nothing,
+        parse,
+        parse_and_compare, // also check that the description here equals the one that the client has seen
+        compare,
+        refusal, // the descriptions differ, so the client gets an error
+    };
+    struct There {
+        bool exists = false; // the statement is prepared on this connection
+        uint32_t version = 0;
+        uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
+    };
+    Need need_of(const ClientStatement &known, There there);
+    // Notes that the statement waits for its comparison. The next need_of() then accepts any version of it.
+    void note_compared(const PreparedStatement &statement) { compared_ = &statement; }
+
+    // The statement name in the DEALLOCATE in progress, or null if there is none.
+    std::unique_ptr<std::string> deallocating;
+    bool begin_portal = false; // the unnamed portal may still be that of a BEGIN which the client sent as a Query
+
+  private:
+    std::unique_ptr<std::string> own_meaning_; // the private key, a random string; null if there is none
+    const PreparedStatement *compared_ = nullptr;
+};
+
+// PART
+// the statements that earlier Parse messages of a batch define, collected while the batch is scanned.
+//
+// The names point into the batch, which is scanned before any of its messages is handled (batch_reader.h).
+// Single-threaded, no I/O.
+
+class ParsedAhead {
+  public:
+    // Adds or replaces a statement. Returns false if there is no room for another name.
+    bool define(std::string_view name, PreparedStatementRef statement) {
+        for (size_t i = 0; i < count_; i++) {
+            if (names_[i] == name) {
+                statements_[i] = std::move(statement);
+                return true;
+            }
+        }
+        if (count_ == names_.size()) {
+            return false;
+        }
+        names_[count_] = name;
+        statements_[count_++] = std::move(statement);
+        return true;
+    }
+    const PreparedStatementRef *find(std::string_view name) const {
+        for (size_t i = 0; i < count_; i++) {
+            if (names_[i] == name) {
+                return &statements_[i];
+            }
+        }
+        return nullptr;
+    }
+    const PreparedStatementRef *last() const { return count_ == 0 ? nullptr : &statements_[count_ - 1]; }
+
+  private:
+    std::array<std::string_view, 4> names_;
+    std::array<PreparedStatementRef, 4> statements_;
+    size_t count_ = 0;
 };
 
 } // namespace pgbalancer

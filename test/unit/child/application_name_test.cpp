@@ -1,6 +1,6 @@
 // Applications' names with their client's host: what servers see, and what is known of those who differ in nothing
 // else.
-#include "child/state/application_name.h"
+#include "child/session/settings.h"
 
 #include <string>
 

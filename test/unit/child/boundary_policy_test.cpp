@@ -1,5 +1,5 @@
 // What a session does where a transaction has ended, by what its statements may have left behind.
-#include "child/state/boundary_policy.h"
+#include "child/state/probe.h"
 
 #include <cstdio>
 

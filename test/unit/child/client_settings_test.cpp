@@ -1,5 +1,5 @@
 // What a client's settings are after its statements, what a server connection has then, and what the client hears.
-#include "child/state/client_settings.h"
+#include "child/session/settings.h"
 
 #include "common/words.h"
 

@@ -1,5 +1,5 @@
 // A client's names of statements: what each stands for while the server has not answered, and afterwards.
-#include "child/state/client_statements.h"
+#include "child/state/prepared_statement.h"
 
 #include <string>
 #include <string_view>

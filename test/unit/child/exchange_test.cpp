@@ -1,5 +1,5 @@
 // How often a probe is asked again, and what becomes of what waits for the answer.
-#include "child/state/exchange.h"
+#include "child/session/lease.h"
 
 #include <cstdio>
 

@@ -1,5 +1,5 @@
 // What is noted of statements while they run, and what of it a boundary leaves.
-#include "child/state/footprint.h"
+#include "child/session/lease.h"
 
 #include <cstdio>
 

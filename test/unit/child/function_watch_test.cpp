@@ -1,5 +1,5 @@
 // When the functions of a database are checked, and what follows from an answer.
-#include "child/state/function_watch.h"
+#include "child/state/database.h"
 
 #include "unit/test.h"
 

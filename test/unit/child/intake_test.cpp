@@ -1,5 +1,5 @@
 // What a client sends while something is waited for: handled in order, once, and not before its time.
-#include "child/state/intake.h"
+#include "child/session/client_buffer.h"
 
 #include <string>
 

@@ -1,5 +1,5 @@
 // What a lost server connection means, case by case.
-#include "child/state/loss_policy.h"
+#include "child/session/server_loss.h"
 
 #include <cstdio>
 

@@ -1,5 +1,5 @@
 // What a client hears of where its statements ran and of its commits, and whether its ticket is known.
-#include "child/state/own_settings.h"
+#include "child/session/options.h"
 
 #include <algorithm>
 #include <string>

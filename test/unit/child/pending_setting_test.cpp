@@ -1,5 +1,5 @@
 // Which SET and RESET the session can follow by their text alone.
-#include "child/state/pending_setting.h"
+#include "child/state/statement_text.h"
 
 #include "sql/statement_cache.h"
 

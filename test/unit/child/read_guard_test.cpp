@@ -1,5 +1,5 @@
 // What is kept and held back of a read on a standby, and which errors send it to the primary.
-#include "child/state/read_guard.h"
+#include "child/session/standby_reads.h"
 
 #include "child/protocol/wire.h"
 

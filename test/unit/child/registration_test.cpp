@@ -1,5 +1,5 @@
 // What a client is to other workers: counted, limited, found by its key, and on its way to one of them.
-#include "child/state/registration.h"
+#include "child/session/client_login.h"
 
 #include "shm/shared_state.h"
 

@@ -1,5 +1,5 @@
 // Which settings a text resets: in blocks, in functions, between other statements. What is classified is so for real.
-#include "child/state/reset_names.h"
+#include "child/session/settings.h"
 #include "sql/classifier.h"
 
 #include <algorithm>

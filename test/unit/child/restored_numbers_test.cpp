@@ -1,5 +1,5 @@
 // What a server process is told of a session's numbers, and what it says to that.
-#include "child/state/restored_numbers.h"
+#include "child/session/sequence_values.h"
 
 #include <string>
 

@@ -1,5 +1,5 @@
 // Which applications ask for the numbers drawn from sequences.
-#include "child/state/sequence_askers.h"
+#include "child/state/sequences.h"
 
 #include "unit/test.h"
 

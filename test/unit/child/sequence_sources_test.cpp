@@ -1,5 +1,5 @@
 // From which sequences statements may have drawn, and what is read of their numbers.
-#include "child/state/sequence_sources.h"
+#include "child/state/sequences.h"
 #include "sql/classifier.h"
 
 #include <string>

@@ -1,5 +1,5 @@
 // Readings of SQL text: BEGIN and its options, names of custom settings. What is classified is classified for real.
-#include "child/state/setting_names.h"
+#include "child/state/statement_text.h"
 #include "sql/statement_cache.h"
 
 #include <algorithm>

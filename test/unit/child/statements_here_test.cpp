@@ -1,5 +1,5 @@
 // What has to be done before a client's prepared statement can be used on its server connection.
-#include "child/state/statements_here.h"
+#include "child/state/prepared_statement.h"
 
 #include <string_view>
 

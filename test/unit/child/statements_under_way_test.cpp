@@ -1,5 +1,5 @@
 // What is remembered of prepared statements while the server may still fail or skip the messages about them.
-#include "child/state/statements_under_way.h"
+#include "child/state/prepared_statement.h"
 
 #include <deque>
 #include <string>

@@ -1,5 +1,5 @@
 // The transaction that no server knows of: what is answered to each command, and what becomes of it.
-#include "child/state/virtual_transaction.h"
+#include "child/session/deferred_transaction.h"
 
 #include <cstdio>
 

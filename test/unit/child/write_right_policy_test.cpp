@@ -1,5 +1,5 @@
 // Whether the primary may be used, and if not, whether that is worth waiting for.
-#include "child/state/write_right_policy.h"
+#include "child/base/write_right_policy.h"
 
 #include "unit/test.h"
 

@@ -1,0 +1,85 @@
+// deferred_transaction.h: a transaction that is open for the client, but does not exist on any server.
+//
+// pgbalancer answers BEGIN itself, and sends it with the first statement that needs a server. Until then, reads may run
+// on a standby. If such a read fails, or a server is lost with its transaction, the client's transaction stays failed
+// until the client ends it. Pure: the session writes the answers and sends the statements.
+#pragma once
+
+#include "child/session/server_loss.h"
+#include "child/state/prepared_statement.h"
+#include "sql/classification.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <string_view>
+#include <utility>
+
+namespace pgbalancer {
+
+class VirtualTransaction {
+  public:
+    enum class State : uint8_t {
+        none,
+        deferred,    // BEGIN answered, not sent yet
+        failed,      // if the client continues, a failed transaction is created on the primary, which answers
+        failed_here, // failed, and no server can be asked: pgbalancer answers until the transaction ends
+        // In the following states, work was lost with its server, and the client has not been told yet:
+        lost,           // a transaction block
+        lost_batch,     // a batch without its Sync
+        doubtful_batch, // a batch without its Sync, of which a part may have been committed
+    };
+    enum class Answer : uint8_t {
+        none, // a server must answer the command
+        begun_before,
+        committed,
+        rolled_back,
+        aborted,   // an error: the transaction has failed before
+        lost,      // an error: the transaction was lost
+        uncertain, // an error: the transaction was lost, and may have been committed
+    };
+    // A longer BEGIN is sent at once. A much longer message is not even checked for BEGIN (session_commands.cpp).
+    static constexpr size_t kMaxText = 256;
+    static bool keeps(std::string_view begin) { return begin.size() <= kMaxText; }
+
+    State state() const { return state_; }
+    bool none() const { return state_ == State::none; }
+    bool deferred() const { return state_ == State::deferred; }
+    bool failed() const { return state_ == State::failed || state_ == State::failed_here; }
+    bool fails_on_server() const { return state_ == State::failed; }
+    // Whether the next statement is refused, unless it ends the transaction.
+    bool refuses() const { return state_ >= State::failed; }
+    bool lost_batch() const { return state_ >= State::lost_batch; }
+    char status() const; // the transaction status for ReadyForQuery
+    // Returns the BEGIN statement, or null if it is no longer known.
+    const PreparedStatementRef &begun_with() const { return begin_; }
+
+    void begin(PreparedStatementRef with);
+    // Decides how to answer a command, and updates the state. Call only while there is a virtual transaction.
+    [[nodiscard]] Answer on_command(const Classification &what, std::string_view text);
+    // `bound` is true if the client bound the last command to the unnamed portal, and false if it came as a Query.
+    void note_bound(bool bound) { bound_ = bound; }
+    // Notes a read on a standby. `queries` means that the read takes a snapshot.
+    void note_read(bool queries) { queried_ = queried_ || queries; }
+
+    // What the session needs to open the transaction on a server. open() ends the virtual transaction.
+    struct Opening {
+        PreparedStatementRef begin; // may be null if the transaction had failed
+        bool queried;               // queries have already run in the transaction
+        bool bound;                 // the client bound its last command to the unnamed portal
+    };
+    Opening open();
+    // Called when the client has received an error in this transaction.
+    void note_failure();
+    void fail_here() { state_ = State::failed_here; }
+    void lose(State untold) { state_ = untold; }
+    // Refuses a statement that is not a transaction command, and returns the error to report.
+    [[nodiscard]] Loss refuse();
+
+  private:
+    PreparedStatementRef begin_;
+    State state_ = State::none;
+    bool queried_ = false;
+    bool bound_ = false;
+};
+
+} // namespace pgbalancer

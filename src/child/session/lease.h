@@ -1,0 +1,283 @@
+// lease.h: which statements were sent on a leased server connection, and which state they may leave there.
+//
+// src/sql (statement_classifier.cpp) decides from the text and the catalog what a statement may do; Footprint collects
+// the results. At a *boundary*, the server reports that no transaction is open, and no reply is outstanding. Pure.
+// boundary_policy.h decides what follows at a boundary, and loss_policy.h what follows if the connection is lost.
+#pragma once
+
+#include "child/session/server_loss.h"
+#include "child/state/prepared_statement.h"
+#include "child/state/probe.h"
+#include "child/state/statement_text.h"
+#include "shm/table_marks.h"
+#include "sql/catalog_facts.h"
+#include "sql/classification.h"
+#include "sql/statement_cache.h"
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+class Footprint {
+  public:
+    // -- Since the last boundary.
+    uint32_t effects() const { return effects_; }
+    SentKinds sent() const { return sent_; }
+    bool may(uint32_t effects) const { return (effects_ & effects) != 0; }
+    bool has_sent(SentKinds kinds) const { return (sent_ & kinds) != 0; }
+    bool failed() const { return failed_; } // the current statement or batch has failed
+    // The number of statements in the last Query.
+    uint32_t query_size() const { return query_size_; }
+
+    // -- Since the connection was leased.
+    bool ever_may(uint32_t effects) const { return ((traces_ | effects_) & effects) != 0; }
+    uint32_t traces() const { return traces_; } // the effects of the statements before the last boundary
+
+    // -- Called before a statement is sent.
+    void follow(SentKinds next) { sent_ = followed_by(sent_, effects_, next); }
+    // Call after follow(). `effects` come from the text and the catalog. If `catalog_known` is false, the functions
+    // that the statement calls may do anything.
+    void note(const Classification &what, uint32_t effects, bool catalog_known);
+    void note_unread(SentKinds kinds);
+    void add(uint32_t effects) {
+        effects_ |= effects;
+        lasting_temporary_ |= (effects & kPinTempObject) != 0;
+    }
+    void note_query(uint16_t statements) { query_size_ = statements; }
+    // A portal outlives its batch as long as the transaction does: COMMIT may be bound in one and run in another.
+    void note_bound(std::string_view portal, StatementKind kind) {
+        if (end_portal_ != 0 || (sent_kind(kind) & kSentEnds) != 0) {
+            note_end_bound(portal, kind);
+        }
+    }
+    void note_executed(std::string_view portal) {
+        if (end_portal_ != 0) {
+            note_end_executed(portal);
+        }
+    }
+
+    // -- The server's replies.
+    // Returns true if the command tag shows that a statement which could not be classified may have been DDL.
+    bool complete(std::string_view tag);
+    void note_error() { failed_ = true; }
+    void end_batch() { failed_ = false; }
+    // Called when all replies have arrived. `idle` means that no transaction is open.
+    void note_ready(bool idle) { sent_ &= idle ? kSentTraces : ~(kSentEnds | kSentSeveral); }
+    // What was noted between two boundaries. After pass_boundary(), these effects remain only in traces().
+    struct Passed {
+        uint32_t effects; // without kPinTempObject if all temporary tables were dropped at commit
+        bool failed;      // the last statement or batch has failed
+        bool loaded;      // LOAD succeeded
+        bool used_temporary;
+    };
+    Passed pass_boundary();
+    // Returns and clears the effects after a read on a standby. They are not added to traces().
+    uint32_t forget_effects() { return std::exchange(effects_, 0); }
+
+  private:
+    [[gnu::cold]] void note_end_bound(std::string_view portal, StatementKind kind);
+    [[gnu::cold]] void note_end_executed(std::string_view portal);
+
+    SentKinds sent_ = 0;
+    uint32_t effects_ = 0;
+    uint32_t traces_ = 0;
+    uint32_t end_portal_ = 0; // key of the portal with a bound, not yet executed end of a transaction; 0 if none
+    uint16_t query_size_ = 1;
+    StatementKind end_bound_ = StatementKind::unknown;
+    bool unknown_ = false; // a statement was sent that could not be classified
+    bool failed_ = false;
+    bool loaded_ = false;
+    bool lasting_temporary_ = false;
+};
+
+// PART
+// the tables that the transaction on a server connection may have changed, and the temporary tables
+// of the session that has the connection. See shm/table_marks.h. No I/O.
+
+inline void mark_whole_database(TableMarksShm &marks, const CatalogFacts &facts, int64_t time_us) {
+    marks.raise(facts.unknown_change_key(), time_us);
+    marks.raise(facts.any_change_key(), time_us);
+}
+
+// Belongs to the server connection, so that an idle session needs no memory for it.
+struct ChangedTables {
+    TableSet tables;
+    bool all_databases = false;
+    uint64_t facts_version = 0; // Database::facts_generation when the first change was sent
+
+    void raise_marks(TableMarksShm &marks, const CatalogFacts &facts, int64_t time_us) const {
+        marks.raise(facts.any_change_key(), time_us);
+        for (const TableKey key : tables.keys()) {
+            marks.raise(key, time_us);
+        }
+        if (tables.unknown()) {
+            marks.raise(facts.unknown_change_key(), time_us);
+        }
+        if (all_databases) {
+            marks.raise(kAllDatabases, time_us);
+        }
+    }
+    void clear() {
+        tables.clear();
+        all_databases = false;
+    }
+};
+
+// Distinguishes a session's temporary tables from permanent ones by their names. Temporary tables pin the session, so
+// this object lasts as long as the lease.
+class TemporaryTables {
+  public:
+    void add(const std::string &name) {
+        if (created_.size() < kMostNames) {
+            created_.insert(name);
+        }
+    }
+    // Whether `name` is a temporary table. Never true for the name of a permanent relation, which may be meant. A name
+    // that no statement created (a function may have) counts only while `facts` lists all permanent relations.
+    bool has(const std::string &name, const CatalogFacts &facts, bool session_has_temporary_objects) const {
+        if (name.starts_with("pg_temp.")) {
+            return true;
+        }
+        return !facts.has_relation(name) &&
+               (created_.contains(name) ||
+                (session_has_temporary_objects && facts.loaded() && name.find('.') == std::string::npos));
+    }
+
+  private:
+    static constexpr size_t kMostNames = 1000;
+
+    std::set<std::string, std::less<>> created_;
+};
+
+// PART
+// the state of a query that pgbalancer itself runs on a leased connection, and what is held back meanwhile.
+//
+// One query runs at a time, and the client's next message waits for the answer. Pure: the session sends the queries.
+
+class Exchange {
+  public:
+    // The query's purpose. It is `none` for applying the session's settings, and for an ordinary probe.
+    enum class Aim : uint8_t {
+        none,
+        restore, // set the client's startup values again, or discard sequence values
+        numbers, // get the session's sequence values from another server connection
+        part,    // the session leaves its server connection unless the probe finds something
+    };
+    void set_aim(Aim aim) { aim_ = aim; }
+    bool aims_at(Aim aim) const { return aim_ == aim; }
+    bool reach(Aim aim) { return aim_ == aim && std::exchange(aim_, Aim::none) == aim; }
+
+    // -- The status of a ReadyForQuery that the client gets after the exchange. 0 if none is held back.
+    void hold(char status) { held_ready_ = status; }
+    char held_ready() const { return held_ready_; }
+    char release() { return std::exchange(held_ready_, '\0'); }
+
+    // -- The probe.
+    void begin_probe(ProbedSettings settings) {
+        probe_ = settings == ProbedSettings::digest ? Probe::digest : Probe::all;
+    }
+    ProbedSettings settings() const { return probe_ == Probe::digest ? ProbedSettings::digest : ProbedSettings::all; }
+    Patience patience() const { return probe_ == Probe::patient ? Patience::ours : Patience::clients; }
+    // Called when the probe has failed. Returns false if sending it again is of no use.
+    [[nodiscard]] bool ask_again(std::string_view sqlstate);
+
+    // -- A cancel request that arrives during the exchange is meant for the client's statement, which is not sent yet.
+    void postpone_cancel() { cancel_due_ = true; }
+    bool take_cancel() { return std::exchange(cancel_due_, false); }
+
+  private:
+    enum class Probe : uint8_t { digest, all, patient };
+
+    char held_ready_ = 0;
+    Aim aim_ = Aim::none;
+    Probe probe_ = Probe::all;
+    bool cancel_due_ = false;
+};
+
+inline bool Exchange::ask_again(std::string_view sqlstate) {
+    if (probe_ == Probe::digest) {
+        probe_ = Probe::all;
+        return true;
+    }
+    // The probe was hit by a late cancel request for the client's statement, or by the client's statement_timeout.
+    const bool cancelled = sqlstate == "57014" && probe_ == Probe::all;
+    probe_ = cancelled ? Probe::patient : Probe::all;
+    return cancelled;
+}
+
+// PART
+// what a session remembers about its leased server connection. All of it is discarded when the lease ends.
+
+// Rarely needed state, which the session deals with at the next transaction boundary or later.
+struct Unsettled {
+    // Not inlined, so that Lease::reset() stays short enough to be inlined.
+    [[gnu::noinline]] ~Unsettled() = default;
+
+    std::unique_ptr<PendingSetting> setting;
+    std::set<uint64_t> altered_defaults; // SharedState::name_key() of roles and databases with changed defaults
+    // Statements that may have moved a sequence, if the first of them ran while the catalog was unknown. If the catalog
+    // later proves that none did, they no longer pin the session.
+    std::vector<StatementRef> doubted;
+    std::unique_ptr<UnreadCalls> unread_calls; // the calls that the next probe asks about
+    CodeNames opaque_names;                    // names in statements since the last probe that are opaque or run code
+    std::optional<uint64_t> judged_by;         // Database::facts_generation when the first kRunsCode was sent
+    std::string probe_cause;                   // probe_cause() of the first statement that needs the next probe
+    bool unread_code = false;                  // since the last probe, a statement was too long to classify
+    bool defines_function = false;             // this transaction's DDL may create or replace a function
+    std::string dropped_by_force;              // the database of a DROP DATABASE … WITH (FORCE) under way
+    TemporaryTables temporary_tables;
+    std::vector<std::string> transient_tables; // Classification::transient, of this transaction
+    std::unique_ptr<std::string> large;        // the tail of a streamed Query, not yet searched for settings
+};
+
+struct Lease {
+    // Resets all members. An assignment would cost each transaction three times as many instructions.
+    void reset() {
+        std::destroy_at(this);
+        std::construct_at(this);
+    }
+
+    Footprint footprint;
+    Exchange exchange;
+
+    // Whether statements of the open transaction may leave state behind.
+    bool may_leave_state() const { return footprint.effects() != 0; }
+    // Whether the lease has run a statement that is not known to be a read.
+    bool changes_data() const { return changes; }
+
+    // Returns the SET or RESET in progress, or null if there is none.
+    PendingSetting *setting() const { return unsettled ? unsettled->setting.get() : nullptr; }
+    Unsettled &to_settle() {
+        if (!unsettled) {
+            unsettled = std::make_unique<Unsettled>();
+        }
+        return *unsettled;
+    }
+    std::unique_ptr<Unsettled> unsettled; // null if there is nothing to settle
+
+    StatementsHere statements;
+    bool drew = false;               // a sequence may have been used since the last transaction boundary
+    bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
+    bool changes = false;            // something not proven a read was sent since the last transaction boundary
+    bool in_block = false;           // the last ReadyForQuery reported an open transaction block
+    bool unnoted = false;            // something was sent while there was only one node, so its tables were not noted
+    bool changes_catalog = false;    // DDL was sent that concerns other sessions, and they are not notified yet
+    bool may_have_made_code = false; // a view, trigger or function may have been created, perhaps a temporary one
+
+    // -- What the session does next.
+    bool barrier = false;        // send nothing more until the current statement or batch is answered
+    bool settings_ahead = false; // settings were sent ahead; the server reports them with the next ReadyForQuery
+    bool go_on_after_ready = false;
+    bool sync_is_ours = false; // pgbalancer itself has sent the Sync that ends a read on a standby
+    bool ends = false;         // the lease can end: all replies are forwarded, and nothing pins the session
+};
+
+} // namespace pgbalancer

@@ -1,0 +1,419 @@
+#include "child/pool/pool.h"
+#include "child/server/server_connection.h"
+#include "child/session/serving_worker.h"
+#include "child/session/session.h"
+#include "child/session/settings.h"
+
+#include <algorithm>
+#include <strings.h>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+constexpr std::string_view kAll = "all";
+
+bool is_blank(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
+
+bool is_letter(char c) { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' || (c & 0x80) != 0; }
+
+bool is_word_part(char c) { return is_letter(c) || (c >= '0' && c <= '9'); }
+
+class ResetFinder {
+  public:
+    explicit ResetFinder(std::string_view text) : text_(text) {}
+
+    std::vector<std::string> find() {
+        while (at_ < text_.size()) {
+            if (at_ == comment_end_) {
+                begins_ = begins_after_comment_;
+            }
+            const char c = text_[at_];
+            if (is_word_part(c)) {
+                const bool begins = std::exchange(begins_, false);
+                on_word(word(), begins);
+            } else if (is_blank(c)) {
+                at_++;
+            } else if (at_ >= comment_end_ && comment_size() > 0) {
+                // Scan the comment's text too, because it may be part of a string that only looks like a comment.
+                comment_end_ = at_ + comment_size();
+                begins_after_comment_ = begins_;
+                begins_ = false;
+                at_ += 2;
+            } else {
+                const bool quotes = c == '"' && at_ + 1 < text_.size() && !is_blank(text_[at_ + 1]);
+                begins_ = c == ';' || c == '\'' || c == '$' || c == '>' || quotes;
+                at_++;
+            }
+        }
+        return std::move(found_);
+    }
+
+  private:
+    // Returns the length of the comment that starts at the current position, or 0 if none does.
+    size_t comment_size() const {
+        const std::string_view rest = text_.substr(at_);
+        if (rest.starts_with("--")) {
+            return std::min(rest.find('\n'), rest.size());
+        }
+        if (rest.starts_with("/*")) {
+            const size_t end = rest.find("*/", 2);
+            return end == std::string_view::npos ? rest.size() : end + 2;
+        }
+        return 0;
+    }
+
+    void skip_blanks() {
+        while (at_ < text_.size()) {
+            if (is_blank(text_[at_])) {
+                at_++;
+            } else if (const size_t comment = comment_size(); comment > 0) {
+                at_ += comment;
+            } else {
+                return;
+            }
+        }
+    }
+
+    std::string word() {
+        std::string word;
+        while (at_ < text_.size() && is_word_part(text_[at_])) {
+            const char c = text_[at_++];
+            word.push_back(c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c);
+        }
+        return word;
+    }
+    std::string next_word() {
+        skip_blanks();
+        return word();
+    }
+    bool next_is(char c) {
+        skip_blanks();
+        if (at_ == text_.size() || text_[at_] != c) {
+            return false;
+        }
+        at_++;
+        return true;
+    }
+
+    // Reads a setting's name, which may have quotes and dots. Returns an empty string if no name follows.
+    std::string name() {
+        std::string name;
+        skip_blanks();
+        do {
+            const bool quoted = at_ < text_.size() && text_[at_] == '"';
+            at_ += quoted ? 1 : 0;
+            const std::string part = word();
+            if (part.empty()) {
+                return {};
+            }
+            at_ += quoted && at_ < text_.size() && text_[at_] == '"' ? 1 : 0;
+            name += (name.empty() ? "" : ".") + part;
+        } while (at_ < text_.size() && text_[at_] == '.' && ++at_ < text_.size());
+        return name;
+    }
+
+    // Whether a name follows that is computed at run time, as in 'RESET ' || name or format('RESET %I', name).
+    bool computed() {
+        skip_blanks();
+        return at_ < text_.size() && (text_[at_] == '\'' || text_[at_] == '%' || text_[at_] == '"');
+    }
+
+    void on_word(const std::string &word, bool begins) {
+        if (word == "set_config") {
+            on_set_config();
+        } else if (begins && word == "reset") {
+            std::string what = name();
+            if (what == "time") {
+                what = "timezone"; // RESET TIME ZONE
+            } else if (what == "session") {
+                what = "session_authorization";
+            }
+            if (!what.empty() || computed()) {
+                add(std::move(what));
+            }
+        } else if (begins && word == "set") {
+            on_set();
+        } else if (word == "update") {
+            on_update();
+        } else if (begins && word == "to" && next_word() == "default") {
+            add({}); // "TO DEFAULT" ends a statement that is built at run time, so the name is not known
+        } else {
+            begins_ = word == "begin" || word == "then" || word == "else" || word == "loop" || word == "atomic";
+        }
+    }
+
+    void on_set() {
+        std::string what = name();
+        if (what == "session" || what == "local") {
+            what = name();
+        }
+        if (what == "time") {
+            next_word();
+            const std::string value = next_word();
+            if (value == "default" || value == "local") {
+                add("timezone");
+            }
+            return;
+        }
+        if (what == "authorization") {
+            if (next_word() == "default") {
+                add("session_authorization");
+            }
+            return;
+        }
+        if (what.empty()) {
+            if (!computed()) {
+                return;
+            }
+            while (at_ < text_.size() && !is_blank(text_[at_]) && text_[at_] != '=') {
+                at_++;
+            }
+        }
+        if ((next_is('=') || next_word() == "to") && next_word() == "default") {
+            add(std::move(what));
+        }
+    }
+
+    // UPDATE pg_settings SET setting = NULL …
+    void on_update() {
+        std::string relation = name();
+        if (relation != "pg_settings" && relation != "pg_catalog.pg_settings") {
+            return;
+        }
+        const size_t end = std::min(text_.find(';', at_), text_.size());
+        while (at_ < end) {
+            const std::string value = next_word();
+            if (value == "null" || value == "default") {
+                add({});
+            }
+            at_ += value.empty() ? 1 : 0;
+        }
+    }
+
+    // Handles set_config(name, NULL, …). The name is known only if the first argument is a plain literal.
+    void on_set_config() {
+        const bool closing_quote = at_ < text_.size() && text_[at_] == '"';
+        at_ += closing_quote ? 1 : 0;
+        if (!next_is('(')) {
+            return;
+        }
+        skip_blanks();
+        const size_t comma = text_.find(',', at_);
+        if (comma == std::string_view::npos) {
+            return;
+        }
+        std::string_view first = text_.substr(at_, comma - at_);
+        const size_t resume = at_;
+        at_ = comma + 1;
+        if (next_word() != "null") {
+            at_ = resume; // a computed name may contain commas and further calls, so scan it too
+            return;
+        }
+        const auto trim = [&first](auto drop) {
+            while (!first.empty() && drop(first.front())) {
+                first.remove_prefix(1);
+            }
+            while (!first.empty() && drop(first.back())) {
+                first.remove_suffix(1);
+            }
+        };
+        trim(is_blank);
+        const bool literal = first.starts_with('\'') && first.ends_with('\'');
+        trim([](char c) { return c == '\''; });
+        std::string what;
+        for (const char c : first) {
+            if (!literal || !(is_word_part(c) || c == '.')) {
+                what.clear();
+                break;
+            }
+            what.push_back(c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) : c);
+        }
+        add(std::move(what));
+    }
+
+    void add(std::string name) { found_.push_back(name.empty() ? std::string(kAll) : std::move(name)); }
+
+    std::string_view text_;
+    size_t at_ = 0;
+    size_t comment_end_ = 0;
+    bool begins_ = true; // a statement may begin here
+    bool begins_after_comment_ = true;
+    std::vector<std::string> found_;
+};
+
+} // namespace
+
+std::vector<std::string> settings_reset_in(const Classification &what, std::string_view text) {
+    switch (what.kind) {
+    case StatementKind::reset:
+    case StatementKind::set_local: return {what.name.empty() ? std::string(kAll) : what.name};
+    case StatementKind::discard: return {std::string(kAll)};
+    default: break;
+    }
+    std::vector<std::string> names = ResetFinder(text).find();
+    const bool may_have_none =
+        (what.effects & kResets) == 0 && (what.kind == StatementKind::do_block || what.kind == StatementKind::unknown ||
+                                          what.kind == StatementKind::multiple);
+    if (names.empty() && !may_have_none) {
+        names.emplace_back(kAll);
+    }
+    return names;
+}
+
+// PART
+// making RESET restore the settings from the client's startup packet.
+//
+// A server connection logs in without settings, so RESET restores the server's default there. After a lone RESET, the
+// session sets the client's startup value again before it passes on ReadyForQuery. Later statements in the same text,
+// function or batch would still see the default. They need a connection whose startup packet had the session's settings
+// (ServerConnection::born_with), and from then on the session uses only such connections.
+
+namespace {
+
+// How many bytes the session looks ahead to see whether a RESET is alone in its batch.
+constexpr size_t kMaxLookAhead = 8192;
+
+} // namespace
+
+const ParameterSetRef &Session::needed_birth() const {
+    return settings_.needs_birth() ? settings_.at_start() : worker_.no_settings();
+}
+
+void Session::need_birth() {
+    if (settings_.need_birth()) {
+        pool_->not_plain();
+    }
+}
+
+bool Session::resets_by_itself() const { return server_->born_with() == settings_.at_start(); }
+
+// Sets the client's startup values again for the settings in `names`, which the server has reset to its own defaults.
+void Session::restore_startup(const std::vector<std::string> &names, char status) {
+    if (resets_by_itself()) {
+        return;
+    }
+    const std::string sql = settings_.to_restore(names);
+    if (sql.empty()) {
+        return;
+    }
+    lease_.exchange.hold(status);
+    lease_.exchange.set_aim(Exchange::Aim::restore);
+    server_->send_internal_query(sql, Purpose::settings);
+    worker_.to_servers().flush();
+    intake_.await(Wait::exchange);
+}
+
+// Whether a ParameterStatus suggests that a function has reset a startup setting: the value is the server's default
+// again. This matters for a pinned session, whose settings are not probed.
+bool Session::may_be_hidden_reset(std::string_view name, std::string_view value) const {
+    if (pins_ == kNotPinned || (pins_ & kPinnedBySetting) != 0 || resets_by_itself()) {
+        return false; // under another role (kPinnedBySetting), some settings cannot be read or set
+    }
+    const std::string *own = server_->reported_at_login(name);
+    if (own == nullptr || *own != value) {
+        return false;
+    }
+    const PendingSetting *setting = lease_.setting();
+    const bool only_set = setting != nullptr && setting->alone && setting->resets.empty();
+    return !only_set && settings_.started_with(name);
+}
+
+// Whether a statement resets one of the client's startup settings, as far as its text and the catalog show.
+bool Session::resets_startup(const Classification &what, std::string_view text) const {
+    const CatalogFacts &facts = pool_->known().facts;
+    const bool unread = what.kind == StatementKind::do_block || what.kind == StatementKind::multiple ||
+                        what.kind == StatementKind::unknown;
+    if (((facts.effects_of(what) & kResetsInside) != 0 || (unread && facts.names_resetting_function(text))) &&
+        settings_.started_with_one_of(facts.reset_settings())) {
+        return true;
+    }
+    return (what.effects & (kResets | kResetsInside)) != 0 &&
+           settings_.started_with_one_of(settings_reset_in(what, text));
+}
+
+// Checks whether a statement needs a connection opened with the session's startup settings. Call before leasing one.
+Session::Birth Session::birth_for(const StatementRef &statement, uint32_t effects, std::string_view text) {
+    if ((effects & kResetsInside) == 0 || settings_.at_start()->empty() || (server_ != nullptr && resets_by_itself()) ||
+        !resets_startup(statement->what(), text)) {
+        return Birth::right;
+    }
+    need_birth();
+    if (server_ == nullptr) {
+        return Birth::right;
+    }
+    if (!server_->quiet() && server_->ends_by_itself()) {
+        intake_.await(Wait::ready); // the lease may end with the running statement
+        return Birth::wait;
+    }
+    return server_->transaction_status() == 'E' ? Birth::right : Birth::wrong;
+}
+
+// birth_for() for the extended protocol, where only the rest of the batch shows whether a RESET is the last statement.
+// `data` is the client's input, and the statement's Parse or Bind ends at offset `end`.
+Session::Birth Session::birth_in_batch(const StatementRef &statement, uint32_t effects, std::string_view text,
+                                       std::string_view data, size_t end) {
+    if ((effects & kResets) != 0 && !settings_.at_start()->empty() && !(server_ != nullptr && resets_by_itself())) {
+        switch (rest_of_batch(data, end)) {
+        case Rest::unknown:
+            if (!intake_.is_cut()) {
+                return Birth::wait;
+            }
+            [[fallthrough]];
+        case Rest::others: effects |= kResetsInside; break;
+        case Rest::its_own: break;
+        }
+    }
+    return birth_for(statement, effects, text);
+}
+
+// Finds out whether all messages from `pos` up to Sync belong to one statement.
+Session::Rest Session::rest_of_batch(std::string_view data, size_t pos) {
+    bool bound = false;
+    for (;;) {
+        if (pos > kMaxLookAhead) {
+            return Rest::others;
+        }
+        if (data.size() < pos + kHeaderBytes) {
+            return Rest::unknown;
+        }
+        const MessageHeader header = read_header(data.data() + pos);
+        if (check_frontend_header(header) != FrontendCheck::ok || header.total() > kMaxLookAhead) {
+            return Rest::others;
+        }
+        switch (header.type) {
+        case 'S': return Rest::its_own;
+        case 'B':
+            if (bound) {
+                return Rest::others;
+            }
+            bound = true;
+            break;
+        case 'D':
+        case 'E':
+        case 'C': break;
+        default: return Rest::others; // includes Flush, after which the client may wait before it sends more
+        }
+        pos += header.total();
+    }
+}
+
+// Refuses a reset that this connection would get wrong. The server is made to fail, so that its transaction fails too.
+void Session::refuse_reset() {
+    if (pins_ != kNotPinned) {
+        force_error(*server_, "0A000", "cannot reset settings inside a statement while the session is pinned",
+                    "The session is pinned (" + std::string(pin_reason_text(pins_)) +
+                        ") to a server connection that was opened with other settings. The reset would restore the "
+                        "wrong values.",
+                    "Send RESET as a separate statement.");
+        return;
+    }
+    force_error(
+        *server_, "40001", "the transaction must be retried on another server connection",
+        "The transaction resets settings, but its server connection was not opened with the session's startup "
+        "settings.",
+        "Retry the transaction. From now on, the session uses server connections that are opened with its settings.");
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,128 @@
+// settings.h: the settings of one client: its startup settings, its current settings, and the values that were
+// reported to it.
+//
+// Clients with equal settings share one set (parameter_set.h), and each server connection has its own set. The session
+// decides how to apply the client's settings to a connection, and when to report changes. A server connection
+// *restores* if its startup packet carried the client's startup settings: RESET then works there as it does without a
+// pooler. On other connections RESET gives the server's default, and the session sets the client's value again.
+// Single-threaded, no I/O.
+#pragma once
+
+#include "child/state/parameter_set.h"
+#include "common/auth_address.h"
+#include "sql/classification.h"
+#include "sql/fingerprint.h"
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace pgbalancer {
+
+class ClientSettings {
+  public:
+    explicit ClientSettings(const ParameterSetRef &none) : at_start_(none), now_(none), told_(none) {}
+
+    // start_with() is called at login, arrive() when the client comes from another worker.
+    void start_with(const ParameterSetRef &settings) { at_start_ = now_ = settings; }
+    void arrive(ParameterSetRef at_start, ParameterSetRef now, const ParameterSetRef &told);
+
+    // The startup settings and the current settings, both as name → the SQL statement that sets the value.
+    const ParameterSetRef &at_start() const { return at_start_; }
+    const ParameterSetRef &now() const { return now_; }
+    // The values that ParameterStatus messages have reported to the client: name → value.
+    const ParameterSetRef &told() const { return told_; }
+    // The rules for reading the client's SQL text, derived from the reported settings.
+    const LexRules &lex_rules() const { return lex_rules_; }
+    std::string_view client_encoding() const;
+    const std::string *application_name() const { return told_->find("application_name"); }
+    bool speaks_utf8() const { return client_encoding() == "UTF8"; }
+
+    // Whether the startup settings contain `name`. Case is ignored, so a name from a ParameterStatus can be used.
+    bool started_with(std::string_view name) const;
+    // Whether the startup settings contain one of `names`. The name "all" always matches.
+    bool started_with_one_of(const std::vector<std::string> &names) const;
+    bool has_role() const { return now_->find("role") != nullptr; }
+    // Whether a startup setting or a current setting is a custom one, of an extension or an application.
+    bool has_custom() const;
+    // Whether the text of search_path mentions pg_temp.
+    bool searches_temp_schema() const;
+
+    // -- Recording what statements have done. reset() and take_over() return the settings that the server connection
+    // has now. If the connection does not restore, these lack the startup values that were reset.
+    void set(std::string_view name, std::string_view statement);
+    // A login trigger runs after the startup values are set, so its values win. Only the first call counts.
+    void follow_login_trigger(const ParameterSet::Entries &set_by_it);
+    ParameterSetRef reset(std::string_view name, bool restores);
+    // Adopts the settings that a probe has `found`. `asked` lists the custom settings that the probe asked for.
+    ParameterSetRef take_over(ParameterSet::Entries found, const std::vector<std::string> &asked, bool restores);
+    // Returns SQL that restores the startup values of `names` ("all" for every one), or "" if none of them has one.
+    std::string to_restore(const std::vector<std::string> &names) const;
+
+    // -- What was reported to the client.
+    bool was_told(std::string_view name, std::string_view value) const;
+    void note_told(std::string_view name, std::string_view value);
+    void note_told(const ParameterSetRef &reported);
+    // Returns ParameterStatus messages for the values that the client does not know yet, and records them as told.
+    std::string tell(const ParameterSetRef &reported);
+
+    // Whether the client started with a role and may have left it with SET ROLE NONE.
+    bool chose_role() const { return chose_role_; }
+    void note_role(bool may_be_chosen) { chose_role_ = may_be_chosen && at_start_->find("role") != nullptr; }
+
+    // Whether the session may use only server connections that were opened with its startup settings.
+    bool needs_birth() const { return needs_birth_; }
+    // Turns needs_birth() on. Returns false if it was on already, or if the client has no startup settings.
+    bool need_birth();
+
+  private:
+    ParameterSetRef keeping_custom(ParameterSet::Entries entries) const;
+
+    ParameterSetRef at_start_;
+    ParameterSetRef now_;
+    ParameterSetRef told_;
+    LexRules lex_rules_; // derived from told_
+    bool needs_birth_ = false;
+    bool followed_login_trigger_ = false;
+    bool chose_role_ = false;
+};
+
+// PART
+// converts the application_name that a client gives at login to plain ASCII, and adds the client's
+// address to it (application_name_add_host).
+//
+// The client's address is appended as pgbouncer does it: "psql - 192.0.2.7:50123"; a missing name becomes "app". No two
+// TCP clients have equal settings then (Unix-domain clients all get "[local]"). The last two functions let clients that
+// differ only in the name share one cached set of ParameterStatus values. No I/O.
+
+class SharedState;
+
+// PostgreSQL takes any bytes as the name at login, and replaces those that are not ASCII: by '?', and since version 16
+// by \xNN. A pooled connection gets the name in SQL, which must be valid in the client's encoding. So the bytes are
+// replaced here, as the servers' version would do it.
+void clean_application_name(ParameterSet::Entries &settings, const SharedState &shared);
+
+// Returns the name with the client's address appended. The name is shortened so that the address always fits into
+// PostgreSQL's limit of 63 bytes. The result is plain ASCII, so that PostgreSQL leaves it unchanged.
+std::string name_with_host(std::string_view name, const PeerSocket &client);
+
+// Appends the client's address to the application_name in its startup settings, or to "app" if there is no name.
+void add_host(ParameterSet::Entries &settings, const PeerSocket &client);
+
+// Returns `settings` with a placeholder as application_name: a key for all clients that differ only in that name.
+ParameterSetRef without_application_name(const ParameterSetRef &settings);
+// Returns `told`, the ParameterStatus values of another client, with the application_name of `settings`. Returns null
+// if `told` is null, if `settings` has no name, or if the server would not report the name unchanged.
+ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef &settings);
+
+// PART
+// which settings a text resets. Pure.
+//
+// Finds RESET a, SET a TO DEFAULT and SET TIME ZONE DEFAULT wherever a statement may begin, also in a block, a function
+// or a string (for EXECUTE). Also finds set_config('a', NULL, …) and UPDATE pg_settings SET setting = NULL. A false
+// match costs little, so the text is scanned, not parsed. An ordinary UPDATE … SET a = DEFAULT does not match.
+
+// Returns the names in lower case and text order. "all" stands for RESET ALL, DISCARD ALL, or a name that is not shown.
+std::vector<std::string> settings_reset_in(const Classification &what, std::string_view text);
+
+} // namespace pgbalancer

@@ -1,0 +1,279 @@
+#include "child/session/standby_reads.h"
+
+#include "child/pool/pool.h"
+#include "child/protocol/batch_reader.h"
+#include "child/server/server_connection.h"
+#include "child/session/serving_worker.h"
+#include "child/session/session.h"
+#include "child/state/prepared_statement.h"
+#include "common/clock.h"
+#include "sql/statement_rest.h"
+
+#include <chrono>
+#include <utility>
+
+namespace pgbalancer {
+
+namespace {
+
+// How much memory a guard keeps allocated from one read to the next.
+constexpr size_t kKeptBytes = 4096;
+constexpr size_t kKeptStatements = 16;
+
+void empty(std::string &text) {
+    if (text.capacity() > kKeptBytes) {
+        text = std::string();
+    } else {
+        text.clear();
+    }
+}
+
+} // namespace
+
+Refusal refusal_of(std::string_view sqlstate) {
+    // 25006: read-only. 0A000: not supported in recovery or for unlogged relations. 55000: not possible in recovery.
+    if (sqlstate == "25006" || sqlstate == "0A000" || sqlstate == "55000") {
+        return Refusal::lasting;
+    }
+    // The read conflicts with WAL replay.
+    if (sqlstate == "40001" || sqlstate == "40P01") {
+        return Refusal::passing;
+    }
+    // The server is shutting down or starting. Cancel requests and timeouts have 57014, and do not match.
+    if (sqlstate.starts_with("57P")) {
+        return Refusal::passing;
+    }
+    const std::string_view sqlclass = sqlstate.substr(0, 2);
+    // Errors about names (42, 3D, 3F) may mean that the standby's catalog lags. Connection, resource, system and
+    // internal errors (08, 53, 58, XX) are problems of that server alone.
+    for (const std::string_view its_own : {"42", "3D", "3F", "08", "53", "58", "XX"}) {
+        if (sqlclass == its_own) {
+            return Refusal::passing;
+        }
+    }
+    return Refusal::none;
+}
+
+bool may_be_held(char type) {
+    switch (type) {
+    case '1': // ParseComplete
+    case '2': // BindComplete
+    case '3': // CloseComplete
+    case 't': // ParameterDescription
+    case 'T': // RowDescription
+    case 'n': // NoData
+    case 'N': // NoticeResponse
+    case 'S': // ParameterStatus: does not end the holding
+    case 'E': // ErrorResponse: ends the read
+        return true;
+    default: return false;
+    }
+}
+
+void ReadGuard::begin(std::string_view batch) {
+    batch_ = batch;
+    state_ = State::holding;
+    why_ = Refusal::none;
+    completed_ = 0;
+}
+
+void ReadGuard::end() {
+    state_ = State::none;
+    empty(batch_);
+    empty(held_);
+    before_.clear();
+    if (before_.capacity() > kKeptStatements) {
+        before_ = {};
+    }
+}
+
+size_t ReadGuard::answered_bytes() const {
+    BatchReader reader(batch_);
+    for (size_t left = completed_; left > 0 && reader.next() == BatchReader::Step::message;) {
+        if (reader.type() == 'Q') {
+            return 0;
+        }
+        left -= static_cast<size_t>(reader.type() == 'E');
+    }
+    return reader.bytes();
+}
+
+std::string ReadGuard::rest(LexRules rules, bool utf8) const {
+    BatchReader reader(batch_);
+    if (completed_ == 0 || reader.next() != BatchReader::Step::message || reader.type() != 'Q') {
+        return batch_.substr(answered_bytes());
+    }
+    const std::string text = statement_rest(FieldReader(reader.body()).string(), completed_, rules, utf8);
+    std::string message;
+    MessageWriter w(message);
+    if (text.empty()) {
+        w.begin('S').end(); // no statement is left, but the client still needs ReadyForQuery
+    } else {
+        w.begin('Q').string(text).end();
+    }
+    return message;
+}
+
+bool ReadGuard::hold(std::string_view message) {
+    if (message.size() > kMaxHeldBytes - held_.size()) {
+        return false;
+    }
+    held_ += message;
+    return true;
+}
+
+// PART
+// running a read on a standby, and retrying it on the primary.
+//
+// A lease on a standby covers one Query, or one batch up to Sync, that only reads (Destination::is_read()). The lease
+// ends with ReadyForQuery, even if the client is in a transaction, and no later message is sent before that. If the
+// standby cannot run the read, its messages return to the front of the input, and run on the primary (run_on_primary).
+
+namespace {
+
+// The effects of a read that leave no state on its server connection.
+constexpr uint32_t kTraceless =
+    kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks | kReadsSequenceState | kSignalsBackend;
+
+} // namespace
+
+// Saves the client's statement `name` before the current message defines, describes or closes it. A retry restores it.
+void Session::keep_for_rerun(std::string_view name) {
+    ReadGuard *guard = destination_.is_read() ? server_->read_guard() : nullptr;
+    if (guard == nullptr) {
+        return;
+    }
+    guard->before().push_back({.at = guard->batch().size() - destination_.left(), .named = statements_.copy(name)});
+}
+
+// Ends a read at the standby's ReadyForQuery. Returns whether that ReadyForQuery is passed on to the client.
+bool Session::end_read() {
+    destination_.end();
+    note_read(*server_);
+    intake_.statement_ended(); // the next message is handled when the lease has ended
+    if ((lease_.footprint.forget_effects() & ~kTraceless) != 0 || may_have_run_new_code()) {
+        server_->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
+    }
+    lease_.ends = true;
+    const bool failed = lease_.footprint.failed();
+    if (lease_.sync_is_ours) {
+        discarding_ = failed;
+        if (failed) {
+            virtual_.note_failure();
+        }
+        return false;
+    }
+    if (virtual_.none()) {
+        bump(worker_.counters().transactions);
+        end_transaction(!failed);
+        return true;
+    }
+    if (failed) {
+        virtual_.note_failure();
+    }
+    std::string out;
+    end_answer(out, virtual_.status());
+    reply(out);
+    return false;
+}
+
+// Records which standby the session read from, and when. The standby can only have shown data written before now.
+void Session::note_read(const ServerConnection &server) {
+    destination_.memory().read_from = static_cast<int16_t>(server.node());
+    if (worker_.topology().size() > 2) {
+        using std::chrono::microseconds;
+        constexpr microseconds kLongestTick{10000};
+        destination_.memory().read_us =
+            (std::chrono::duration_cast<microseconds>(coarse_monotonic_now()) + kLongestTick).count();
+    }
+}
+
+// Handles Flush after Parse or Describe on a standby, by sending Sync instead. Nothing has run, so the client cannot
+// notice that the batch ends here. The later Bind may then go to another node.
+void Session::flush_read() {
+    server_->send_sync();
+    server_->stop_skipping();
+    server_->expect(Reply::sync);
+    lease_.sync_is_ours = true;
+}
+
+void Session::on_read_refused() {
+    destination_.refuse();
+    lease_.ends = true;
+}
+
+// Whether a lost standby's read can be retried: nothing was sent to the standby, or none of its answer was passed on.
+bool Session::read_can_go_elsewhere(ServerConnection &server) const {
+    const ReadGuard *guard = server.read_guard();
+    return destination_.is_read() ? guard != nullptr && guard->may_run_again() : destination_.is_chosen();
+}
+
+// Moves the read to the primary, because the standby has refused the session's settings.
+void Session::leave_standby() {
+    ServerConnection *server = detach();
+    run_on_primary(*server);
+    server->mark_stale();
+    server->abandon();
+    go_on();
+}
+
+void Session::run_on_primary(ServerConnection &server) {
+    intake_.forget_server();
+    waiting_statement_ = {}; // the retried messages come before the Query that waited
+    const bool was_sent = destination_.is_read();
+    const uint32_t left = destination_.retry();
+    lease_ = {};
+    if (!was_sent) {
+        return; // the read's messages are still in the input
+    }
+    ReadGuard &guard = *server.read_guard();
+    const size_t answered = guard.answered_bytes();
+    for (size_t i = guard.before().size(); i-- > 0 && guard.before()[i].at >= answered;) {
+        statements_.put_back(std::move(guard.before()[i].named));
+    }
+    if (guard.completed() > 0) {
+        note_read(server);
+    }
+    if (guard.why() == Refusal::lasting) {
+        learn_refusal(std::string_view(guard.batch()).substr(answered));
+    }
+    intake_.put_back(guard.rest(lex_rules(), settings_.speaks_utf8()), left);
+}
+
+// Remembers that standbys refuse a statement. `batch` holds only the unanswered messages, so the refused statement is
+// the first that it runs. A Query counts as one statement.
+void Session::learn_refusal(std::string_view batch) {
+    const CatalogFacts &facts = pool_->known().facts;
+    ParsedAhead parsed;
+    BatchReader reader(batch);
+    while (reader.next() == BatchReader::Step::message) {
+        FieldReader fields(reader.body());
+        if (reader.type() == 'Q') {
+            const StatementRef statement = worker_.statements().classify(fields.string(), lex_rules());
+            worker_.routing().refuse_standbys(*statement, facts);
+            return;
+        }
+        if (reader.type() == 'P') {
+            const std::string_view name = fields.string();
+            const std::string_view text = fields.string();
+            (void)parsed.define(name, intern(text, fields.rest()));
+        } else if (reader.type() == 'B') {
+            (void)fields.string();
+            const std::string_view name = fields.string();
+            const PreparedStatementRef *statement = parsed.find(name);
+            if (statement == nullptr) {
+                const ClientStatement *named = statements_.find(name);
+                statement = named != nullptr ? &named->statement : nullptr;
+            }
+            if (statement != nullptr && *statement) {
+                worker_.routing().refuse_standbys(*(*statement)->statement(), facts);
+            }
+            return;
+        }
+    }
+    if (const PreparedStatementRef *statement = parsed.last()) {
+        worker_.routing().refuse_standbys(*(*statement)->statement(), facts);
+    }
+}
+
+} // namespace pgbalancer

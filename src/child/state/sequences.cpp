@@ -1,0 +1,347 @@
+#include "child/state/sequences.h"
+
+#include "child/state/parameter_set.h"
+
+#include <algorithm>
+#include <charconv>
+
+namespace pgbalancer {
+
+namespace {
+
+// Markers that appear in the answer in place of a sequence's OID.
+constexpr uint32_t kLast = 0;
+constexpr uint32_t kComplete = 1;
+constexpr uint32_t kMissing = 2;
+constexpr uint32_t kAsksLast = 3;
+constexpr uint32_t kAsksCurrent = 4;
+
+constexpr std::string_view kBegin = R"sql(DO $pgb$
+DECLARE
+  numbers pg_catalog.refcursor := 'pgb_numbers';
+  patience pg_catalog.text := pg_catalog.current_setting('lock_timeout');
+  found pg_catalog.text := '';
+  complete pg_catalog.bool := false;
+  one record;
+BEGIN
+  PERFORM pg_catalog.set_config('lock_timeout', '100', true);
+  BEGIN
+    found := pg_catalog.concat('0 ', pg_catalog.lastval(), ';');
+  EXCEPTION WHEN OTHERS THEN NULL;
+  END;)sql";
+
+// The catalog search. Regular expressions find what a function does: inserting into a relation, using a named sequence,
+// changing rows, and calling other functions.
+constexpr std::string_view kSearch = R"sql(
+  DECLARE
+    path pg_catalog.text := pg_catalog.current_setting('search_path');
+    compiled pg_catalog.text := pg_catalog.current_setting('jit');
+    words pg_catalog.text := E'(?:only\\s+)?"?(?:\\w+"?\\s*\\.\\s*"?)?(\\w+)';
+  BEGIN
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog', true), pg_catalog.set_config('jit', 'off', true);
+    FOR one IN
+      WITH RECURSIVE given AS (SELECT ARRAY[)sql";
+constexpr std::string_view kTouched = R"sql(]::name[] AS filled, ARRAY[)sql";
+constexpr std::string_view kCalled = R"sql(]::name[] AS touched),
+      reached(class, object, fills) AS (
+        SELECT 1259::oid, oid, relname = ANY (filled) FROM pg_class, given WHERE relname = ANY (filled || touched)
+        UNION SELECT 1255, oid, true FROM pg_proc WHERE oid >= 16384 AND proname = ANY (ARRAY[)sql";
+constexpr std::string_view kReached = R"sql(]::name[])
+        UNION SELECT n.* FROM reached r CROSS JOIN LATERAL (
+          SELECT d.refclassid, d.refobjid, true
+            FROM (SELECT 2604::oid, oid FROM pg_attrdef WHERE r.fills AND adrelid = r.object
+                  UNION ALL SELECT 2620, oid FROM pg_trigger WHERE tgrelid = r.object AND NOT tgisinternal
+                  UNION ALL SELECT 2618, oid FROM pg_rewrite WHERE ev_class = r.object
+                  UNION ALL SELECT 3256, oid FROM pg_policy WHERE polrelid = r.object
+                  UNION ALL SELECT 2606, oid FROM pg_constraint WHERE conrelid = r.object AND contype = 'c') own(class, object)
+            JOIN pg_depend d ON d.classid = own.class AND d.objid = own.object
+           WHERE r.class = 1259 AND d.refclassid IN (1255, 1259) AND d.refobjid >= 16384 AND d.refobjid <> r.object
+          UNION ALL SELECT classid, objid, true FROM pg_depend -- of identity columns
+           WHERE r.class = 1259 AND r.fills AND refclassid = 1259 AND refobjid = r.object AND classid = 1259 AND deptype = 'i'
+          UNION ALL SELECT 1259, inhrelid, false FROM pg_inherits WHERE r.class = 1259 AND inhparent = r.object
+          UNION ALL SELECT 1259, conrelid, false FROM pg_constraint
+           WHERE r.class = 1259 AND confrelid = r.object AND contype = 'f' AND concat(confdeltype, confupdtype) ~ '[cnd]'
+          UNION ALL SELECT 1259, c.oid, said.fills
+            FROM pg_proc p
+           CROSS JOIN (VALUES (E'(?:\\minto\\s+|\\mcopy\\s+|val\\s*\\(\\s*'')', true), (E'\\m(?:update|from)\\s+', false)) said(verb, fills)
+           CROSS JOIN LATERAL regexp_matches(p.prosrc, said.verb || words, 'gi') m(its)
+            JOIN pg_class c ON c.relname = ANY (ARRAY[its[1], lower(its[1])]::name[])
+           WHERE r.class = 1255 AND p.oid = r.object AND c.oid >= 16384
+          UNION ALL SELECT 1255, q.oid, true
+            FROM pg_proc p
+           CROSS JOIN LATERAL regexp_matches(p.prosrc, E'(\\w+)"?\\s*\\(', 'g') m(its)
+            JOIN pg_proc q ON q.proname = ANY (ARRAY[its[1], lower(its[1])]::name[])
+           WHERE r.class = 1255 AND p.oid = r.object AND q.oid >= 16384
+          UNION ALL SELECT refclassid, refobjid, true FROM pg_depend -- of those whose texts are parsed
+           WHERE r.class = 1255 AND classid = 1255 AND objid = r.object AND refclassid IN (1255, 1259) AND refobjid >= 16384
+        ) n
+      )
+      SELECT DISTINCT c.oid FROM reached r JOIN pg_class c ON c.oid = r.object WHERE r.class = 1259 AND c.relkind = 'S'
+      UNION ALL
+      SELECT 1 WHERE NOT EXISTS (
+        SELECT FROM reached r JOIN pg_proc p ON p.oid = r.object JOIN pg_language l ON l.oid = p.prolang
+         WHERE r.class = 1255 AND l.lanname NOT IN ('c', 'internal')
+           AND (l.lanname NOT IN ('sql', 'plpgsql') OR p.prosrc = ''
+                OR regexp_replace(p.prosrc, E'"\\w+"', 'x', 'g') ~* E'"|\\mexecute\\M|\\m(?:next|set)val\\s*\\(\\s*[^''[:space:]]'))
+      UNION ALL
+      SELECT 2 FROM given, unnest(filled) name WHERE NOT EXISTS (SELECT FROM pg_class WHERE relname = name)
+      UNION ALL
+      SELECT DISTINCT asks.for_what
+        FROM (SELECT concat(p.prosrc, to_jsonb(p.*) ->> 'prosqlbody') FROM reached r JOIN pg_proc p ON r.class = 1255 AND p.oid = r.object
+              UNION ALL SELECT concat(w.ev_action, w.ev_qual) FROM reached r JOIN pg_rewrite w ON r.class = 1259 AND w.ev_class = r.object
+              UNION ALL SELECT concat(d.adbin) FROM reached r JOIN pg_attrdef d ON r.class = 1259 AND r.fills AND d.adrelid = r.object
+              UNION ALL SELECT concat(q.polqual, q.polwithcheck) FROM reached r JOIN pg_policy q ON r.class = 1259 AND q.polrelid = r.object
+              UNION ALL SELECT concat(c.conbin) FROM reached r JOIN pg_constraint c ON r.class = 1259 AND c.conrelid = r.object) said(text)
+        JOIN (VALUES (3, 'lastval|:funcid 2559 '), (4, 'currval|:funcid 1575 ')) asks(for_what, pattern) ON said.text ~* asks.pattern
+    LOOP
+      found := found || one.oid || ' ';
+      complete := complete OR one.oid = 1;
+      IF one.oid > 4 THEN
+        BEGIN
+          found := found || currval(one.oid::regclass);
+        EXCEPTION WHEN OTHERS THEN NULL;
+        END;
+      END IF;
+      found := found || ';';
+    END LOOP;
+    PERFORM set_config('jit', compiled, true), set_config('search_path', path, true);
+  END;)sql";
+
+// Reads pg_sequence, because a scan of pg_class would cost more with every table and index of the database.
+constexpr std::string_view kEverywhere = R"sql(
+  IF NOT complete THEN
+    FOR one IN SELECT oid FROM pg_catalog.pg_sequence s(oid)
+     WHERE oid::pg_catalog.regclass::pg_catalog.text OPERATOR(pg_catalog.!~) '(^|[.])pgb_lastval$')sql";
+
+// currval() locks the sequence until the transaction ends, so an open transaction reads only sequences it has locked.
+constexpr std::string_view kLocked = R"sql(
+       AND oid OPERATOR(pg_catalog.=) ANY (SELECT relation FROM pg_catalog.pg_locks
+                                            WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()))sql";
+
+constexpr std::string_view kEach = R"sql( LIMIT 1000 LOOP
+      BEGIN
+        found := pg_catalog.concat(found, one.oid, ' ', pg_catalog.currval(one.oid::pg_catalog.regclass), ';');
+      EXCEPTION WHEN OTHERS THEN NULL;
+      END;
+    END LOOP;
+  END IF;)sql";
+
+constexpr std::string_view kEnd = R"sql(
+  PERFORM pg_catalog.set_config('lock_timeout', patience, true);
+  OPEN numbers FOR SELECT found;
+END $pgb$; FETCH ALL FROM pgb_numbers; CLOSE pgb_numbers; DISCARD SEQUENCES)sql";
+
+void append_currval(std::string &sql, uint32_t sequence) {
+    sql.append("pg_catalog.currval(").append(std::to_string(sequence)).append("::pg_catalog.oid::pg_catalog.regclass)");
+}
+
+template <class Number> bool take(std::string_view &text, Number &value, char end) {
+    const auto read = std::from_chars(text.data(), text.data() + text.size(), value);
+    const auto size = static_cast<size_t>(read.ptr - text.data());
+    if (read.ec != std::errc() || size == text.size() || *read.ptr != end) {
+        return false;
+    }
+    text.remove_prefix(size + 1);
+    return true;
+}
+
+} // namespace
+
+std::string search_numbers_query(std::string_view sources, bool in_transaction) {
+    const auto names = [sources](SourceKind kind) {
+        std::string list;
+        for_each_source(sources, [&list, kind](SourceKind its, std::string_view name) {
+            if (its == kind) {
+                list.append(list.empty() ? "" : ", ").append(quote_literal(name));
+            }
+        });
+        return list;
+    };
+    std::string sql(kBegin);
+    if (!sources.empty()) {
+        sql.append(kSearch).append(names(SourceKind::filled)).append(kTouched).append(names(SourceKind::touched));
+        sql.append(kCalled).append(names(SourceKind::called)).append(kReached);
+    }
+    return sql.append(kEverywhere).append(in_transaction ? kLocked : "").append(kEach).append(kEnd);
+}
+
+std::string careful_numbers_query(const std::vector<uint32_t> &sequences) {
+    std::string sql(kBegin);
+    for (const uint32_t sequence : sequences) {
+        sql.append("\n  BEGIN\n    found := pg_catalog.concat(found, '")
+            .append(std::to_string(sequence))
+            .append(" ', ");
+        append_currval(sql, sequence);
+        sql.append(", ';');\n  EXCEPTION WHEN OTHERS THEN NULL;\n  END;");
+    }
+    return sql.append(kEnd);
+}
+
+std::string sure_numbers_query(const std::vector<uint32_t> &sequences) {
+    std::string sql = "SELECT pg_catalog.set_config('lock_timeout', '100', true)";
+    for (const uint32_t sequence : sequences) {
+        append_currval(sql.append(", "), sequence);
+    }
+    return sql.append(", pg_catalog.lastval()");
+}
+
+std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences) {
+    SavedNumbers saved;
+    int64_t value = 0;
+    text.remove_prefix(std::min(text.size(), text.find(kNextColumn) + 1)); // skip the lock_timeout column
+    for (const uint32_t sequence : sequences) {
+        if (!take(text, value, kNextColumn)) {
+            return std::nullopt;
+        }
+        saved.drawn.current.push_back({.sequence = sequence, .value = value});
+    }
+    if (!take(text, value, kNextColumn)) {
+        return std::nullopt;
+    }
+    saved.drawn.last = value;
+    return saved;
+}
+
+std::optional<SavedNumbers> read_saved_numbers(std::string_view text) {
+    SavedNumbers saved;
+    text.remove_suffix(text.ends_with(kNextColumn) ? 1 : 0);
+    while (!text.empty()) {
+        uint32_t sequence = 0;
+        if (!take(text, sequence, ' ')) {
+            return std::nullopt;
+        }
+        int64_t value = 0;
+        const bool drawn = !text.starts_with(';');
+        if (drawn && !take(text, value, ';')) {
+            return std::nullopt;
+        }
+        text.remove_prefix(drawn ? 0 : 1);
+        if (sequence == kComplete) {
+            saved.complete = true;
+        } else if (sequence == kMissing) {
+            saved.missing = true;
+        } else if (sequence == kAsksLast || sequence == kAsksCurrent) {
+            saved.asked = std::max(saved.asked, sequence == kAsksLast ? Asked::last : Asked::any);
+        } else if (sequence == kLast) {
+            saved.drawn.last = value;
+        } else {
+            saved.sequences.push_back(sequence);
+            if (drawn) {
+                saved.drawn.current.push_back({.sequence = sequence, .value = value});
+            }
+        }
+    }
+    return saved;
+}
+
+namespace {
+
+constexpr size_t kLongest = 4096;
+
+void append(std::string &sources, SourceKind kind, std::string_view name) {
+    std::string one(1, static_cast<char>(kind));
+    one.append(name.substr(name.rfind('.') + 1)).push_back('\0');
+    add_sources(sources, one);
+}
+
+} // namespace
+
+std::string sources_of(const Classification &what, uint32_t effects, std::string_view text, LexRules rules) {
+    std::string sources;
+    for (const std::string &name : what.filled) {
+        append(sources, SourceKind::filled, name);
+    }
+    if ((effects & kPinSequence) != 0) {
+        const std::vector<std::string> named = sequences_named(text, rules);
+        if (named.empty()) {
+            return {}; // the sequence's name is a parameter, or is computed
+        }
+        for (const std::string &sequence : named) {
+            append(sources, SourceKind::filled, sequence);
+        }
+    }
+    if ((effects & (kOpaque | kRunsCode)) != 0 || sources.empty()) {
+        for (const std::string &name : what.relations) {
+            if (std::ranges::find(what.filled, name) == what.filled.end()) {
+                append(sources, SourceKind::touched, name);
+            }
+        }
+        for (const auto *names : {&what.functions, &what.builtins}) {
+            for (const std::string &name : *names) {
+                append(sources, SourceKind::called, name);
+            }
+        }
+    }
+    return sources;
+}
+
+bool add_sources(std::string &to, std::string_view more) {
+    bool fits = true;
+    while (!more.empty()) {
+        const std::string_view one = more.substr(0, more.find('\0') + 1);
+        more.remove_prefix(one.size());
+        const size_t at = to.find(one);
+        if (at == std::string::npos && to.size() + one.size() <= kLongest) {
+            to.append(one);
+        } else {
+            fits = fits && at != std::string::npos;
+        }
+    }
+    return fits;
+}
+
+void remove_source(std::string &sources, SourceKind kind, std::string_view name) {
+    std::string one;
+    append(one, kind, name);
+    if (const size_t at = sources.find(one); at != std::string::npos) {
+        sources.erase(at, one.size());
+    }
+}
+
+const SequenceSources::Known *SequenceSources::find(const std::string &sources) const {
+    const auto at = known_.find(sources);
+    return at == known_.end() ? nullptr : &at->second;
+}
+
+void SequenceSources::learn(const std::string &sources, const SavedNumbers &saved) {
+    if (known_.size() == kMost) {
+        known_.clear();
+    }
+    const bool sure = saved.complete && saved.drawn.last && saved.drawn.current.size() == saved.sequences.size() &&
+                      !doubted_.contains(sources);
+    known_[sources] = {.sequences = saved.sequences,
+                       .complete = saved.complete,
+                       .missing = saved.missing,
+                       .sure = sure,
+                       .asked = saved.asked};
+}
+
+void SequenceSources::confirm(const std::string &sources, const SequenceNumbers &drawn) {
+    const auto at = known_.find(sources);
+    if (at != known_.end() && at->second.complete && !at->second.sure && drawn.last &&
+        drawn.current.size() == at->second.sequences.size()) {
+        at->second.sure = !doubted_.contains(sources);
+    }
+}
+
+void SequenceSources::doubt(const std::string &sources) {
+    if (doubted_.size() == kMost) {
+        doubted_.clear();
+    }
+    doubted_.insert(sources);
+    if (const auto at = known_.find(sources); at != known_.end()) {
+        at->second.sure = false;
+    }
+}
+
+bool SequenceAskers::has_asked(const ParameterSetRef &startup) const {
+    return std::ranges::find(asked_, startup) != asked_.end();
+}
+
+void SequenceAskers::note_question(const ParameterSetRef &startup) {
+    if (!all_ask() && !has_asked(startup)) {
+        asked_.push_back(startup);
+    }
+}
+
+} // namespace pgbalancer

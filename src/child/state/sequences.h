@@ -1,0 +1,136 @@
+// sequences.h: queries that save a server process's currval() and lastval() values before they are discarded.
+//
+// PostgreSQL cannot pass these values to another server process, raises an error for a value that does not exist, and
+// does not list the sequences that a process has used. Pure; runs in a worker.
+#pragma once
+
+#include "child/state/parameter_set.h"
+#include "sql/classification.h"
+#include "sql/fingerprint.h"
+#include "sql/sequence_questions.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <unordered_set>
+#include <vector>
+
+namespace pgbalancer {
+
+// The first two functions each return one Query that yields one row and then runs DISCARD SEQUENCES. The Query waits
+// only briefly for locks, and leaves an open transaction as it was.
+
+// Searches the catalog for the sequences that `sources` (sequence_sources.h) may have used through defaults, triggers,
+// rules and function texts, and finds out whether these call currval() or lastval(). Takes a few milliseconds. If the
+// search is incomplete or `sources` is empty, the query tries every sequence (up to 1000). In an open transaction, this
+// fallback tries only the sequences that the transaction has locked.
+std::string search_numbers_query(std::string_view sources, bool in_transaction);
+// Reads the values of `sequences`. Catches each error, so that errors neither fill the log nor abort a transaction.
+std::string careful_numbers_query(const std::vector<uint32_t> &sequences);
+// Returns a much cheaper statement, to be prepared. It fails if the process has no value for one of the sequences, so
+// it must not run in an open transaction.
+std::string sure_numbers_query(const std::vector<uint32_t> &sequences);
+
+struct SavedNumbers {
+    SequenceNumbers drawn;
+    std::vector<uint32_t> sequences; // the sequences that were found or asked for
+    bool complete = false;           // there are no other sequences: no function uses dynamic SQL or computed names
+    bool missing = false;            // a relation that was named does not exist
+    Asked asked = Asked::nothing;    // what the functions, views and defaults that were found ask for
+};
+
+// The character that follows each column of the result row.
+inline constexpr char kNextColumn = '\n';
+
+std::optional<SavedNumbers> read_saved_numbers(std::string_view text);
+// Parses the answer to sure_numbers_query().
+std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences);
+
+// PART
+// which sequences a statement may have used, judged by its *sources*: the objects that it names.
+//
+// PostgreSQL reports a value only for a sequence that is named. So the worker searches the catalog once for the
+// sequences behind a table's defaults, its triggers or a function (saved_numbers.h). It caches the result for each
+// combination of sources until the catalog may have changed. Pure; one object per database and worker.
+
+enum class SourceKind : char {
+    filled = 1, // a relation whose defaults may be evaluated, or a sequence
+    touched,    // any other relation
+    called,     // a function
+};
+
+// Visits each source. In the string, a source is its kind (one byte), its name without schema, and a NUL.
+template <class Visit> void for_each_source(std::string_view sources, Visit visit) {
+    while (!sources.empty()) {
+        const size_t end = sources.find('\0');
+        visit(static_cast<SourceKind>(sources.front()), sources.substr(1, end - 1));
+        sources.remove_prefix(end + 1);
+    }
+}
+
+// Returns the sources of a statement with any of kMayMoveSequences, or "" if the statement does not show them.
+std::string sources_of(const Classification &what, uint32_t effects, std::string_view text, LexRules rules);
+// Adds the sources in `more` that `to` lacks. Returns false if they do not all fit.
+bool add_sources(std::string &to, std::string_view more);
+void remove_source(std::string &sources, SourceKind kind, std::string_view name);
+
+// What a session knows about its sequence values. `told` holds the values that were read from servers.
+struct DrawnNumbers {
+    std::string from;     // the sources of the statements that used sequences since `told` was updated
+    bool hidden = false;  // those statements may have used sequences that `from` does not lead to
+    bool earlier = false; // some of the unread values were drawn before the open transaction
+    SequenceNumbers told;
+
+    bool untold() const { return hidden || !from.empty(); }
+};
+
+class SequenceSources {
+  public:
+    struct Known {
+        std::vector<uint32_t> sequences;
+        bool complete; // the sources lead to no other sequences
+        bool missing;  // a named relation does not exist yet, so a later search may find more
+        bool sure;     // so far, statements with these sources have always used all of `sequences`
+        Asked asked;   // which values the sources ask for indirectly, as in a function
+
+        bool nothing() const { return complete && !missing && sequences.empty(); }
+    };
+
+    // Returns null if the catalog has not been searched for these sources.
+    const Known *find(const std::string &sources) const;
+    void learn(const std::string &sources, const SavedNumbers &saved);
+    // Sets Known::sure if `drawn` has values for all sequences of these sources, unless doubt() was called for them.
+    void confirm(const std::string &sources, const SequenceNumbers &drawn);
+    // Clears Known::sure, because a statement with these sources has not used all of their sequences.
+    void doubt(const std::string &sources);
+    void forget() { known_.clear(); } // doubted_ is kept
+
+  private:
+    static constexpr size_t kMost = 1000;
+    std::unordered_map<std::string, Known> known_;
+    std::unordered_set<std::string> doubted_;
+};
+
+// PART
+// the applications that a worker has seen calling currval() or lastval(). Their sessions keep the
+// server connection on which they used a sequence, until another session needs it.
+//
+// Sessions with the same startup settings count as one application. Pure; runs in a worker.
+
+class SequenceAskers {
+  public:
+    bool has_asked(const ParameterSetRef &startup) const;
+    bool any() const { return !asked_.empty(); }
+    // Whether so many applications have asked that every application is assumed to ask.
+    bool all_ask() const { return asked_.size() == kMost; }
+    void note_question(const ParameterSetRef &startup);
+
+  private:
+    static constexpr size_t kMost = 32;
+    std::vector<ParameterSetRef> asked_;
+};
+
+} // namespace pgbalancer
