@@ -1,10 +1,9 @@
-// batch.cpp: the messages of the extended protocol: Parse, Bind, Describe, Execute and Close.
-// The client's statement names are replaced by pgbalancer's names on the way to the server.
-#include "child/pool/pool.h"
-#include "child/server/server_connection.h"
+// batch.cpp: the messages of the extended protocol. A *batch* is all messages up to a Sync.
+//
+// Parse and Bind take the same steps as a Query (statement.cpp). The client's statement names exist only in the
+// session; Preparing replaces them with pgbalancer's names on the way to the server.
+#include "child/server/preparing.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
-#include "sql/parameter_count.h"
 
 #include <algorithm>
 #include <optional>
@@ -41,123 +40,14 @@ bool executes_prepared(const PreparedStatement &statement, ClientStatements &pre
     return what.kind == StatementKind::execute && prepared.find_named(what.name) != nullptr;
 }
 
-} // namespace
-
 // What a statement of a batch may do, as far as that must be known before a server connection is leased for it.
-struct Session::Foreseen {
+struct Foreseen {
     uint32_t effects = 0;
-    uint32_t moves = kPinSequence; // effects for own_sequences(); an unknown statement may read or advance a sequence
-    Birth birth = Birth::right;
+    uint32_t moves = kPinSequence; // effects for claim(); an unknown statement may read or advance a sequence
+    ResetCheck reset = ResetCheck::ok;
 };
 
-// Works out what a statement needs from its server connection. `data` and `end` are as in birth_in_batch().
-Session::Foreseen Session::foresee(const PreparedStatement &statement, std::string_view data, size_t end) {
-    const StatementRef &what = statement.statement();
-    const uint32_t effects = effects_of(what);
-    note_question(effects);
-    return {.effects = effects,
-            .moves = hidden_moves(what, effects),
-            .birth = birth_in_batch(what, effects, statement.text(), data, end)};
-}
-
-bool Session::on_parse(std::string_view message, std::string_view data) {
-    FieldReader fields(message.substr(kHeaderBytes));
-    const std::string_view name = fields.string();
-    const std::string_view text = fields.string();
-    PreparedStatementRef statement;
-    Foreseen next;
-    if (fields.ok() && (server_ == nullptr || !server_->skipping())) {
-        statement = intern(text, fields.rest());
-        if (statement->statement()->what().pooler_setting && concerns_own(*statement->statement(), text)) {
-            if (const Step step = on_own_parse(name, statement); step != Step::next) {
-                return step == Step::done;
-            }
-        }
-        next = foresee(*statement, data, message.size());
-        if (next.birth == Birth::wait) { // Birth::wrong is no error here; a later Bind is refused
-            return false;
-        }
-        if ((next.effects & (kNamesPrepared | kAboutClients)) != 0) {
-            if (const Step step = on_rare_parse(statement, next.effects, data); step != Step::next) {
-                return step == Step::done;
-            }
-        } else if (on_local_parse(name, statement, data.substr(message.size()))) {
-            return true;
-        }
-    }
-    if (!ensure_server_for_batch(data)) {
-        return false;
-    }
-    if (server_->skipping()) {
-        server_->send(message);
-        return true;
-    }
-    const Sequences sequences =
-        own_sequences(next.moves | kOpaque, statement ? statement->statement() : StatementRef(), text);
-    if (sequences != Sequences::own && !has_numbers_for_batch(sequences, data.substr(message.size()))) {
-        return false; // wait for sequence values, which later statements of the batch may read
-    }
-    open_deferred_transaction();
-    if (!fields.ok()) {
-        server_->expect(Reply::parse); // the Parse is malformed; the server reports the error
-        server_->send(message);
-        return true;
-    }
-    keep_for_rerun(name);
-    if (!name.empty() && deallocation_under_way()) {
-        return false;
-    }
-    if ((next.effects & kNamesPrepared) != 0 && executes_prepared(*statement, statements_)) {
-        name_prepared(statement->statement()->what()); // the server finds the columns of EXECUTE while it parses
-    }
-    switch (preparing().parse(name, statement, message)) {
-    case Preparing::Parsed::sent: break;
-    case Preparing::Parsed::waits: intake_.await(Wait::outcome); return false;
-    case Preparing::Parsed::to_stay: lease_.footprint.add(kPinSession); break;
-    }
-    return true;
-}
-
-// Handles the Parse of a statement about other clients or about prepared statements. `data` begins with the Parse.
-Session::Step Session::on_rare_parse(const PreparedStatementRef &statement, uint32_t effects, std::string_view data) {
-    if ((effects & kAboutClients) != 0) {
-        size_t taken = 0;
-        const Step step = intercept_batch(statement, data, taken);
-        if (step == Step::done) {
-            intake_.stream(taken - read_header(data.data()).total(), false); // skip Bind and Execute, answered too
-        }
-        if (step != Step::next) {
-            return step;
-        }
-    }
-    // Before an EXECUTE, wait for earlier replies, which decide whether the named statement exists.
-    return executes_prepared(*statement, statements_) && awaits_answers() ? Step::wait : Step::next;
-}
-
-// Answers a lone Parse and Sync without a server, if all server connections are taken and a server has accepted the
-// statement before. Otherwise a program like pgbench would deadlock: its one thread waits for this answer while its
-// other clients' transactions hold all connections.
-bool Session::on_local_parse(std::string_view name, const PreparedStatementRef &statement, std::string_view next) {
-    if (server_ != nullptr || virtual_.failed() || name.empty() || name.starts_with(kServerStatementPrefix) ||
-        !next.starts_with(std::string_view("S\0\0\0\4", kHeaderBytes)) || statements_.find_named(name) != nullptr ||
-        !worker_.pools().is_prepared_where_all_are_taken(*pool_, *statement)) {
-        return false;
-    }
-    statements_.define({name, statement});
-    reply({kParseComplete, sizeof kParseComplete});
-    return true;
-}
-
-// Waits until the server's description of a statement is compared with the one that the client saw. The message is then
-// handled again.
-void Session::await_comparison() {
-    worker_.to_servers().flush();
-    intake_.await(Wait::exchange);
-}
-
-// -- Bind. Only the portal and statement names are examined; the values pass through.
-
-struct Session::BindMessage {
+struct BindMessage {
     MessageHeader header;
     std::string_view data; // the message, and whatever the client has sent after it
     std::string_view portal;
@@ -168,18 +58,285 @@ struct Session::BindMessage {
     size_t name_end() const { return kHeaderBytes + portal.size() + 1 + name.size(); }
 };
 
-size_t Session::on_bind(MessageHeader header, std::string_view data) {
+// Works out what a statement needs from its server connection. `data` and `end` are as in check_reset_in_batch().
+Foreseen foresee(Session &session, const PreparedStatement &statement, std::string_view data, size_t end) {
+    const StatementRef &what = statement.statement();
+    const uint32_t effects = effects_of(session, what);
+    session.sequences.note_reading(effects);
+    return {.effects = effects,
+            .moves = with_hidden_sequence_use(what, effects),
+            .reset = (effects & (kResets | kResetsInside)) == 0
+                         ? ResetCheck::ok
+                         : check_reset_in_batch(session, what, effects, statement.text(), data, end)};
+}
+
+// Handles the Parse of a statement about other clients or about prepared statements. `data` begins with the Parse.
+[[gnu::cold]] Step on_rare_parse(Session &session, const PreparedStatementRef &statement, uint32_t effects,
+                                 std::string_view data) {
+    if ((effects & kAboutClients) != 0) {
+        size_t taken = 0;
+        const Step step = intercept_batch(session, statement, data, taken);
+        if (step == Step::done) {
+            session.buffer.stream(taken - read_header(data.data()).total(),
+                                  false); // skip Bind and Execute, answered too
+        }
+        if (step != Step::next) {
+            return step;
+        }
+    }
+    // Before an EXECUTE, wait for earlier replies, which decide whether the named statement exists.
+    return executes_prepared(*statement, session.statements) && awaits_answers(session) ? Step::wait : Step::next;
+}
+
+// Answers a lone Parse and Sync without a server, if all server connections are taken and a server has accepted the
+// statement before. Otherwise a program like pgbench would deadlock: its one thread waits for this answer while its
+// other clients' transactions hold all connections.
+bool on_local_parse(Session &session, std::string_view name, const PreparedStatementRef &statement,
+                    std::string_view next) {
+    if (session.server() != nullptr || session.transaction.failed() || name.empty() ||
+        name.starts_with(kServerStatementPrefix) || !next.starts_with(std::string_view("S\0\0\0\4", kHeaderBytes)) ||
+        session.statements.find_named(name) != nullptr ||
+        !session.worker.pools().is_prepared_where_all_are_taken(*session.pool(), *statement)) {
+        return false;
+    }
+    session.statements.define({name, statement});
+    session.reply({kParseComplete, sizeof kParseComplete});
+    return true;
+}
+
+[[gnu::always_inline]] inline size_t send_bind(Session &session, const BindMessage &bind) {
+    session.this_lease.statements.begin_portal = session.this_lease.statements.begin_portal && !bind.portal.empty();
+    session.server()->expect(Reply::bind);
+    return start_streaming(session, bind.header, bind.data, true);
+}
+
+// Handles a Bind of a statement name that the client has not defined, or whose text pgbalancer does not know.
+size_t bind_unknown(Session &session, const BindMessage &bind) {
+    if (preparing(session).hide(bind.name)) {
+        return start_streaming(session, bind.header, bind.data, false);
+    }
+    note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
+    bump(count_route(session).others);
+    return send_bind(session, bind);
+}
+
+// Returns the statement with saved sequence values in place of currval() and lastval(), or nullopt if nothing changes.
+std::optional<ClientStatement> with_sequence_values(Session &session, const ClientStatement &asking) {
+    const std::string text =
+        session.sequences.substitute(session, asking.statement->statement(), asking.statement->text());
+    if (text.empty()) {
+        return {};
+    }
+    ClientStatement other(intern_statement(session, text, asking.statement->types()));
+    other.shape = asking.shape;
+    return other;
+}
+
+[[gnu::always_inline]] inline size_t send_bind_renamed(Session &session, const BindMessage &bind,
+                                                       std::string_view server_name) {
+    session.this_lease.statements.begin_portal = session.this_lease.statements.begin_portal && !bind.portal.empty();
+    session.server()->expect(Reply::bind, Purpose::client, session.server()->add_bound(bind.name));
+    char head[kHeaderBytes] = {'B'};
+    write_u32(head + 1, static_cast<uint32_t>(bind.header.length - bind.name.size() + server_name.size()));
+    session.server()->send_copy({head, sizeof head});
+    session.server()->send_copy(bind.data.substr(kHeaderBytes, bind.portal.size() + 1));
+    session.server()->send_copy(server_name);
+    const size_t n = std::min(bind.data.size(), bind.header.total());
+    session.server()->send(bind.data.substr(bind.name_end(), n - bind.name_end()));
+    session.buffer.stream(bind.header.total() - n, true);
+    return n;
+}
+
+[[gnu::always_inline]] inline size_t bind_known(Session &session, const BindMessage &bind, const ClientStatement &named,
+                                                const Foreseen &next) {
+    if (next.reset == ResetCheck::refuse) {
+        refuse_reset(session);
+        return start_streaming(session, bind.header, bind.data, false);
+    }
+    if (preparing(session).refuse_parameters(bind.name, *named.statement, bind.values, session.settings.lex_rules())) {
+        return start_streaming(session, bind.header, bind.data, false);
+    }
+    const std::optional<ClientStatement> answer =
+        session.sequences.can_substitute(next.effects) ? with_sequence_values(session, named) : std::nullopt;
+    const ClientStatement &used = answer ? *answer : named;
+    switch (preparing(session).prepare(answer ? "numbers" : bind.name, used)) {
+    case Preparing::Ready::yes: break;
+    case Preparing::Ready::comparing: await_own_query(session); return 0;
+    case Preparing::Ready::refused: return start_streaming(session, bind.header, bind.data, false);
+    }
+    const PreparedStatement &statement = *used.statement;
+    switch (session.sequences.claim(session, next.effects, statement.statement(), statement.text())) {
+    case SequenceClaim::own:
+    case SequenceClaim::ahead: break;
+    case SequenceClaim::wait: return 0;
+    case SequenceClaim::foreign:
+        force_error(*session.server(), "55000", "lastval is not yet defined in this session");
+        return start_streaming(session, bind.header, bind.data, false);
+    }
+    note_effects(session, statement.statement(), next.effects, statement.text());
+    session.this_lease.footprint.note_bound(bind.portal, statement.statement()->what().kind);
+    count_statement_sent(session, statement.statement(), statement.text());
+    const bool has_clients_name = (bind.name.empty() && !answer) || used.materialised;
+    return has_clients_name ? send_bind(session, bind) : send_bind_renamed(session, bind, statement.server_name());
+}
+
+// Makes the session wait, and returns true, while an unanswered SQL command may still remove prepared statements.
+bool deallocation_under_way(Session &session) {
+    return (session.this_lease.footprint.may(kDeallocatesAll) || session.this_lease.statements.deallocating) &&
+           awaits_answers(session);
+}
+
+// Returns the client's statement of this name, or null. Sets `wait` if the result depends on outstanding replies.
+ClientStatement *statement_named(Session &session, std::string_view name, bool &wait) {
+    if (deallocation_under_way(session)) {
+        wait = true;
+        return nullptr;
+    }
+    if (session.server() == nullptr) {
+        return session.statements.find(name);
+    }
+    ClientStatement *known = preparing(session).find(name, wait);
+    if (wait) {
+        session.buffer.await(Wait::outcome);
+    }
+    return known;
+}
+
+bool describe_statement(Session &session, std::string_view name, std::string_view message) {
+    bool wait = false;
+    const ClientStatement *named = statement_named(session, name, wait);
+    if (wait) {
+        return false;
+    }
+    if (named == nullptr || !named->statement) {
+        if (!preparing(session).hide(name)) {
+            session.server()->expect(Reply::describe_statement);
+            session.server()->send(message);
+        }
+        return true;
+    }
+    keep_for_rerun(session, name);
+    switch (preparing(session).prepare(name, *named)) {
+    case Preparing::Ready::yes: break;
+    case Preparing::Ready::comparing: await_own_query(session); return false;
+    case Preparing::Ready::refused: return true;
+    }
+    Note note;
+    note.name = name;
+    note.statement = named->statement;
+    note.unnamed = name.empty();
+    session.server()->expect(Reply::describe_statement, Purpose::client, session.server()->add_note(std::move(note)));
+    if (name.empty() || named->materialised) {
+        session.server()->send(message);
+        return true;
+    }
+    std::string renamed;
+    MessageWriter(renamed).begin('D').u8('S').string(named->statement->server_name()).end();
+    session.server()->send_copy(renamed);
+    return true;
+}
+
+} // namespace
+
+Preparing preparing(Session &session) { return {*session.server(), session.statements, session.this_lease.statements}; }
+
+PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types) {
+    const PreparedStatementTable::Context context{
+        .settings = session.this_lease.statements.meaning(*session.settings.now()),
+        .rules = session.settings.lex_rules(),
+        .catalog_generation = session.worker.shared().ddl_generation().load(std::memory_order_acquire),
+        .now_ms = session.worker.now_ms(),
+        .likely = session.statements.last_scanned() ? session.statements.last_scanned()
+                                                    : session.statements.unnamed().statement};
+    return session.worker.prepared().intern(text, types, context, session.worker.statements());
+}
+
+// Prepares the statements that this SQL refers to under the client's own names, so that the server finds them.
+void prepare_by_client_names(Session &session, const Classification &what) {
+    // In a failed transaction a Parse would fail, and with it a Query that begins with ROLLBACK.
+    if (session.server()->transaction_status() != 'E') {
+        const Preparing::Made made = preparing(session).materialise(what);
+        session.this_lease.barrier = session.this_lease.barrier || made.any;
+        session.this_lease.footprint.add(made.to_stay ? kPinSession : kNoEffect);
+    }
+    if (what.kind != StatementKind::deallocate) {
+        session.statements.use_real_names();
+    }
+}
+
+bool on_parse(Session &session, std::string_view message, std::string_view data) {
+    FieldReader fields(message.substr(kHeaderBytes));
+    const std::string_view name = fields.string();
+    const std::string_view text = fields.string();
+    PreparedStatementRef statement;
+    Foreseen next;
+    if (fields.ok() && (session.server() == nullptr || !session.server()->skipping())) {
+        statement = intern_statement(session, text, fields.rest());
+        if (statement->statement()->what().pooler_setting && is_option_command(*statement->statement(), text)) {
+            if (const Step step = session.options.on_parse(session, name, statement); step != Step::next) {
+                return step == Step::done;
+            }
+        }
+        next = foresee(session, *statement, data, message.size());
+        if (next.reset == ResetCheck::wait) { // ResetCheck::refuse is no error here; a later Bind is refused
+            return false;
+        }
+        if ((next.effects & (kNamesPrepared | kAboutClients)) != 0) {
+            if (const Step step = on_rare_parse(session, statement, next.effects, data); step != Step::next) {
+                return step == Step::done;
+            }
+        } else if (on_local_parse(session, name, statement, data.substr(message.size()))) {
+            return true;
+        }
+    }
+    if (!ensure_server_for_batch(session, data)) {
+        return false;
+    }
+    if (session.server()->skipping()) {
+        session.server()->send(message);
+        return true;
+    }
+    const SequenceClaim sequences = session.sequences.claim(session, next.moves | kOpaque,
+                                                            statement ? statement->statement() : StatementRef(), text);
+    if (sequences != SequenceClaim::own &&
+        !session.sequences.restore_for_batch(session, sequences, data.substr(message.size()))) {
+        return false; // wait for sequence values, which later statements of the batch may read
+    }
+    open_deferred_transaction(session);
+    if (!fields.ok()) {
+        session.server()->expect(Reply::parse); // the Parse is malformed; the server reports the error
+        session.server()->send(message);
+        return true;
+    }
+    keep_for_rerun(session, name);
+    if (!name.empty() && deallocation_under_way(session)) {
+        return false;
+    }
+    if ((next.effects & kNamesPrepared) != 0 && executes_prepared(*statement, session.statements)) {
+        prepare_by_client_names(
+            session, statement->statement()->what()); // the server finds the columns of EXECUTE while it parses
+    }
+    switch (preparing(session).parse(name, statement, message)) {
+    case Preparing::Parsed::sent: break;
+    case Preparing::Parsed::waits: session.buffer.await(Wait::outcome); return false;
+    case Preparing::Parsed::to_stay: session.this_lease.footprint.add(kPinSession); break;
+    }
+    return true;
+}
+
+// Only the portal and statement names of a Bind are examined; the values pass through.
+size_t on_bind(Session &session, MessageHeader header, std::string_view data) {
     const std::string_view body = data.substr(kHeaderBytes, header.body());
     const size_t portal_end = find_nul(body);
     const size_t name_end = portal_end == std::string_view::npos ? portal_end : find_nul(body, portal_end + 1);
     if (name_end == std::string_view::npos) {
         if (data.size() >= header.total() || body.size() > kMaxNamesBytes) {
-            protocol_violation("invalid message format");
+            session.end({"08P01", "invalid message format"});
         }
         return 0;
     }
-    if (may_answer_here()) {
-        if (const auto taken = on_command_batch(data)) {
+    if (may_answer_here(session)) {
+        if (const auto taken = on_command_batch(session, data)) {
             return *taken;
         }
     }
@@ -189,315 +346,172 @@ size_t Session::on_bind(MessageHeader header, std::string_view data) {
                            .name = body.substr(portal_end + 1, name_end - portal_end - 1),
                            .values = body.substr(name_end + 1)};
     bool undecided = false;
-    const ClientStatement *named = statement_named(bind.name, undecided);
+    const ClientStatement *named = statement_named(session, bind.name, undecided);
     if (undecided) {
         return 0;
     }
-    if (own_) {
-        if (const Step step = on_own_bind(bind.portal, bind.name); step != Step::next) {
-            return step == Step::wait ? 0 : start_streaming(header, data, false);
+    if (session.options.in_use()) {
+        if (const Step step = session.options.on_bind(session, bind.portal, bind.name); step != Step::next) {
+            return step == Step::wait ? 0 : start_streaming(session, header, data, false);
         }
     }
     const PreparedStatement *statement = named != nullptr && named->statement ? &*named->statement : nullptr;
     Foreseen next;
-    if (statement != nullptr && (server_ == nullptr || !server_->skipping())) {
-        next = foresee(*statement, data, header.total());
-        if (next.birth == Birth::wait) {
+    if (statement != nullptr && (session.server() == nullptr || !session.server()->skipping())) {
+        next = foresee(session, *statement, data, header.total());
+        if (next.reset == ResetCheck::wait) {
             return 0;
         }
         if ((next.effects & (kNamesPrepared | kAboutClients)) != 0) {
             size_t taken = 0;
-            if (((next.effects & kNamesPrepared) != 0 && awaits_answers()) ||
-                ((next.effects & kAboutClients) != 0 && intercept_batch(named->statement, data, taken) != Step::next)) {
+            if (((next.effects & kNamesPrepared) != 0 && awaits_answers(session)) ||
+                ((next.effects & kAboutClients) != 0 &&
+                 intercept_batch(session, named->statement, data, taken) != Step::next)) {
                 return taken;
             }
         }
     }
-    if (!ensure_server_for_batch(data)) {
+    if (!ensure_server_for_batch(session, data)) {
         return 0;
     }
-    if (server_->skipping()) {
-        return start_streaming(header, data, true);
+    if (session.server()->skipping()) {
+        return start_streaming(session, header, data, true);
     }
-    const Sequences sequences =
-        own_sequences(next.moves | kOpaque, statement != nullptr ? statement->statement() : StatementRef(),
-                      statement != nullptr ? statement->text() : std::string_view());
-    if (sequences != Sequences::own &&
-        !has_numbers_for_batch(sequences, data.substr(std::min(data.size(), header.total())))) {
+    const SequenceClaim sequences = session.sequences.claim(
+        session, next.moves | kOpaque, statement != nullptr ? statement->statement() : StatementRef(),
+        statement != nullptr ? statement->text() : std::string_view());
+    if (sequences != SequenceClaim::own &&
+        !session.sequences.restore_for_batch(session, sequences, data.substr(std::min(data.size(), header.total())))) {
         return 0; // wait for sequence values, as in on_parse()
     }
-    open_deferred_transaction();
-    return statement != nullptr ? bind_known(bind, *named, next) : bind_unknown(bind);
+    open_deferred_transaction(session);
+    return statement != nullptr ? bind_known(session, bind, *named, next) : bind_unknown(session, bind);
 }
 
-// Handles a Bind of a statement name that the client has not defined, or whose text pgbalancer does not know.
-size_t Session::bind_unknown(const BindMessage &bind) {
-    if (preparing().hide(bind.name)) {
-        return start_streaming(bind.header, bind.data, false);
-    }
-    note_unknown_statement(sent_kind(StatementKind::unknown) | kSentHiddenEnd);
-    count_unread_sent();
-    return send_bind(bind);
-}
-
-[[gnu::always_inline]] inline size_t Session::bind_known(const BindMessage &bind, const ClientStatement &named,
-                                                         const Foreseen &next) {
-    if (next.birth == Birth::wrong) {
-        refuse_reset();
-        return start_streaming(bind.header, bind.data, false);
-    }
-    if (preparing().refuse_parameters(bind.name, *named.statement, bind.values, lex_rules())) {
-        return start_streaming(bind.header, bind.data, false);
-    }
-    const std::optional<ClientStatement> answer = may_be_answered(next.effects) ? with_numbers(named) : std::nullopt;
-    const ClientStatement &used = answer ? *answer : named;
-    switch (preparing().prepare(answer ? "numbers" : bind.name, used)) {
-    case Preparing::Ready::yes: break;
-    case Preparing::Ready::comparing: await_comparison(); return 0;
-    case Preparing::Ready::refused: return start_streaming(bind.header, bind.data, false);
-    }
-    const PreparedStatement &statement = *used.statement;
-    switch (own_sequences(next.effects, statement.statement(), statement.text())) {
-    case Sequences::own:
-    case Sequences::ahead: break;
-    case Sequences::wait: return 0;
-    case Sequences::foreign:
-        force_error(*server_, "55000", "lastval is not yet defined in this session");
-        return start_streaming(bind.header, bind.data, false);
-    }
-    note_effects(statement.statement(), next.effects, statement.text());
-    lease_.footprint.note_bound(bind.portal, statement.statement()->what().kind);
-    count_statement_sent(statement.statement(), statement.text());
-    const bool has_clients_name = (bind.name.empty() && !answer) || used.materialised;
-    return has_clients_name ? send_bind(bind) : send_bind_renamed(bind, statement.server_name());
-}
-
-// Returns the statement with saved sequence values in place of currval() and lastval(), or nullopt if nothing changes.
-std::optional<ClientStatement> Session::with_numbers(const ClientStatement &asking) {
-    const std::string text = answered(asking.statement->statement(), asking.statement->text());
-    if (text.empty()) {
-        return {};
-    }
-    ClientStatement other(intern(text, asking.statement->types()));
-    other.shape = asking.shape;
-    return other;
-}
-
-[[gnu::always_inline]] inline size_t Session::send_bind(const BindMessage &bind) {
-    lease_.statements.begin_portal = lease_.statements.begin_portal && !bind.portal.empty();
-    server_->expect(Reply::bind);
-    return start_streaming(bind.header, bind.data, true);
-}
-
-[[gnu::always_inline]] inline size_t Session::send_bind_renamed(const BindMessage &bind, std::string_view server_name) {
-    lease_.statements.begin_portal = lease_.statements.begin_portal && !bind.portal.empty();
-    server_->expect(Reply::bind, Purpose::client, server_->add_bound(bind.name));
-    char head[kHeaderBytes] = {'B'};
-    write_u32(head + 1, static_cast<uint32_t>(bind.header.length - bind.name.size() + server_name.size()));
-    server_->send_copy({head, sizeof head});
-    server_->send_copy(bind.data.substr(kHeaderBytes, bind.portal.size() + 1));
-    server_->send_copy(server_name);
-    const size_t n = std::min(bind.data.size(), bind.header.total());
-    server_->send(bind.data.substr(bind.name_end(), n - bind.name_end()));
-    intake_.stream(bind.header.total() - n, true);
-    return n;
-}
-
-// -- Describe, Execute, Close
-
-bool Session::on_describe(std::string_view message, std::string_view data) {
+bool on_describe(Session &session, std::string_view message, std::string_view data) {
     const std::string_view body = message.substr(kHeaderBytes);
     const std::string_view name = body.empty() ? body : until_nul(body.substr(1));
-    if (own_ && !body.empty()) {
-        if (const Step step = on_own_describe(body[0], name); step != Step::next) {
+    if (session.options.in_use() && !body.empty()) {
+        if (const Step step = session.options.on_describe(session, body[0], name); step != Step::next) {
             return step == Step::done;
         }
     }
-    if (!ensure_server_for_batch(data)) {
+    if (!ensure_server_for_batch(session, data)) {
         return false;
     }
-    if (server_->skipping()) {
-        server_->send(message);
+    if (session.server()->skipping()) {
+        session.server()->send(message);
         return true;
     }
-    open_deferred_transaction();
+    open_deferred_transaction(session);
     if (!body.empty() && body[0] == 'S') {
-        return describe_statement(name, message);
+        return describe_statement(session, name, message);
     }
-    preparing().drop_begin_portal();
-    server_->expect(Reply::describe_portal);
-    server_->send(message);
+    preparing(session).drop_begin_portal();
+    session.server()->expect(Reply::describe_portal);
+    session.server()->send(message);
     return true;
 }
 
-bool Session::describe_statement(std::string_view name, std::string_view message) {
-    bool wait = false;
-    const ClientStatement *named = statement_named(name, wait);
-    if (wait) {
-        return false;
-    }
-    if (named == nullptr || !named->statement) {
-        if (!preparing().hide(name)) {
-            server_->expect(Reply::describe_statement);
-            server_->send(message);
-        }
-        return true;
-    }
-    keep_for_rerun(name);
-    switch (preparing().prepare(name, *named)) {
-    case Preparing::Ready::yes: break;
-    case Preparing::Ready::comparing: await_comparison(); return false;
-    case Preparing::Ready::refused: return true;
-    }
-    Note note;
-    note.name = name;
-    note.statement = named->statement;
-    note.unnamed = name.empty();
-    server_->expect(Reply::describe_statement, Purpose::client, server_->add_note(std::move(note)));
-    if (name.empty() || named->materialised) {
-        server_->send(message);
-        return true;
-    }
-    std::string renamed;
-    MessageWriter(renamed).begin('D').u8('S').string(named->statement->server_name()).end();
-    server_->send_copy(renamed);
-    return true;
-}
-
-bool Session::on_execute(std::string_view message) {
+bool on_execute(Session &session, std::string_view message) {
     const std::string_view portal = until_nul(message.substr(kHeaderBytes));
-    if (own_) {
-        if (const Step step = on_own_execute(portal); step != Step::next) {
+    if (session.options.in_use()) {
+        if (const Step step = session.options.on_execute(session, portal); step != Step::next) {
             return step == Step::done;
         }
     }
-    if (!ensure_server()) {
+    if (!ensure_server(session)) {
         return false;
     }
-    if (!server_->skipping()) {
-        open_deferred_transaction();
-        preparing().drop_begin_portal();
-        lease_.footprint.note_executed(portal);
-        server_->expect(Reply::execute);
+    if (!session.server()->skipping()) {
+        open_deferred_transaction(session);
+        preparing(session).drop_begin_portal();
+        session.this_lease.footprint.note_executed(portal);
+        session.server()->expect(Reply::execute);
     }
-    server_->send(message);
+    session.server()->send(message);
     return true;
 }
 
-bool Session::on_close(std::string_view message) {
+bool on_close(Session &session, std::string_view message) {
     const std::string_view body = message.substr(kHeaderBytes);
     const bool of_statement = !body.empty() && body[0] == 'S';
     const std::string_view name = body.empty() ? body : until_nul(body.substr(1));
-    if (server_ != nullptr && server_->skipping()) {
-        server_->send(message);
+    if (session.server() != nullptr && session.server()->skipping()) {
+        session.server()->send(message);
         return true;
     }
     if (const std::string wrong = flaw_in_close(body); !wrong.empty()) {
-        refuse_message(wrong);
+        session.errors.fail_message(session, "08P01", wrong);
         return true;
     }
     bool wait = false;
-    const bool exists = of_statement && !name.empty() && statement_named(name, wait) != nullptr;
+    const bool exists = of_statement && !name.empty() && statement_named(session, name, wait) != nullptr;
     if (wait) {
         return false;
     }
-    if (server_ == nullptr) {
+    if (session.server() == nullptr) {
         // Without a server connection, the client has no portals, and its statements exist only in the session.
         if (of_statement) {
-            statements_.remove(name);
+            session.statements.remove(name);
         }
-        reply({kCloseComplete, sizeof kCloseComplete});
+        session.reply({kCloseComplete, sizeof kCloseComplete});
         return true;
     }
-    open_deferred_transaction();
+    open_deferred_transaction(session);
     if (of_statement) {
-        keep_for_rerun(name);
-        preparing().close(name, exists, message);
+        keep_for_rerun(session, name);
+        preparing(session).close(name, exists, message);
     } else {
-        server_->expect(Reply::close);
-        server_->send(message);
+        session.server()->expect(Reply::close);
+        session.server()->send(message);
     }
     return true;
 }
 
-// -- Batches that the client leaves incomplete.
-
-// Replies are outstanding that the server may keep back until a Sync comes.
-bool Session::in_open_batch() const {
-    return intake_.may_go_on() && server_ != nullptr && !mid_message() && !server_->expected().empty() &&
-           !server_->ends_by_itself() && !server_->copying_in();
-}
-
-// Sends Flush once. The replies show whether the server is still working on the batch, or waits for the client.
-void Session::flush_open_batch() {
-    if (!server_->asked_to_flush()) {
-        server_->note_flush();
-        (void)on_flush({kFlush, sizeof kFlush});
-        worker_.to_servers().flush();
-        worker_.to_clients().flush();
+bool on_sync(Session &session, std::string_view message) {
+    if (session.server() == nullptr) {
+        if (message.size() != kHeaderBytes) {
+            session.errors.fail_message(session, "08P01",
+                                        "invalid message format"); // a malformed Sync still ends the batch
+        }
+        if (session.options.in_use() && session.transaction.none()) {
+            session.options.end_transaction(session, !session.errors.skips_to_sync());
+        }
+        session.errors.skip_to_sync(false);
+        std::string out;
+        if (session.transaction.lost_batch()) {
+            append_loss(session, out, session.transaction.refuse());
+        }
+        send_answer(session, std::move(out), session.transaction.status());
+        return true;
     }
-}
-
-// Whether complete messages are buffered because the first of them cannot be handled without the end of the batch.
-bool Session::awaits_rest_of_batch() const {
-    return intake_.may_go_on() && !intake_.is_cut() && intake_.rest() == 0 && intake_.size() >= kHeaderBytes &&
-           intake_.size() >= read_header(intake_.kept().data()).total();
-}
-
-// Handles an incomplete batch without looking ahead. PostgreSQL sends an error, a notice or CopyInResponse without a
-// Sync or Flush, and the client may be waiting for that.
-void Session::go_on_with_part() {
-    intake_.cut();
-    process_buffered();
-    update_interest();
-}
-
-// PART
-// interning a client's prepared statements and finding them by name. The client's names exist
-// only in the session.
-
-PreparedStatementRef Session::intern(std::string_view text, std::string_view types) {
-    const PreparedStatementTable::Context context{.settings = lease_.statements.meaning(*settings_.now()),
-                                                  .rules = lex_rules(),
-                                                  .catalog_generation =
-                                                      worker_.shared().ddl_generation().load(std::memory_order_acquire),
-                                                  .now_ms = worker_.now_ms(),
-                                                  .likely = ahead_ ? ahead_ : statements_.unnamed().statement};
-    return worker_.prepared().intern(text, types, context, worker_.statements());
-}
-
-// Makes the session wait, and returns true, while an unanswered SQL command may still remove prepared statements.
-bool Session::deallocation_under_way() {
-    return (lease_.footprint.may(kDeallocatesAll) || lease_.statements.deallocating) && awaits_answers();
-}
-
-bool Session::awaits_answers() {
-    if (server_ == nullptr) {
-        return false;
+    session.server()->send(message);
+    if (!session.server()->copying_in()) {
+        if (News *report = session.options.report()) {
+            report->note_reason(route_reason(session));
+        }
+        session.server()->stop_skipping();
+        session.server()->expect(Reply::sync);
+        keep_route(session); // the next batch stays on this connection
+        await_barrier(session);
     }
-    server_->deliver_local_replies();
-    if (server_->expected().empty() || server_->copying_in()) {
-        return false;
-    }
-    server_->send_flush();
-    intake_.await(Wait::outcome);
     return true;
 }
 
-// Returns the client's statement of this name, or null. Sets `wait` if the result depends on outstanding replies.
-ClientStatement *Session::statement_named(std::string_view name, bool &wait) {
-    if (deallocation_under_way()) {
-        wait = true;
-        return nullptr;
+bool on_flush(Session &session, std::string_view message) {
+    if (message.size() != kHeaderBytes &&
+        (session.server() == nullptr || !(session.server()->skipping() || session.server()->copying_in()))) {
+        session.errors.fail_message(session, "08P01", "invalid message format");
+        return true;
     }
-    if (server_ == nullptr) {
-        return statements_.find(name);
+    if (session.destination.is_read()) {
+        flush_read(session);
+    } else if (session.server() != nullptr) {
+        session.server()->send(message);
+        session.server()->deliver_local_replies();
     }
-    ClientStatement *known = preparing().find(name, wait);
-    if (wait) {
-        intake_.await(Wait::outcome);
-    }
-    return known;
+    return true;
 }
 
 } // namespace pgbalancer

@@ -5,6 +5,7 @@
 #pragma once
 
 #include "child/protocol/buffer.h"
+#include "sql/statement_cache.h"
 
 #include <algorithm>
 #include <cstddef>
@@ -83,6 +84,15 @@ class Intake {
     // Replaces the first `instead_of` bytes of the buffer with `bytes`, so that these are handled next.
     void put_back(std::string_view bytes, size_t instead_of = 0);
 
+    // -- The classification of the first message, if that is a Query which had to wait.
+    void keep_classified(StatementRef statement) { classified_ = std::move(statement); }
+    StatementRef take_classified() { return std::move(classified_); }
+    void forget_classified() {
+        if (classified_) {
+            classified_ = {};
+        }
+    }
+
     // -- Handling. `process` gets the available bytes, which begin a message or continue the streamed one. It returns
     // the number of bytes handled, or 0 if it needs more input or must wait.
     // take() handles bytes that have just been read. It returns true if the caller must call work_off() next.
@@ -134,15 +144,18 @@ class Intake {
   private:
     static constexpr uint8_t bit(Wait what) { return static_cast<uint8_t>(what); }
 
+    StatementRef classified_;
     [[no_unique_address]] Buffer kept_; // the following members use its padding
     uint32_t rest_ = 0;
     uint8_t waits_ = 0;
     Then then_ = Then::nothing;
     bool forwards_ = false;
     bool working_ = false;
-    bool again_ = false; // go_on() was called while working_ was set
+    bool again_ = false; // handle_input() was called while working_ was set
     bool cut_ = false;
     bool ended_ = false;
 };
+
+using Wait = Intake::Wait;
 
 } // namespace pgbalancer

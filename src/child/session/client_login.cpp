@@ -1,20 +1,15 @@
-// client_login.cpp: a client's login, from the first packet to the first ReadyForQuery.
 #include "child/session/client_login.h"
 
-#include "child/pool/pool.h"
-#include "child/protocol/client_encoding.h"
-#include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
-#include "child/session/settings.h"
 #include "common/clock.h"
-#include "common/log.h"
 #include "common/random.h"
 #include "common/rest_api_client.h"
 #include "common/typed_text.h"
 #include "common/words.h"
+#include "shm/shared_state.h"
 
 #include <algorithm>
+#include <fmt/core.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -43,226 +38,296 @@ ParameterSet::Entries settings_of(const StartupMessage &startup) {
     return entries;
 }
 
+Login::Rules login_rules(Session &session) {
+    return {.config = session.worker.config(),
+            .hba = session.worker.hba(),
+            .passwords = session.worker.passwords(),
+            .keys = session.worker.keys(),
+            .asks_servers = session.worker.auth_query().is_on(),
+            .members = session.worker.members(),
+            .socket = session.descriptor(),
+            .offers_tls = session.worker.tls() != nullptr};
+}
+
+bool awaits_lookup(const Session &session) {
+    return session.phase() == Phase::authenticating && session.buffer.waits_for(Wait::exchange);
+}
+
+// Counts the client against max_client_conn. This follows the startup packet, so cancel requests pass at the limit.
+bool count_client(Session &session) {
+    session.registration.show();
+    const auto most = static_cast<uint32_t>(session.worker.config().max_client_conn);
+    // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
+    if (!session.registration.take_place(kAllClients, most) &&
+        !(session.worker.relieve_door(true) && session.registration.take_place(kAllClients, most))) {
+        session.end(too_many_clients());
+        return false;
+    }
+    return true;
+}
+
+// Returns the parameters cached from an earlier login with the same startup settings, or null. With
+// application_name_add_host, each client has a different application_name, so the lookup ignores that setting.
+ParameterSetRef cached_parameters(const Session &session) {
+    const ParameterSetRef &start = session.settings.at_start();
+    return session.worker.config().application_name_add_host
+               ? with_name_of(session.pool()->told_for(without_application_name(start)), start)
+               : session.pool()->told_for(start);
+}
+
+void cache_parameters(Session &session) {
+    const ParameterSetRef &start = session.settings.at_start();
+    session.pool()->remember_told(session.worker.config().application_name_add_host ? without_application_name(start)
+                                                                                    : start,
+                                  session.settings.told());
+}
+
 } // namespace
 
-size_t Session::process_login(std::string_view data) {
-    if (phase_ == Phase::login || phase_ == Phase::refused) {
+size_t ClientLogin::process(Session &session, std::string_view data) {
+    if (session.phase() == Phase::login || session.phase() == Phase::refused) {
         return 0; // further input stays in the buffer for now
     }
     size_t taken = 0;
     std::string out;
-    const Login::Outcome outcome = login_->take(data, login_rules(), taken, out);
-    go_on_with_login(outcome, out);
+    const Login::Outcome outcome = login_->take(data, login_rules(session), taken, out);
+    act_on(session, outcome, out);
     return taken;
 }
 
-Login::Rules Session::login_rules() {
-    return {.config = worker_.config(),
-            .hba = worker_.hba(),
-            .passwords = worker_.passwords(),
-            .keys = worker_.keys(),
-            .asks_servers = worker_.auth_query().is_on(),
-            .members = worker_.members(),
-            .socket = fd_.get(),
-            .offers_tls = worker_.tls() != nullptr};
-}
-
-void Session::go_on_with_login(Login::Outcome outcome, std::string_view answer) {
+void ClientLogin::act_on(Session &session, Login::Outcome outcome, std::string_view answer) {
     if (!answer.empty()) {
-        reply(answer);
+        session.reply(answer);
     }
     switch (outcome) {
     case Login::Outcome::more: break;
-    case Login::Outcome::started: begin_authentication(); break;
-    case Login::Outcome::encrypts: want_tls(); break;
+    case Login::Outcome::started: begin_authentication(session); break;
+    case Login::Outcome::encrypts: want_tls(session); break;
     case Login::Outcome::cancels: {
         const CancelRequest request = login_->cancel_request();
-        intake_.await(Wait::exchange); // until on_cancel_done()
-        update_interest();
-        worker_.route_cancel(*this, uint64_t{request.pid} << 32 | request.secret);
+        session.pause_input(Wait::exchange); // until on_cancel_done()
+        session.worker.route_cancel(session, uint64_t{request.pid} << 32 | request.secret);
         break;
     }
-    case Login::Outcome::fetches: fetch_secret(); break;
-    case Login::Outcome::asks_host_name: ask_host_name(); break;
-    case Login::Outcome::awaits_members: await_members(); break;
-    case Login::Outcome::checks: check_password(); break;
-    case Login::Outcome::proven: authenticated(); break;
-    case Login::Outcome::refused: refuse_login(login_->refusal()); break;
+    case Login::Outcome::fetches:
+        await_lookup(session);
+        if (const auto *known = session.worker.auth_query().ask(login_->startup().database, login_->startup().user,
+                                                                session.index(), session.identity())) {
+            on_fetched(session, *known);
+        }
+        break;
+    case Login::Outcome::asks_host_name:
+        await_lookup(session);
+        if (const std::string *known =
+                session.worker.lookups().host_name(login_->address(), session.index(), session.identity())) {
+            on_looked_up(session, known);
+        }
+        break;
+    case Login::Outcome::awaits_members:
+        await_lookup(session);
+        session.worker.lookups().await_members(session.index(), session.identity());
+        break;
+    case Login::Outcome::checks: check_password(session); break;
+    case Login::Outcome::proven: on_authenticated(session); break;
+    case Login::Outcome::refused: refuse(session, login_->refusal()); break;
     }
 }
 
-void Session::refuse_login(const Login::Refusal &why) {
+void ClientLogin::begin_authentication(Session &session) {
+    if (session.worker.draining()) {
+        session.end({"57P03", "the database system is shutting down"});
+        return;
+    }
+    const Pools &pools = session.worker.pools();
+    if ((pools.isolated() && login_->startup().replication) ||
+        (pools.cut_off() && !session.worker.topology().any_standby())) {
+        session.end(session.worker.pools().why_away()); // a driver with several hosts then tries the next host
+        return;
+    }
+    if (!count_client(session)) {
+        return;
+    }
+    std::string out;
+    const Login::Outcome outcome = login_->authenticate(login_rules(session), out);
+    if (outcome == Login::Outcome::more) {
+        session.phase_ = Phase::authenticating;
+    }
+    act_on(session, outcome, out);
+}
+
+void ClientLogin::refuse(Session &session, const Login::Refusal &why) {
     if (why.of_account) {
         const StartupMessage &startup = login_->startup();
-        log_at(LogLevel::warning, "client {}, database \"{}\", user \"{}\": {}{}{}", client_address(), startup.database,
-               startup.user, why.message, why.log_detail.empty() ? "" : ": ", why.log_detail);
+        log_at(LogLevel::warning, "client {}, database \"{}\", user \"{}\": {}{}{}", session.client_address(),
+               startup.database, startup.user, why.message, why.log_detail.empty() ? "" : ": ", why.log_detail);
     } else if (why.sqlstate.empty()) {
-        log_at(why.log_detail.empty() ? LogLevel::debug : LogLevel::warning, "session {}: client {}: {}{}", index_,
-               client_address(), why.message, why.log_detail);
-        end_with({});
+        log_at(why.log_detail.empty() ? LogLevel::debug : LogLevel::warning, "session {}: client {}: {}{}",
+               session.index(), session.client_address(), why.message, why.log_detail);
+        session.end_with({});
         return;
     }
     // A refusal by an external check (LDAP or PAM) also counts as a wrong password.
     const bool is_guess = why.sqlstate == "28P01" || login_->password_for_others() != nullptr;
-    if (!is_guess || !postpone_refusal()) {
-        tell_refusal();
+    if (!is_guess || !postpone_refusal(session)) {
+        send_refusal(session);
     }
 }
 
 // Delays the error for a wrong password, or returns false if no delay is due. The socket is not read meanwhile, so the
 // client still counts against the limits if it disconnects.
-bool Session::postpone_refusal() {
-    bump(worker_.counters().login_failures);
-    const int64_t delay_ms = note_failed_login(worker_.shared(), login_->address(), worker_.now_ms(),
-                                               worker_.config().login_failure_delay.count());
+bool ClientLogin::postpone_refusal(Session &session) {
+    bump(session.worker.counters().login_failures);
+    const int64_t delay_ms = note_failed_login(session.worker.shared(), login_->address(), session.worker.now_ms(),
+                                               session.worker.config().login_failure_delay.count());
     if (delay_ms == 0) {
         return false;
     }
-    login_->postpone_refusal(worker_.now_ms() + delay_ms);
-    phase_ = Phase::refused;
-    intake_.await(Wait::exchange);
+    login_->postpone_refusal(session.worker.now_ms() + delay_ms);
+    session.phase_ = Phase::refused;
+    session.buffer.await(Wait::exchange);
     return true;
 }
 
-void Session::tell_refusal() {
+void ClientLogin::send_refusal(Session &session) {
     const Login::Refusal &why = login_->refusal();
     std::string out;
     append_error(out, "FATAL", why.sqlstate, why.message, why.detail);
-    end_with(out);
+    session.end_with(out);
 }
 
-void Session::begin_authentication() {
-    if (worker_.draining()) {
-        end("57P03", "the database system is shutting down");
-        return;
-    }
-    const Pools &pools = worker_.pools();
-    if ((pools.isolated() && login_->startup().replication) || (pools.cut_off() && !worker_.topology().any_standby())) {
-        end(worker_.pools().why_away()); // a driver with several hosts then tries the next host
-        return;
-    }
-    if (!take_place()) {
-        return;
-    }
-    std::string out;
-    const Login::Outcome outcome = login_->authenticate(login_rules(), out);
-    if (outcome == Login::Outcome::more) {
-        phase_ = Phase::authenticating;
-    }
-    go_on_with_login(outcome, out);
+// -- Waiting for auth_query, lookups and external password checks.
+
+// Makes the login wait for auth_query, a host name or the role memberships.
+void ClientLogin::await_lookup(Session &session) {
+    session.phase_ = Phase::authenticating;
+    session.buffer.await(Wait::exchange);
 }
 
-void Session::fetch_secret() {
-    phase_ = Phase::authenticating;
-    intake_.await(Wait::exchange);
-    const StartupMessage &startup = login_->startup();
-    if (const auto *known = worker_.auth_query().ask(startup.database, startup.user, index_, identity())) {
-        on_fetched(*known);
-    }
-}
-
-void Session::on_fetched(const FetchedSecret &answer) {
-    if (phase_ != Phase::authenticating || !intake_.waits_for(Wait::exchange)) {
+void ClientLogin::on_fetched(Session &session, const FetchedSecret &answer) {
+    if (!awaits_lookup(session)) {
         return;
     }
     if (answer.no_server) {
-        end(worker_.pools().why_away()); // a driver with several hosts then tries the next host
+        session.end(session.worker.pools().why_away()); // a driver with several hosts then tries the next host
         return;
     }
     std::string out;
-    const Login::Outcome outcome = login_->go_on(answer, login_rules(), out);
-    go_on_after_lookup(outcome, out);
+    const Login::Outcome outcome = login_->go_on(answer, login_rules(session), out);
+    resume_after_lookup(session, outcome, out);
 }
 
-void Session::ask_host_name() {
-    phase_ = Phase::authenticating;
-    intake_.await(Wait::exchange);
-    if (const std::string *known = worker_.lookups().host_name(login_->address(), index_, identity())) {
-        on_looked_up(known);
-    }
-}
-
-void Session::await_members() {
-    phase_ = Phase::authenticating;
-    intake_.await(Wait::exchange);
-    worker_.lookups().await_members(index_, identity());
-}
-
-void Session::on_looked_up(const std::string *host_name) {
-    if (phase_ != Phase::authenticating || !intake_.waits_for(Wait::exchange)) {
+void ClientLogin::on_looked_up(Session &session, const std::string *host_name) {
+    if (!awaits_lookup(session)) {
         return;
     }
     std::string out;
-    const Login::Outcome outcome = login_->go_on(host_name, login_rules(), out);
-    go_on_after_lookup(outcome, out);
+    const Login::Outcome outcome = login_->go_on(host_name, login_rules(session), out);
+    resume_after_lookup(session, outcome, out);
 }
 
-void Session::check_password() {
-    intake_.await(Wait::exchange);
-    if (!worker_.checks().ask(login_->question(), index_, identity())) {
-        end({"53300", "too many logins are waiting for a password check",
-             "The LDAP server or PAM service is slow or does not respond.", "Try again later."});
+void ClientLogin::check_password(Session &session) {
+    session.buffer.await(Wait::exchange);
+    if (!session.worker.checks().ask(login_->question(), session.index(), session.identity())) {
+        session.end({"53300", "too many logins are waiting for a password check",
+                     "The LDAP server or PAM service is slow or does not respond.", "Try again later."});
     }
 }
 
-void Session::on_checked(const LoginAnswer &answer) {
-    if (phase_ == Phase::authenticating && intake_.waits_for(Wait::exchange)) {
-        go_on_after_lookup(login_->go_on(answer), {});
+void ClientLogin::on_checked(Session &session, const LoginAnswer &answer) {
+    if (awaits_lookup(session)) {
+        resume_after_lookup(session, login_->go_on(answer), {});
     }
 }
 
-void Session::go_on_after_lookup(Login::Outcome outcome, std::string_view answer) {
-    go_on_with_login(outcome, answer);
-    const bool waits_again = phase_ == Phase::refused || outcome == Login::Outcome::fetches ||
+void ClientLogin::resume_after_lookup(Session &session, Login::Outcome outcome, std::string_view answer) {
+    act_on(session, outcome, answer);
+    const bool waits_again = session.phase() == Phase::refused || outcome == Login::Outcome::fetches ||
                              outcome == Login::Outcome::asks_host_name || outcome == Login::Outcome::awaits_members;
     if (!waits_again) {
-        resume(Wait::exchange);
+        session.resume(Wait::exchange);
     }
 }
 
-// Counts the client against max_client_conn. This follows the startup packet, so cancel requests pass at the limit.
-bool Session::take_place() {
-    registration_.show();
-    const auto most = static_cast<uint32_t>(worker_.config().max_client_conn);
-    // At the limit, end a slow login to make room, so that unauthenticated clients cannot lock others out.
-    if (!registration_.take_place(kAllClients, most) &&
-        !(worker_.relieve_door(true) && registration_.take_place(kAllClients, most))) {
-        end(too_many_clients());
-        return false;
+// -- After authentication.
+
+// Called when the client has authenticated. Only now may its user and database names be counted and shown.
+void ClientLogin::on_authenticated(Session &session) {
+    login_->leave_door();
+    const Config &config = session.worker.config();
+    const StartupMessage &startup = login_->startup();
+    if (!count_for_user_and_database(session)) {
+        return;
     }
-    return true;
+    const bool has_database = !startup.replication || startup.replication_value == "database";
+    const std::string &server_user =
+        config.server_user_for(has_database ? startup.database : std::string(), startup.user);
+    if (server_user != startup.user) {
+        set_client_user(startup.user);
+    } else {
+        note_password(session);
+    }
+    session.pool_ = &session.worker.pools().find_or_make(startup.database, server_user);
+    session.pool()->session_added();
+    session.worker.share_secret(*session.pool());
+    session.phase_ = Phase::login;
+    if (startup.replication) {
+        start_replication(session, server_user);
+        return;
+    }
+    const auto app_name =
+        std::ranges::find(startup.settings, "application_name", &std::pair<std::string, std::string>::first);
+    session.destination.memory().redirect = session.worker.preferences().target_for(
+        startup.user, startup.database, app_name != startup.settings.end() ? app_name->second : std::string());
+    if (startup.wishes != ClientWishes()) {
+        const uint64_t cluster = session.worker.shared().system_identifier();
+        if (const auto ticket = read_ticket(ticket_text(startup.wishes.ticket), cluster); !ticket) {
+            session.end({ticket.error().sqlstate, ticket.error().message});
+            return;
+        }
+        session.options.adopt(session, PoolerSettings(startup.wishes), {});
+    }
+    session.settings.start_with(startup_settings(session));
+    if (config.pool_mode_for(startup.database, startup.user) == PoolMode::session) {
+        session.pins_ = kPinnedByMode;
+        require_startup_settings(session);
+    }
+    ask_server(session);
 }
 
 // Counts the client against the limits of its user and database. Ends the session and returns false at a limit.
-bool Session::take_own_places() {
-    const Config &config = worker_.config();
+bool ClientLogin::count_for_user_and_database(Session &session) {
+    const Config &config = session.worker.config();
     const StartupMessage &startup = login_->startup();
     struct Limit {
         LimitKind kind;
         const std::string &name;
         int limit;
-        const char *message;
+        const char *noun;
         const char *detail;
     };
     const Limit limits[] = {
-        {LimitKind::user, startup.user, config.max_user_client_connections, "too many connections for role ",
+        {LimitKind::user, startup.user, config.max_user_client_connections, "role",
          "The user has reached pgbalancer's max_user_client_connections."},
-        {LimitKind::database, startup.database, config.max_db_client_connections, "too many connections for database ",
+        {LimitKind::database, startup.database, config.max_db_client_connections, "database",
          "The database has reached pgbalancer's max_db_client_connections."},
     };
     for (const Limit &limit : limits) {
         if (limit.limit == 0) {
             continue;
         }
-        const int slot = registration_.take_named_place(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
+        const int slot =
+            session.registration.take_named_place(limit.kind, limit.name, static_cast<uint32_t>(limit.limit));
         if (slot < 0) {
-            registration_.give_places_back(); // at once, not only after the client has read the error
+            session.registration.give_places_back(); // at once, not only after the client has read the error
             if (slot == SharedState::kLimitReached) {
-                end({"53300", limit.message + ("\"" + limit.name + "\""), limit.detail});
+                session.end(
+                    {"53300", fmt::format("too many connections for {} \"{}\"", limit.noun, limit.name), limit.detail});
             } else {
-                end({"53300", "too many different users and databases are connected",
-                     "With max_user_client_connections or max_db_client_connections, at most " +
-                         std::to_string(kMostLimitedNames) + " users and databases can be connected at a time."});
+                session.end(
+                    {"53300", "too many different users and databases are connected",
+                     fmt::format("With max_user_client_connections or max_db_client_connections, at most {} users and "
+                                 "databases can be connected at a time.",
+                                 kMostLimitedNames)});
             }
             return false;
         }
@@ -271,19 +336,19 @@ bool Session::take_own_places() {
 }
 
 // Remembers an externally checked password, which the pool needs to open server connections.
-void Session::note_password() {
+void ClientLogin::note_password(Session &session) {
     const StartupMessage &startup = login_->startup();
     if (const SecretText *password = login_->password_for_others()) {
-        worker_.proven().learn(startup.database, startup.user, PlainSecret{*password});
+        session.worker.proven().learn(startup.database, startup.user, PlainSecret{*password});
     } else if (login_->is_known_to_server()) {
-        worker_.proven().forget(startup.database, startup.user); // auth_query applies to this user now
+        session.worker.proven().forget(startup.database, startup.user); // auth_query applies to this user now
     }
 }
 
 // Opens a dedicated server connection for a replication client, with the client's own startup parameters.
-void Session::start_replication(const std::string &server_user) {
+void ClientLogin::start_replication(Session &session, const std::string &server_user) {
     const StartupMessage &startup = login_->startup();
-    pins_ = kPinnedByReplication;
+    session.pins_ = kPinnedByReplication;
     std::string packet;
     MessageWriter w(packet);
     w.begin_untyped().u32(3 << 16).string("user").string(server_user).string("database").string(startup.database);
@@ -295,171 +360,115 @@ void Session::start_replication(const std::string &server_user) {
         w.string(name).string(value);
     }
     w.u8(0).end();
-    if (worker_.pools().open_replication(*this, std::move(packet)) == nullptr) {
-        pins_ = kNotPinned;
-        end({"53300", "no server connection is free for replication",
-             "All server connections of this worker are in use, or there is no primary.",
-             "Try again, or raise max_pool."});
+    if (session.worker.pools().open_replication(session, std::move(packet)) == nullptr) {
+        session.pins_ = kNotPinned;
+        session.end({"53300", "no server connection is free for replication",
+                     "All server connections of this worker are in use, or there is no primary.",
+                     "Try again, or raise max_pool."});
         return;
     }
-    intake_.await(Wait::lease);
-    waiting_since_ms_ = worker_.now_ms();
+    session.buffer.await(Wait::lease);
+    session.waiting_since_ms_ = session.worker.now_ms();
 }
 
-// Called when the client has authenticated. Only now may its user and database names be counted and shown.
-void Session::authenticated() {
-    login_->leave_door();
-    const Config &config = worker_.config();
-    const StartupMessage &startup = login_->startup();
-    if (!take_own_places()) {
-        return;
-    }
-    const bool has_database = !startup.replication || startup.replication_value == "database";
-    const std::string &server_user =
-        config.server_user_for(has_database ? startup.database : std::string(), startup.user);
-    if (server_user != startup.user) {
-        client_user_ = std::make_unique<const std::string>(startup.user);
-    } else {
-        note_password();
-    }
-    pool_ = &worker_.pools().find_or_make(startup.database, server_user);
-    pool_->session_added();
-    worker_.share_secret(*pool_);
-    phase_ = Phase::login;
-    if (startup.replication) {
-        start_replication(server_user);
-        return;
-    }
-    const auto app_name =
-        std::ranges::find(startup.settings, "application_name", &std::pair<std::string, std::string>::first);
-    destination_.memory().redirect = worker_.preferences().target_for(
-        startup.user, startup.database, app_name != startup.settings.end() ? app_name->second : std::string());
-    if (startup.wishes != ClientWishes()) {
-        const uint64_t cluster = worker_.shared().system_identifier();
-        if (const auto ticket = read_ticket(ticket_text(startup.wishes.ticket), cluster); !ticket) {
-            end(ticket.error().sqlstate, ticket.error().message);
-            return;
-        }
-        own().settings = PoolerSettings(startup.wishes);
-        take_wishes(startup.wishes);
-    }
-    settings_.start_with(startup_settings());
-    if (config.pool_mode_for(startup.database, startup.user) == PoolMode::session) {
-        pins_ = kPinnedByMode;
-        need_birth();
-    }
-    login_with_server();
-}
-
-ParameterSetRef Session::startup_settings() {
+ParameterSetRef ClientLogin::startup_settings(Session &session) {
     ParameterSet::Entries settings = settings_of(login_->startup());
-    clean_application_name(settings, worker_.shared());
-    if (const auto known = worker_.config().application_name_add_host ? client() : std::nullopt) {
+    clean_application_name(settings, session.worker.shared());
+    if (const auto known = session.worker.config().application_name_add_host ? session.client_socket() : std::nullopt) {
         add_host(settings, *known);
     }
-    return worker_.parameters().intern(std::move(settings));
+    return session.worker.parameters().intern(std::move(settings));
 }
 
 // Gets the server's parameters to report to the client. They are cached for a pool and startup settings seen before.
 // Otherwise the session applies its settings on a server connection, which also validates them. In both cases, a server
 // must recently have accepted a login for this pool (login_check.h).
-void Session::login_with_server() {
-    const ParameterSetRef told = pins_ == kNotPinned ? told_to_others() : ParameterSetRef();
-    if (!asks_again_) {
-        waiting_since_ms_ = worker_.now_ms();
+void ClientLogin::ask_server(Session &session) {
+    const ParameterSetRef told = session.pins() == kNotPinned ? cached_parameters(session) : ParameterSetRef();
+    if (!session.asks_again_) {
+        session.waiting_since_ms_ = session.worker.now_ms();
     }
-    const Pools::Entry entry = worker_.pools().admit(*this, !told);
+    const Pools::Entry entry = session.worker.pools().admit(session, !told);
     if (entry == Pools::Entry::waits) {
-        intake_.await(Wait::lease);
+        session.buffer.await(Wait::lease);
         return;
     }
     if (entry == Pools::Entry::refused) {
-        on_lease_failed(worker_.pools().refusal_of(*pool_));
+        session.on_lease_failed(session.worker.pools().refusal_of(*session.pool()));
         return;
     }
     if (told && entry == Pools::Entry::admitted) {
-        settings_.note_told(told);
-        complete_login();
+        session.settings.note_told(told);
+        complete(session);
         return;
     }
-    ensure_server();
-    if (server_ != nullptr && intake_.may_go_on()) {
-        complete_login();
+    ensure_server(session);
+    if (session.server() != nullptr && session.buffer.may_go_on()) {
+        complete(session);
     }
 }
 
-// Returns the parameters cached from an earlier login with the same startup settings, or null. With
-// application_name_add_host, each client has a different application_name, so the lookup ignores that setting.
-ParameterSetRef Session::told_to_others() const {
-    const ParameterSetRef &start = settings_.at_start();
-    return worker_.config().application_name_add_host
-               ? with_name_of(pool_->told_for(without_application_name(start)), start)
-               : pool_->told_for(start);
-}
-
-void Session::tell_others() {
-    const ParameterSetRef &start = settings_.at_start();
-    pool_->remember_told(worker_.config().application_name_add_host ? without_application_name(start) : start,
-                         settings_.told());
-}
-
-// Publishes the client in shared memory. Other workers can find the entry once the session has a cancel key.
-void Session::publish_client(int64_t active_us) {
-    ClientInfo info;
-    // The REST API pools its sessions. They are not counted for a database, so that they do not block DROP DATABASE.
-    const std::string *application = settings_.application_name();
-    const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
-    info.database = is_replication() || of_api ? 0 : SharedState::name_key(pool_->database());
-    info.server_user.set(pool_->user());
-    ClientShm &entry = worker_.shared().client(worker_.index(), index_);
-    entry.info.write(info);
-    entry.active_us.store(active_us, std::memory_order_relaxed);
-}
-
-void Session::complete_login() {
-    if (server_ != nullptr) {
-        settings_.note_told(server_->reported());
-        if (!is_replication() && !server_->stale()) { // a stale connection's defaults may be outdated: do not cache
-            tell_others();
+void ClientLogin::complete(Session &session) {
+    if (session.server() != nullptr) {
+        session.settings.note_told(session.server()->reported());
+        if (!session.is_replication() &&
+            !session.server()->stale()) { // a stale connection's defaults may be outdated: do not cache
+            cache_parameters(session);
         }
     }
     std::string out;
     append_authentication(out, 0);
-    for (const auto &entry : settings_.told()->entries()) {
+    for (const auto &entry : session.settings.told()->entries()) {
         append_parameter_status(out, entry.name, entry.value);
     }
     // In session mode the process id is the server's, as applications may compare it with pg_backend_pid(). Otherwise
     // it is random and positive, and higher than that of any server process.
     const uint64_t random = random_u64();
-    const uint32_t pid = server_ != nullptr && pins_ != kNotPinned
-                             ? server_->server_pid()
+    const uint32_t pid = session.server() != nullptr && session.pins() != kNotPinned
+                             ? session.server()->server_pid()
                              : static_cast<uint32_t>(random >> 34) + kLowestOwnPid;
     const uint32_t secret = std::max(static_cast<uint32_t>(random), uint32_t{1}); // a key of 0 means no key
-    publish_client(monotonic_now_us());
-    registration_.set_cancel_key(uint64_t{pid} << 32 | secret);
+    publish_client(session, monotonic_now_us());
+    session.registration.set_cancel_key(uint64_t{pid} << 32 | secret);
     MessageWriter w(out);
     w.begin('K').u32(pid).u32(secret).end();
     append_ready(out, 'I');
-    reply(out);
-    phase_ = Phase::ready;
-    gather(worker_.turn_sends());
-    activity_ms_ = worker_.now_ms();
-    if (worker_.config().log_connections) {
-        log_at(LogLevel::log, "session {}: client {}, database \"{}\", user \"{}\"{}{}", index_, client_address(),
-               pool_->database(), (client_user_ ? *client_user_ : pool_->user()).c_str(),
-               client_user_ ? (", server user \"" + pool_->user() + "\"").c_str() : "",
-               tls_ == nullptr ? "" : (" SSL enabled (" + tls_->description() + ")").c_str());
+    session.reply(out);
+    session.phase_ = Phase::ready;
+    session.gather(session.worker.turn_sends());
+    session.activity_ms_ = session.worker.now_ms();
+    if (session.worker.config().log_connections) {
+        log_at(LogLevel::log, "session {}: client {}, database \"{}\", user \"{}\"{}{}", session.index(),
+               session.client_address(), session.pool()->database(),
+               client_user_ ? *client_user_ : session.pool()->user(),
+               client_user_ ? fmt::format(", server user \"{}\"", session.pool()->user()) : "",
+               session.tls_ == nullptr ? "" : fmt::format(" SSL enabled ({})", session.tls_->description()));
     }
     login_.reset();
-    if (server_ != nullptr) {
-        server_->publish_info(pin_reason_text(pins_));
-        server_->publish_lease();
-        if (pins_ == kNotPinned) {
-            worker_.to_clients().flush();
-            finish_lease();
+    if (session.server() != nullptr) {
+        session.server()->publish_info(pin_reason_text(session.pins()));
+        session.server()->publish_lease();
+        if (session.pins() == kNotPinned) {
+            session.worker.to_clients().flush();
+            session.finish_lease();
         }
     }
 }
+
+// Publishes the client in shared memory. Other workers can find the entry once the session has a cancel key.
+void publish_client(Session &session, int64_t active_us) {
+    ClientInfo info;
+    // The REST API pools its sessions. They are not counted for a database, so that they do not block DROP DATABASE.
+    const std::string *application = session.settings.application_name();
+    const bool of_api = application != nullptr && application->starts_with(kRestApiApplicationName);
+    info.database = session.is_replication() || of_api ? 0 : SharedState::name_key(session.pool()->database());
+    info.server_user.set(session.pool()->user());
+    ClientShm &entry = session.worker.shared().client(session.worker.index(), session.index());
+    entry.info.write(info);
+    entry.active_us.store(active_us, std::memory_order_relaxed);
+}
+
+// -- Registration.
 
 void Registration::show() {
     bump(shared_.worker(worker_).counters.clients);

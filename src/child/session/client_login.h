@@ -1,22 +1,93 @@
-// client_login.h: a client's entries in shared memory: its share of the worker's client count, its cancel key, and its
-// places in max_client_conn and in the limits per user and database.
+// client_login.h: a client's way from its first byte to its first ReadyForQuery, and its entries in the limits.
 //
-// The session owns the Registration and must report every change to it; nothing is released automatically. A client
-// that moves to another worker keeps its places in the old worker until the new worker has moved them. So no other
-// client can take the places in between.
+// Login (../login/login.h) decides who gets in. ClientLogin does the I/O for it, checks the limits, and gets the
+// parameters to report from a server. client_tls.cpp has the steps before the startup packet.
 #pragma once
 
+#include "child/login/login.h"
+#include "child/protocol/proxy_header.h"
+#include "child/state/parameter_set.h"
 #include "common/event_loop.h"
 #include "shm/shared_state.h"
 
 #include <array>
 #include <cstdint>
 #include <deque>
+#include <memory>
+#include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 namespace pgbalancer {
 
+class ServingWorker;
+class Session;
+
+class ClientLogin {
+  public:
+    // `login` is null for a session that has logged in at another worker.
+    explicit ClientLogin(std::unique_ptr<Login> login) : login_(std::move(login)) {}
+
+    // The name that the client logged in with, or null if it equals the user of the server connections.
+    const std::string *client_user() const { return client_user_.get(); }
+    void set_client_user(std::string_view name) { client_user_ = std::make_unique<const std::string>(name); }
+    // These three are valid only until the login is complete.
+    int64_t came_ms() const { return login_->came_ms(); } // when the client connected
+    int64_t refusal_due_ms() const { return login_->refusal_due_ms(); }
+    bool has_asked_for_tls() const { return login_->has_asked_for_encryption(); }
+
+    // -- Before the startup packet. A client that comes through a proxy begins with start_proxied().
+    void start_accepted(Session &session);
+    void start_proxied(Session &session);
+    void on_io(Session &session);
+    void begin_tls(Session &session);
+    void shake_hands(Session &session); // called by TlsTurns when it is this session's turn
+
+    // Handles the client's next login message. Returns the number of bytes consumed.
+    size_t process(Session &session, std::string_view data);
+    // Called with the result of auth_query, which fetches the user's password from a server.
+    void on_fetched(Session &session, const FetchedSecret &answer);
+    // Called when a lookup that a pool_hba rule needs has finished; see Login::go_on().
+    void on_looked_up(Session &session, const std::string *host_name);
+    // Called with the result of an external password check (LDAP or PAM).
+    void on_checked(Session &session, const LoginAnswer &answer);
+    void send_refusal(Session &session);
+    void ask_server(Session &session);
+    void complete(Session &session);
+
+  private:
+    void await_io(Session &session, short what);
+    void on_proxy_header(Session &session);
+    void take_proxy_header(Session &session, const ProxyHeader &header);
+    void on_first_byte(Session &session);
+    void want_tls(Session &session);
+    void on_tls(Session &session);
+    void act_on(Session &session, Login::Outcome outcome, std::string_view answer);
+    void begin_authentication(Session &session);
+    void refuse(Session &session, const Login::Refusal &why);
+    bool postpone_refusal(Session &session);
+    void await_lookup(Session &session);
+    void check_password(Session &session);
+    void resume_after_lookup(Session &session, Login::Outcome outcome, std::string_view answer);
+    void on_authenticated(Session &session);
+    bool count_for_user_and_database(Session &session);
+    void note_password(Session &session);
+    void start_replication(Session &session, const std::string &server_user);
+    ParameterSetRef startup_settings(Session &session);
+
+    std::unique_ptr<Login> login_; // null once the client has logged in
+    std::unique_ptr<const std::string> client_user_;
+};
+
+void publish_client(Session &session, int64_t active_us);
+
+// Registration is a client's entries in shared memory: its share of the worker's client count, its cancel key, and its
+// places in max_client_conn and in the limits per user and database.
+//
+// The session owns the Registration and must report every change to it; nothing is released automatically. A client
+// that moves to another worker keeps its places in the old worker until the new worker has moved them. So no other
+// client can take the places in between.
 class Registration {
   public:
     // The registration of a client that moves to another worker. Plain data, which is sent with the client.
@@ -65,17 +136,18 @@ class Registration {
     bool shown_ = false;
 };
 
-// PART
-// a queue for TLS work that runs outside of socket events.
+// Refers to a session that may have ended by the time it is needed; see ServingWorker::find().
+struct SessionId {
+    uint32_t index;
+    uint64_t identity;
+};
+
+// A queue for TLS work that runs outside of socket events.
 //
 // - Handshake steps. One step can take as long as a hundred queries, and many clients may need one at once. So only one
 //   step runs per turn of the event loop, and all other sockets are served in between.
 // - Reading data that OpenSSL has already taken from the socket.
 // Each worker has one TlsTurns. A session may close while it is queued.
-
-class ServingWorker;
-class Session;
-
 class TlsTurns {
   public:
     explicit TlsTurns(ServingWorker &worker) : worker_(worker) {}
@@ -84,17 +156,12 @@ class TlsTurns {
     void queue_reading(const Session &session);
 
   private:
-    struct Place {
-        uint32_t index;
-        uint64_t identity;
-    };
-    Session *find(const Place &place);
     void wake();
     void on_turn();
 
     ServingWorker &worker_;
-    std::deque<Place> handshakes_;
-    std::vector<Place> readers_;
+    std::deque<SessionId> handshakes_;
+    std::vector<SessionId> readers_;
     TimerEvent turn_; // a zero timeout, so it fires after the next poll of the sockets
 };
 

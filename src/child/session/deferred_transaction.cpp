@@ -1,12 +1,8 @@
 #include "child/session/deferred_transaction.h"
 
-#include "child/pool/pool.h"
-#include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
 #include "child/state/statement_text.h"
 
-#include <algorithm>
 #include <utility>
 
 namespace pgbalancer {
@@ -91,30 +87,25 @@ Loss VirtualTransaction::refuse() {
     return why;
 }
 
-// PART
-// transactions that no server knows of yet: the deferred BEGIN, and how such a transaction ends.
-
-// Returns the transaction status as the client sees it.
-char Session::transaction_status() const {
-    return server_ != nullptr ? server_->transaction_status() : virtual_.status();
-}
+// -- Answers to the client, and messages to the server.
 
 // Answers a transaction command without a server, in `out` and without ReadyForQuery. Returns false if a server must.
-bool Session::virtual_command(const StatementRef &statement, std::string_view text, std::string &out) {
+bool VirtualTransaction::run_command(Session &session, const StatementRef &statement, std::string_view text,
+                                     std::string &out) {
     using Answer = VirtualTransaction::Answer;
     const Classification &what = statement->what();
-    if (virtual_.none()) {
-        if (what.kind != StatementKind::begin || !worker_.config().lazy_begin || !VirtualTransaction::keeps(text) ||
-            pins_ != kNotPinned) {
+    if (none()) {
+        if (what.kind != StatementKind::begin || !session.worker.config().lazy_begin ||
+            !VirtualTransaction::keeps(text) || session.pins() != kNotPinned) {
             return false;
         }
-        virtual_.begin(intern(text, std::string_view("\0\0", 2)));
+        begin(intern_statement(session, text, std::string_view("\0\0", 2)));
         append_command_complete(out, starts_transaction(text) ? "START TRANSACTION" : "BEGIN");
         return true;
     }
-    const Answer answer = virtual_.on_command(what, text);
-    if (virtual_.none()) {
-        end_transaction(answer == Answer::committed);
+    const Answer answer = on_command(what, text);
+    if (none()) {
+        end_transaction(session, answer == Answer::committed);
     }
     switch (answer) {
     case Answer::none: return false;
@@ -124,156 +115,66 @@ bool Session::virtual_command(const StatementRef &statement, std::string_view te
         break;
     case Answer::committed: append_command_complete(out, "COMMIT"); break;
     case Answer::rolled_back: append_command_complete(out, "ROLLBACK"); break;
-    case Answer::aborted: append_loss(out, Loss::aborted); break;
-    case Answer::lost: append_loss(out, Loss::rolled_back); break;
-    case Answer::uncertain: append_loss(out, Loss::unknown); break;
+    case Answer::aborted: append_loss(session, out, Loss::aborted); break;
+    case Answer::lost: append_loss(session, out, Loss::rolled_back); break;
+    case Answer::uncertain: append_loss(session, out, Loss::unknown); break;
     }
     return true;
 }
 
-bool Session::on_virtual_query(const StatementRef &statement, std::string_view text) {
-    if (virtual_.none() && statement->what().kind != StatementKind::begin) {
+bool VirtualTransaction::answer_query(Session &session, const StatementRef &statement, std::string_view text) {
+    if (none() && statement->what().kind != StatementKind::begin) {
         return false;
     }
     std::string out;
-    if (!virtual_command(statement, text, out)) {
+    if (!run_command(session, statement, text, out)) {
         return false;
     }
-    statements_.remove({});
-    virtual_.note_bound(false);
-    end_answer(out, virtual_.status());
-    reply(out);
-    if (virtual_.none()) {
-        bump(worker_.counters().transactions);
+    session.statements.remove({});
+    note_bound(false);
+    send_answer(session, std::move(out), status());
+    if (none()) {
+        bump(session.worker.counters().transactions);
     }
     return true;
 }
 
-void Session::send_deferred_begin() {
-    VirtualTransaction::Opening opening = virtual_.open();
-    lease_.footprint.follow(sent_kind(StatementKind::begin));
+void VirtualTransaction::send_begin(Session &session) {
+    VirtualTransaction::Opening opening = open();
+    session.this_lease.footprint.follow(sent_kind(StatementKind::begin));
     // BEGIN is sent without a Sync, so that the server also skips the client's statement if BEGIN fails.
     std::string messages;
     MessageWriter w(messages);
     w.begin('P').string("").string(opening.begin->text()).u16(0).end();
     w.begin('B').string("").string("").u16(0).u16(0).u16(0).end();
     w.begin('E').string("").u32(0).end();
-    server_->send_copy(messages);
-    server_->expect(Reply::parse, Purpose::begin);
-    server_->expect(Reply::bind, Purpose::begin);
-    server_->expect(Reply::execute, Purpose::begin);
+    session.server()->send_copy(messages);
+    session.server()->expect(Reply::parse, Purpose::begin);
+    session.server()->expect(Reply::bind, Purpose::begin);
+    session.server()->expect(Reply::execute, Purpose::begin);
     if (opening.queried) {
         // A standby has run a query. This Parse takes a snapshot, so that a late SET TRANSACTION fails as it should.
         std::string query;
         MessageWriter(query).begin('P').string("").string("SELECT").u16(0).end();
-        server_->send_copy(query);
-        server_->expect(Reply::parse, Purpose::begin);
+        session.server()->send_copy(query);
+        session.server()->expect(Reply::parse, Purpose::begin);
     }
-    server_->set_unnamed({true, std::move(opening.begin)}); // the server's unnamed statement is not the client's now
-    lease_.statements.begin_portal = !opening.bound;
+    session.server()->set_unnamed(
+        {true, std::move(opening.begin)}); // the server's unnamed statement is not the client's now
+    session.this_lease.statements.begin_portal = !opening.bound;
 }
 
 // Opens a failed transaction on the primary, when the client continues a deferred transaction that failed on a standby.
 // PostgreSQL can then give its exact errors, such as a syntax error or an unknown savepoint. The client's message is
 // handled again afterwards.
-void Session::fail_on_server() {
-    if (!ensure_server()) {
+void VirtualTransaction::fail_on_server(Session &session) {
+    if (!ensure_server(session)) {
         return;
     }
-    const PreparedStatementRef begin = virtual_.open().begin;
+    const PreparedStatementRef begin = open().begin;
     std::string sql(begin ? begin->text() : "BEGIN");
     sql.append(";\nRELEASE ").append(kNoStatement);
-    server_->send_internal_query(sql, Purpose::fail);
-    worker_.to_servers().flush();
-    intake_.await(Wait::exchange);
-}
-
-// Records a message of a refused batch, to learn whether the batch opens a transaction. Returns false if more of the
-// message must arrive first.
-bool Session::look_at_refused(MessageHeader header, std::string_view data) {
-    constexpr size_t kLongestNames = 8192; // bytes for a portal name and a statement name
-    const std::string_view body = data.substr(kHeaderBytes, header.body());
-    const bool understood = header.total() <= kMaxUnderstoodBytes;
-    if (data.size() < header.total() && (header.type == 'P' ? understood : body.size() < kLongestNames)) {
-        return false;
-    }
-    FieldReader fields(body);
-    const std::string_view first = fields.string();
-    if (header.type == 'P') {
-        auto does = RefusedBatch::Does::nothing;
-        if (understood) {
-            does = RefusedBatch::does(worker_.statements().classify(fields.string(), lex_rules())->what());
-        }
-        refused_->parse(first, does);
-    } else if (header.type == 'B') {
-        const std::string_view name = fields.string();
-        const ClientStatement *before = statements_.find(name);
-        if (const RefusedBatch::Does *parsed = refused_->parsed(name)) {
-            refused_->bind(first, *parsed);
-        } else if (before != nullptr && before->statement) {
-            refused_->bind(first, RefusedBatch::does(before->statement->statement()->what()));
-        }
-    } else if (header.type == 'E') {
-        refused_->execute(first);
-    }
-    return true;
-}
-
-// Marks a transaction that could not begin as failed, so that the client's next statements do not run outside it. That
-// is impossible while the session has a server connection. The session then ends if the client has sent `more`. Returns
-// false if the session has ended.
-bool Session::refuse_transaction(bool more, const ClientError &error) {
-    if (server_ == nullptr) {
-        virtual_.fail_here();
-    } else if (more) {
-        end(error);
-        return false;
-    }
-    return true;
-}
-
-// Fails the message that waits for a server connection, with an error from pgbalancer instead of from a server.
-void Session::fail_locally(const ClientError &error) {
-    if (phase_ != Phase::ready || intake_.empty()) {
-        end(error);
-        return;
-    }
-    bump(worker_.counters().errors);
-    waiting_statement_ = {};
-    interception_.reset();
-    destination_.end();
-    if (virtual_.deferred()) {
-        virtual_.fail_here();
-    }
-    std::string out;
-    append_error(out, "ERROR", error);
-    const MessageHeader header = read_header(intake_.kept().data());
-    if (header.type == 'Q' && virtual_.none()) {
-        if (intake_.size() < header.total()) {
-            end(error); // the Query is incomplete, so it is unknown whether it opens a transaction
-            return;
-        }
-        const std::string_view text = until_nul(intake_.kept().substr(kHeaderBytes, header.body()));
-        if (worker_.statements().classify(text, lex_rules())->what().opens_transaction &&
-            !refuse_transaction(intake_.size() > header.total(), error)) {
-            return;
-        }
-    }
-    if (header.type != 'Q' && header.type != 'F') {
-        discarding_ = true; // this also discards the message that waited
-        refused_ = virtual_.none() ? std::make_unique<RefusedBatch>() : nullptr;
-        reply(out);
-    } else {
-        end_answer(out, virtual_.status());
-        reply(out);
-        // Drop the message that waited, including any part of it that has not arrived yet.
-        const size_t n = std::min(intake_.size(), header.total());
-        intake_.drop(n);
-        intake_.stream(header.total() - n, false);
-    }
-    process_buffered();
-    worker_.to_clients().flush();
-    update_interest();
+    run_own_query(session, sql, Purpose::fail);
 }
 
 } // namespace pgbalancer

@@ -2,7 +2,7 @@
 //
 // pgbalancer answers BEGIN itself, and sends it with the first statement that needs a server. Until then, reads may run
 // on a standby. If such a read fails, or a server is lost with its transaction, the client's transaction stays failed
-// until the client ends it. Pure: the session writes the answers and sends the statements.
+// until the client ends it.
 #pragma once
 
 #include "child/session/server_loss.h"
@@ -11,10 +11,13 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <string>
 #include <string_view>
 #include <utility>
 
 namespace pgbalancer {
+
+class Session;
 
 class VirtualTransaction {
   public:
@@ -74,6 +77,12 @@ class VirtualTransaction {
     void lose(State untold) { state_ = untold; }
     // Refuses a statement that is not a transaction command, and returns the error to report.
     [[nodiscard]] Loss refuse();
+
+    // -- With the session. The functions above only keep the state.
+    bool run_command(Session &session, const StatementRef &statement, std::string_view text, std::string &out);
+    bool answer_query(Session &session, const StatementRef &statement, std::string_view text);
+    void send_begin(Session &session);
+    void fail_on_server(Session &session);
 
   private:
     PreparedStatementRef begin_;

@@ -1,17 +1,62 @@
-#include "child/pool/pool.h"
-#include "child/protocol/batch_reader.h"
-#include "child/protocol/wire.h"
-#include "child/server/server_connection.h"
-#include "child/session/lone_statement.h"
+// interception.cpp: statements about other clients of pgbalancer, which the server does not know.
+//
+// - pg_cancel_backend() and pg_terminate_backend() with a process id that pgbalancer has made up for a client. The
+//   session asks the server whether its user may signal the target's role. The signal is then routed like a cancel
+//   request, and the statement is answered when the signal has arrived.
+// - DROP DATABASE, and other statements that need a database without sessions. The server sees only pooled connections,
+//   which pgbalancer closes for such a statement. So pgbalancer counts the database's clients itself. Like PostgreSQL,
+//   it gives them five seconds to disconnect, and then refuses the statement.
+//
+// Step::next means that the statement goes to the server like any other.
+#include "child/server/preparing.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
-#include "child/state/sequences.h"
 #include "common/number_text.h"
 #include "sql/about_clients.h"
+
+#include <chrono>
+#include <fmt/core.h>
+#include <functional>
+#include <optional>
+#include <utility>
 
 namespace pgbalancer {
 
 namespace {
+
+// One statement as a client sent it: a Query, or the messages from Parse or Bind up to Execute. The fields are views of
+// the client's bytes, read before the session handles any of the messages.
+struct LoneStatement {
+    enum class Read : uint8_t {
+        whole,
+        incomplete, // more bytes must arrive first
+        other,      // the messages are not those of one statement with at most one parameter and one column
+    };
+    // Reads the statement's messages. `data` must begin with a Parse or Bind; the caller sets `text` and `types` first.
+    Read read_batch(std::string_view data);
+
+    // Returns $1 as an integer, if it is one. `cast` says that the statement casts $1, so its type need not be int4.
+    std::optional<uint32_t> integer_parameter(bool cast) const;
+
+    // Appends the replies that a server sends before it runs the statement. `column` names the boolean result column;
+    // it is empty if the statement returns no rows.
+    void append_preamble(std::string &out, std::string_view column) const;
+    // Appends the remaining replies, for a result of one row with the value true.
+    void append_true(std::string &out) const;
+
+    std::string_view text;
+    std::string_view types; // parameter types, encoded as in Parse
+    bool is_query = true;
+
+    // -- Only for the extended protocol.
+    size_t bytes = 0;
+    std::string messages; // the message types in order; 'D' is Describe of the statement, 'd' of the portal
+    std::string_view name;
+    std::string_view portal;
+    std::optional<std::string_view> parameter;
+    bool binary_parameter = false;
+    bool binary_result = false;
+    uint32_t most_rows = 0;
+};
 
 // Type OIDs from pg_type.dat.
 constexpr uint32_t kBool = 16;
@@ -79,8 +124,6 @@ void append_description(std::string &out, std::string_view column, bool binary) 
     }
 }
 
-} // namespace
-
 LoneStatement::Read LoneStatement::read_batch(std::string_view data) {
     is_query = false;
     BatchReader reader(data);
@@ -147,169 +190,6 @@ void LoneStatement::append_true(std::string &out) const {
     }
 }
 
-// PART
-// statements that are about other clients of pgbalancer.
-//
-// The server does not know those clients. session_signals.cpp and session_database_use.cpp implement the statements.
-// This file has what both need: waiting, asking the server whether the user has the privilege, and answering in the
-// server's place. Step::next means that the statement goes to the server like any other.
-
-Session::Step Session::intercept_query(std::string_view text) {
-    LoneStatement lone;
-    lone.text = text;
-    return intercept(lone);
-}
-
-Session::Step Session::intercept_batch(const PreparedStatementRef &statement, std::string_view data, size_t &taken) {
-    LoneStatement lone;
-    lone.text = statement->text();
-    lone.types = statement->types();
-    const LoneStatement::Read read = lone.read_batch(data);
-    if (read != LoneStatement::Read::whole) {
-        return read == LoneStatement::Read::incomplete && !intake_.is_cut() ? Step::wait : Step::next;
-    }
-    const bool parses = lone.messages.starts_with('P');
-    if (parses && statements_.find_named(lone.name) != nullptr) {
-        return Step::next; // the statement name is in use, so the Parse fails in the usual way
-    }
-    const Step step = intercept(lone);
-    if (step == Step::done) {
-        if (parses) {
-            statements_.define({lone.name, statement});
-        }
-        taken = lone.bytes;
-    }
-    return step;
-}
-
-Session::Step Session::intercept(const LoneStatement &lone) {
-    Step step = Step::next;
-    if (!virtual_.failed() && !destination_.is_read() && !destination_.is_chosen()) {
-        if (const auto signal = read_backend_signal(lone.text)) {
-            step = intercept_signal(lone, *signal);
-        } else if (const auto command = read_database_command(lone.text)) {
-            step = intercept_database_command(lone, *command);
-        }
-    }
-    if (step != Step::wait) {
-        interception_.reset();
-    }
-    return step;
-}
-
-// Returns the state saved for this statement, or a new state if the statement is handled for the first time.
-Interception &Session::interception_of(const LoneStatement &lone) {
-    const std::hash<std::string_view> hash;
-    const uint64_t subject = hash(lone.text) ^ hash(lone.parameter.value_or(""));
-    if (!interception_ || interception_->subject != subject) {
-        interception_ = std::make_unique<Interception>();
-        interception_->subject = subject;
-        interception_->since_ms = worker_.now_ms();
-    }
-    return *interception_;
-}
-
-// Returns nullopt if all earlier messages are answered and pgbalancer may answer the statement. Otherwise returns the
-// step to take instead. `column` is as in answer_lone().
-std::optional<Session::Step> Session::hinders_answer(const LoneStatement &lone, std::string_view column) {
-    if (awaits_answers()) {
-        return Step::wait;
-    }
-    if (const std::optional<Error> failure = interception_of(lone).failure) {
-        return answer_lone(lone, column, &*failure);
-    }
-    if (lease_.exchange.take_cancel()) {
-        const Error cancelled{"canceling statement due to user request", "57014"};
-        return answer_lone(lone, column, &cancelled);
-    }
-    if (server_ == nullptr) {
-        return std::nullopt;
-    }
-    // Outside a transaction block the check would commit what has been run since the last Sync.
-    const bool would_commit = server_->open_batch() && server_->transaction_status() == 'I' &&
-                              lease_.footprint.sent() != 0 &&
-                              !lease_.footprint.has_sent(sent_kind(StatementKind::begin));
-    return would_commit || server_answers_own() ? std::optional(Step::next) : std::nullopt;
-}
-
-// Runs `sql`, which returns one row of booleans. The statement is handled again when the Interception has the result.
-Session::Step Session::check_at_server(const std::string &sql) {
-    if (ensure_server()) {
-        server_->send_internal_query(sql, Purpose::check);
-        worker_.to_servers().flush();
-        intake_.await(Wait::exchange);
-    }
-    return Step::wait;
-}
-
-void Session::on_check(const std::string *answer, const Error &error) {
-    if (interception_ && answer != nullptr) {
-        std::erase(interception_->checked.emplace(*answer), kNextColumn);
-    } else if (interception_) {
-        interception_->failure = error;
-    }
-    resume(Wait::exchange);
-}
-
-Session::Step Session::pause(std::chrono::milliseconds time) {
-    interception_->timer.arm<&Session::end_pause>(worker_.loop(), time, this);
-    intake_.await(Wait::exchange);
-    return Step::wait;
-}
-
-void Session::end_pause() {
-    // If replies are pending, the server connection was replaced during the pause. Its answer resumes the session.
-    if (server_ == nullptr || server_->expected().empty()) {
-        resume(Wait::exchange);
-    }
-}
-
-// Answers the statement with true in `column`, or with `error`. `column` is empty for a statement without rows.
-Session::Step Session::answer_lone(const LoneStatement &lone, std::string_view column, const Error *error,
-                                   std::string_view detail) {
-    std::string out;
-    lone.append_preamble(out, column);
-    if (error == nullptr) {
-        lone.append_true(out);
-    }
-    if (lone.is_query) {
-        statements_.remove({});
-    }
-    if (server_ == nullptr) {
-        if (error != nullptr) {
-            bump(worker_.counters().errors);
-            append_error(out, "ERROR", error->sqlstate, error->message, detail);
-            virtual_.note_failure();
-            discarding_ = !lone.is_query;
-        }
-        if (lone.is_query) {
-            end_answer(out, virtual_.status());
-        }
-        reply(out);
-        return Step::done;
-    }
-    // The server's ReadyForQuery ends the answer, so the server must know of the transaction and of its failure.
-    reply(out);
-    open_deferred_transaction();
-    if (error != nullptr) {
-        force_error(*server_, error->sqlstate, error->message, detail);
-    }
-    if (lone.is_query) {
-        server_->send_sync();
-        server_->expect(Reply::sync);
-    }
-    return Step::done;
-}
-
-// PART
-// pg_cancel_backend() and pg_terminate_backend() with a process id that pgbalancer has made up for
-// a client.
-//
-// No server process has that id. The session asks the server whether its user may signal the target's role. The signal
-// is then routed like a cancel request, and the statement is answered when the signal has arrived.
-
-namespace {
-
 using Signal = Interception::Signal;
 
 // How long check_signal() waits for a server connection when the role may signal the target anyway.
@@ -330,102 +210,6 @@ std::string signal_question(bool terminates, std::string_view role) {
            unconverted_literal(role) + ")";
 }
 
-} // namespace
-
-Session::Step Session::intercept_signal(const LoneStatement &lone, const BackendSignal &signal) {
-    const std::optional<uint32_t> pid = signal.pid ? signal.pid : lone.integer_parameter(signal.cast);
-    if (!pid || *pid < kLowestOwnPid || (signal.pid && lone.parameter)) {
-        return Step::next;
-    }
-    if (const auto step = hinders_answer(lone, signal.column)) {
-        return *step;
-    }
-    Interception &state = interception_of(lone);
-    if (state.signal == Signal::done) {
-        return answer_lone(lone, signal.column, nullptr);
-    }
-    const auto target = worker_.shared().find_client(*pid);
-    if (!target) {
-        // The target may be moving between workers, so look again. If it is still missing, the server answers.
-        return std::exchange(state.looked_twice, true) ? Step::next : pause(kHandoverTime);
-    }
-    if (!state.checked) {
-        return check_signal(signal, target->info.server_user.view());
-    }
-    if (*state.checked == kRoleDenied) {
-        const Error denied{signal.terminates ? "permission denied to terminate process"
-                                             : "permission denied to cancel query",
-                           "42501"};
-        return answer_lone(lone, signal.column, &denied);
-    }
-    if (*state.checked != kAllowed) {
-        return Step::next; // the user may not call the function; the server reports that error
-    }
-    if (target->cancel_key == registration_.cancel_key() && !signal.terminates) {
-        const Error cancelled{"canceling statement due to user request", "57014"};
-        return answer_lone(lone, signal.column, &cancelled);
-    }
-    state.cancel_key = target->cancel_key;
-    state.terminates = signal.terminates;
-    // Send the signal from a timer, because it may resume another session of this worker, or end this session.
-    state.timer.arm<&Session::send_signal>(worker_.loop(), std::chrono::microseconds(0), this);
-    intake_.await(Wait::exchange);
-    return Step::wait;
-}
-
-// Checks the privilege on the server. Applications cancel slow statements, which may hold all server connections. A
-// role may always signal itself, and a superuser any role, so these skip the check if it would have to wait.
-Session::Step Session::check_signal(const BackendSignal &signal, std::string_view role) {
-    const bool may_anyway = role == pool_->user() || settings_.was_told("is_superuser", "on");
-    if (server_ == nullptr && may_anyway && !settings_.has_role()) {
-        const bool all_taken =
-            worker_.counters().active_connections.load(std::memory_order_relaxed) >= worker_.shared().sizes().max_pool;
-        if (all_taken || worker_.pools().bars(worker_.pools().primary())) {
-            interception_->checked = kAllowed;
-            return pause({});
-        }
-        if (!interception_->timer.pending()) {
-            interception_->timer.arm<&Session::stop_waiting_to_check>(worker_.loop(), kLongestWaitToCheck, this);
-        }
-    }
-    return check_at_server(signal_question(signal.terminates, role));
-}
-
-void Session::stop_waiting_to_check() {
-    if (is_open() && waiting()) {
-        worker_.pools().withdraw(*this);
-        interception_->checked = kAllowed;
-        resume(Wait::lease);
-    }
-}
-
-void Session::send_signal() {
-    if (is_open()) {
-        interception_->signal = Signal::sent;
-        worker_.route_cancel(*this, interception_->cancel_key, interception_->terminates);
-    }
-}
-
-void Session::on_signal_done() {
-    if (!interception_ || interception_->signal != Signal::sent) {
-        return;
-    }
-    if (intake_.waits_for(Wait::exchange)) {
-        interception_->signal = Signal::done;
-        end_pause();
-    } else {
-        interception_->signal = Signal::unsent; // the server connection was lost, and perhaps the statement with it
-    }
-}
-
-// PART
-// DROP DATABASE, and other statements that need a database without sessions.
-//
-// The server sees only pooled connections, which pgbalancer closes for such a statement. So pgbalancer counts the
-// database's clients itself. Like PostgreSQL, it gives them five seconds to disconnect, and then refuses the statement.
-
-namespace {
-
 using CommandKind = DatabaseCommand::Does;
 
 // As in PostgreSQL's CountOtherDBBackends().
@@ -434,53 +218,294 @@ constexpr std::chrono::milliseconds kLookAgainAfter{100};
 
 // Builds a query for whether the database exists and the user has the privilege. If not, the server's error applies.
 std::string database_question(const DatabaseCommand &command) {
-    const std::string templates = command.does == CommandKind::copy   ? " OR datistemplate"
-                                  : command.does == CommandKind::drop ? " AND NOT datistemplate"
-                                                                      : "";
-    return "SELECT EXISTS (SELECT FROM pg_catalog.pg_database WHERE (pg_catalog.pg_has_role(datdba, 'USAGE')" +
-           templates + ") AND datname OPERATOR(pg_catalog.=) " + unconverted_literal(command.database) + ")";
+    const char *templates = command.does == CommandKind::copy   ? " OR datistemplate"
+                            : command.does == CommandKind::drop ? " AND NOT datistemplate"
+                                                                : "";
+    return fmt::format(
+        "SELECT EXISTS (SELECT FROM pg_catalog.pg_database WHERE (pg_catalog.pg_has_role(datdba, 'USAGE'){})"
+        " AND datname OPERATOR(pg_catalog.=) {})",
+        templates, unconverted_literal(command.database));
 }
 
 std::string users_detail(uint32_t count) {
     return count == 1 ? "There is 1 other session using the database."
-                      : "There are " + std::to_string(count) + " other sessions using the database.";
+                      : fmt::format("There are {} other sessions using the database.", count);
 }
 
-} // namespace
+// Returns the state saved for this statement, or a new state if the statement is handled for the first time.
+Interception &interception_of(Session &session, const LoneStatement &lone) {
+    const std::hash<std::string_view> hash;
+    const uint64_t subject = hash(lone.text) ^ hash(lone.parameter.value_or(""));
+    if (!session.interception || session.interception->subject != subject) {
+        session.interception = std::make_unique<Interception>(session);
+        session.interception->subject = subject;
+        session.interception->since_ms = session.worker.now_ms();
+    }
+    return *session.interception;
+}
 
-Session::Step Session::intercept_database_command(const LoneStatement &lone, const DatabaseCommand &command) {
-    if (command.does == CommandKind::drop_by_force) {
-        // The server checks the privilege. If the drop succeeds, on_command_complete() ends the database's clients.
-        if (awaits_answers() || !ensure_server()) {
-            return Step::wait;
+// Answers the statement with true in `column`, or with `error`. `column` is empty for a statement without rows.
+Step answer_lone(Session &session, const LoneStatement &lone, std::string_view column, const Error *error,
+                 std::string_view detail = {}) {
+    std::string out;
+    lone.append_preamble(out, column);
+    if (error == nullptr) {
+        lone.append_true(out);
+    }
+    if (lone.is_query) {
+        session.statements.remove({});
+    }
+    if (session.server() == nullptr) {
+        if (error != nullptr) {
+            bump(session.worker.counters().errors);
+            append_error(out, "ERROR", error->sqlstate, error->message, detail);
+            session.transaction.note_failure();
+            session.errors.skip_to_sync(!lone.is_query);
         }
-        lease_.to_settle().dropped_by_force = command.database;
+        if (lone.is_query) {
+            end_answer(session, out, session.transaction.status());
+        }
+        session.reply(out);
+        return Step::done;
+    }
+    // The server's ReadyForQuery ends the answer, so the server must know of the transaction and of its failure.
+    session.reply(out);
+    open_deferred_transaction(session);
+    if (error != nullptr) {
+        force_error(*session.server(), error->sqlstate, error->message, detail);
+    }
+    if (lone.is_query) {
+        end_query_by_sync(session);
+    }
+    return Step::done;
+}
+
+Step answer_cancelled(Session &session, const LoneStatement &lone, std::string_view column) {
+    const Error cancelled{"canceling statement due to user request", "57014"};
+    return answer_lone(session, lone, column, &cancelled);
+}
+
+// Returns nullopt if all earlier messages are answered and pgbalancer may answer the statement. Otherwise returns the
+// step to take instead. `column` is as in answer_lone().
+std::optional<Step> obstacle_to_answer(Session &session, const LoneStatement &lone, std::string_view column) {
+    if (awaits_answers(session)) {
+        return Step::wait;
+    }
+    if (const std::optional<Error> failure = interception_of(session, lone).failure) {
+        return answer_lone(session, lone, column, &*failure);
+    }
+    if (session.this_lease.exchange.take_cancel()) {
+        return answer_cancelled(session, lone, column);
+    }
+    if (session.server() == nullptr) {
+        return std::nullopt;
+    }
+    // Outside a transaction block the check would commit what has been run since the last Sync.
+    const bool would_commit = session.server()->open_batch() && session.server()->transaction_status() == 'I' &&
+                              session.this_lease.footprint.sent() != 0 &&
+                              !session.this_lease.footprint.has_sent(sent_kind(StatementKind::begin));
+    return would_commit || server_must_answer(session) ? std::optional(Step::next) : std::nullopt;
+}
+
+// Runs `sql`, which returns one row of booleans. The statement is handled again when the Interception has the result.
+Step check_at_server(Session &session, const std::string &sql) {
+    if (ensure_server(session)) {
+        run_own_query(session, sql, Purpose::check);
+    }
+    return Step::wait;
+}
+
+Step retry_after(Session &session, std::chrono::milliseconds time) {
+    session.interception->timer.arm<&Interception::end_pause>(session.worker.loop(), time, session.interception.get());
+    session.buffer.await(Wait::exchange);
+    return Step::wait;
+}
+
+// Checks the privilege on the server. Applications cancel slow statements, which may hold all server connections. A
+// role may always signal itself, and a superuser any role, so these skip the check if it would have to wait.
+Step check_signal(Session &session, const BackendSignal &signal, std::string_view role) {
+    const bool may_anyway = role == session.pool()->user() || session.settings.was_told("is_superuser", "on");
+    if (session.server() == nullptr && may_anyway && !session.settings.has_role()) {
+        const bool all_taken = session.worker.counters().active_connections.load(std::memory_order_relaxed) >=
+                               session.worker.shared().sizes().max_pool;
+        if (all_taken || session.worker.pools().bars(session.worker.pools().primary())) {
+            session.interception->checked = kAllowed;
+            return retry_after(session, {});
+        }
+        if (!session.interception->timer.pending()) {
+            session.interception->timer.arm<&Interception::stop_waiting_to_check>(
+                session.worker.loop(), kLongestWaitToCheck, session.interception.get());
+        }
+    }
+    return check_at_server(session, signal_question(signal.terminates, role));
+}
+
+Step intercept_signal(Session &session, const LoneStatement &lone, const BackendSignal &signal) {
+    const std::optional<uint32_t> pid = signal.pid ? signal.pid : lone.integer_parameter(signal.cast);
+    if (!pid || *pid < kLowestOwnPid || (signal.pid && lone.parameter)) {
         return Step::next;
     }
-    const uint32_t clients = worker_.shared().count_clients(command.database, registration_.cancel_key());
-    const bool in_block = transaction_status() != 'I' || lease_.footprint.has_sent(sent_kind(StatementKind::begin));
-    const bool server_refuses = (in_block && command.does != CommandKind::rename) ||
-                                (command.database == pool_->database() && command.does != CommandKind::copy);
-    if ((clients == 0 && !interception_) || server_refuses) {
-        return Step::next;
-    }
-    if (const auto step = hinders_answer(lone, {})) {
+    if (const auto step = obstacle_to_answer(session, lone, signal.column)) {
         return *step;
     }
-    const Interception &state = interception_of(lone);
+    Interception &state = interception_of(session, lone);
+    if (state.signal == Signal::done) {
+        return answer_lone(session, lone, signal.column, nullptr);
+    }
+    const auto target = session.worker.shared().find_client(*pid);
+    if (!target) {
+        // The target may be moving between workers, so look again. If it is still missing, the server answers.
+        return std::exchange(state.looked_twice, true) ? Step::next : retry_after(session, kHandoverTime);
+    }
+    if (!state.checked) {
+        return check_signal(session, signal, target->info.server_user.view());
+    }
+    if (*state.checked == kRoleDenied) {
+        const Error denied{signal.terminates ? "permission denied to terminate process"
+                                             : "permission denied to cancel query",
+                           "42501"};
+        return answer_lone(session, lone, signal.column, &denied);
+    }
+    if (*state.checked != kAllowed) {
+        return Step::next; // the user may not call the function; the server reports that error
+    }
+    if (target->cancel_key == session.registration.cancel_key() && !signal.terminates) {
+        return answer_cancelled(session, lone, signal.column);
+    }
+    state.cancel_key = target->cancel_key;
+    state.terminates = signal.terminates;
+    // Send the signal from a timer, because it may resume another session of this worker, or end this session.
+    state.timer.arm<&Interception::send_signal>(session.worker.loop(), std::chrono::microseconds(0),
+                                                session.interception.get());
+    session.buffer.await(Wait::exchange);
+    return Step::wait;
+}
+
+Step intercept_database_command(Session &session, const LoneStatement &lone, const DatabaseCommand &command) {
+    if (command.does == CommandKind::drop_by_force) {
+        // The server checks the privilege. If the drop succeeds, on_command_complete() ends the database's clients.
+        if (awaits_answers(session) || !ensure_server(session)) {
+            return Step::wait;
+        }
+        session.this_lease.to_settle().dropped_by_force = command.database;
+        return Step::next;
+    }
+    const uint32_t clients = session.worker.shared().count_clients(command.database, session.registration.cancel_key());
+    const bool in_block =
+        session.transaction_status() != 'I' || session.this_lease.footprint.has_sent(sent_kind(StatementKind::begin));
+    const bool server_refuses = (in_block && command.does != CommandKind::rename) ||
+                                (command.database == session.pool()->database() && command.does != CommandKind::copy);
+    if ((clients == 0 && !session.interception) || server_refuses) {
+        return Step::next;
+    }
+    if (const auto step = obstacle_to_answer(session, lone, {})) {
+        return *step;
+    }
+    const Interception &state = interception_of(session, lone);
     if (clients == 0 || (state.checked && *state.checked != "t")) {
         return Step::next;
     }
     if (!state.checked) {
-        return check_at_server(database_question(command));
+        return check_at_server(session, database_question(command));
     }
-    if (worker_.now_ms() - state.since_ms < kLongestWaitMs) {
-        return pause(kLookAgainAfter);
+    if (session.worker.now_ms() - state.since_ms < kLongestWaitMs) {
+        return retry_after(session, kLookAgainAfter);
     }
-    const Error in_use{(command.does == CommandKind::copy ? "source database \"" : "database \"") + command.database +
-                           "\" is being accessed by other users",
+    const Error in_use{fmt::format("{}database \"{}\" is being accessed by other users",
+                                   command.does == CommandKind::copy ? "source " : "", command.database),
                        "55006"};
-    return answer_lone(lone, {}, &in_use, users_detail(clients));
+    return answer_lone(session, lone, {}, &in_use, users_detail(clients));
+}
+
+Step intercept(Session &session, const LoneStatement &lone) {
+    Step step = Step::next;
+    if (!session.transaction.failed() && !session.destination.is_read() && !session.destination.is_chosen()) {
+        if (const auto signal = read_backend_signal(lone.text)) {
+            step = intercept_signal(session, lone, *signal);
+        } else if (const auto command = read_database_command(lone.text)) {
+            step = intercept_database_command(session, lone, *command);
+        }
+    }
+    if (step != Step::wait) {
+        session.interception.reset();
+    }
+    return step;
+}
+
+} // namespace
+
+Step intercept_query(Session &session, std::string_view text) {
+    LoneStatement lone;
+    lone.text = text;
+    return intercept(session, lone);
+}
+
+// `data` begins with the statement's Parse or Bind. On Step::done, the first `taken` bytes have been answered.
+Step intercept_batch(Session &session, const PreparedStatementRef &statement, std::string_view data, size_t &taken) {
+    LoneStatement lone;
+    lone.text = statement->text();
+    lone.types = statement->types();
+    const LoneStatement::Read read = lone.read_batch(data);
+    if (read != LoneStatement::Read::whole) {
+        return read == LoneStatement::Read::incomplete && !session.buffer.is_cut() ? Step::wait : Step::next;
+    }
+    const bool parses = lone.messages.starts_with('P');
+    if (parses && session.statements.find_named(lone.name) != nullptr) {
+        return Step::next; // the statement name is in use, so the Parse fails in the usual way
+    }
+    const Step step = intercept(session, lone);
+    if (step == Step::done) {
+        if (parses) {
+            session.statements.define({lone.name, statement});
+        }
+        taken = lone.bytes;
+    }
+    return step;
+}
+
+// Called with the answer to check_at_server(). If the query has failed, `answer` is null and `error` says why.
+void on_privilege_check(Session &session, const std::string *answer, const Error &error) {
+    if (session.interception && answer != nullptr) {
+        std::erase(session.interception->checked.emplace(*answer), kNextColumn);
+    } else if (session.interception) {
+        session.interception->failure = error;
+    }
+    session.resume(Wait::exchange);
+}
+
+void on_signal_done(Session &session) {
+    if (!session.interception || session.interception->signal != Signal::sent) {
+        return;
+    }
+    if (session.buffer.waits_for(Wait::exchange)) {
+        session.interception->signal = Signal::done;
+        session.interception->end_pause();
+    } else {
+        session.interception->signal =
+            Signal::unsent; // the server connection was lost, and perhaps the statement with it
+    }
+}
+
+void Interception::end_pause() {
+    // If replies are pending, the server connection was replaced during the pause. Its answer resumes the session.
+    if (session.server() == nullptr || session.server()->expected().empty()) {
+        session.resume(Wait::exchange);
+    }
+}
+
+void Interception::stop_waiting_to_check() {
+    if (session.is_open() && session.waiting()) {
+        session.worker.pools().withdraw(session);
+        checked = kAllowed;
+        session.resume(Wait::lease);
+    }
+}
+
+void Interception::send_signal() {
+    if (session.is_open()) {
+        signal = Signal::sent;
+        session.worker.route_cancel(session, cancel_key, terminates);
+    }
 }
 
 } // namespace pgbalancer

@@ -1,14 +1,15 @@
-// lease.h: which statements were sent on a leased server connection, and which state they may leave there.
+// lease.h: what a session remembers about its leased server connection. All of it is discarded when the lease ends.
 //
-// src/sql (statement_classifier.cpp) decides from the text and the catalog what a statement may do; Footprint collects
-// the results. At a *boundary*, the server reports that no transaction is open, and no reply is outstanding. Pure.
-// boundary_policy.h decides what follows at a boundary, and loss_policy.h what follows if the connection is lost.
+// A Lease consists of Footprint (traces.cpp), TableChanges (table_changes.cpp), Exchange (own_query.cpp) and a few
+// flags.
 #pragma once
 
+#include "child/protocol/expectation.h"
 #include "child/session/server_loss.h"
 #include "child/state/prepared_statement.h"
 #include "child/state/probe.h"
 #include "child/state/statement_text.h"
+#include "common/result.h"
 #include "shm/table_marks.h"
 #include "sql/catalog_facts.h"
 #include "sql/classification.h"
@@ -26,6 +27,14 @@
 
 namespace pgbalancer {
 
+class ServerConnection;
+class Session;
+
+// Records which statements were sent on a leased server connection, and which state they may leave there.
+//
+// src/sql (statement_classifier.cpp) decides from the text and the catalog what a statement may do; Footprint collects
+// the results. At a *boundary*, the server reports that no transaction is open, and no reply is outstanding. Pure.
+// decide_boundary() decides what follows at a boundary, and decide_loss() what follows if the connection is lost.
 class Footprint {
   public:
     // -- Since the last boundary.
@@ -98,16 +107,22 @@ class Footprint {
     bool lasting_temporary_ = false;
 };
 
-// PART
-// the tables that the transaction on a server connection may have changed, and the temporary tables
-// of the session that has the connection. See shm/table_marks.h. No I/O.
+const CatalogFacts &current_facts(Session &session);
+uint32_t effects_of(Session &session, const StatementRef &statement);
+void note_effects(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
+void note_unknown_statement(Session &session, SentKinds kinds);
+void announce_new_code(Session &session);
+bool may_have_run_new_code(Session &session);
+bool settle_traces(Session &session);
+void publish_altered_defaults(Session &session);
 
 inline void mark_whole_database(TableMarksShm &marks, const CatalogFacts &facts, int64_t time_us) {
     marks.raise(facts.unknown_change_key(), time_us);
     marks.raise(facts.any_change_key(), time_us);
 }
 
-// Belongs to the server connection, so that an idle session needs no memory for it.
+// The tables that the transaction on a server connection may have changed; see shm/table_marks.h. Belongs to the server
+// connection, so that an idle session needs no memory for it.
 struct ChangedTables {
     TableSet tables;
     bool all_databases = false;
@@ -157,11 +172,42 @@ class TemporaryTables {
     std::set<std::string, std::less<>> created_;
 };
 
-// PART
-// the state of a query that pgbalancer itself runs on a leased connection, and what is held back meanwhile.
-//
-// One query runs at a time, and the client's next message waits for the answer. Pure: the session sends the queries.
+// Records what the lease changes, so that later reads avoid a standby that has not replayed it.
+class TableChanges {
+  public:
+    bool any() const { return any_; }
+    bool of_catalog() const { return of_catalog_; }
 
+    void note_statement(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
+    void note_unread(Session &session);
+    void note_hidden_ddl(Session &session);
+    void mark_running_commit(Session &session);
+    void on_ready(Session &session, char status, bool quiet);
+    void assume_committed(Session &session, ServerConnection &server);
+    void publish_ddl(Session &session);
+
+  private:
+    [[gnu::cold]] void note_by_words(Session &session, StatementKind kind, std::string_view text);
+    [[gnu::cold]] void note_ddl(Session &session, const Classification &what, bool calls_ddl);
+    void note_catalog_change(Session &session);
+    void note_tables(Session &session, const Classification &what, const StatementTables &tables);
+    void note_unknown_tables(Session &session);
+    bool has_temporary_code(const Session &session) const;
+    void begin(Session &session);
+    void end(Session &session, ServerConnection &server);
+
+    bool any_ = false;                // something not proven a read was sent since the last transaction boundary
+    bool in_block_ = false;           // the last ReadyForQuery reported an open transaction block
+    bool unnoted_ = false;            // something was sent while there was only one node, so its tables were not noted
+    bool of_catalog_ = false;         // DDL was sent that concerns other sessions, and they are not notified yet
+    bool may_have_made_code_ = false; // a view, trigger or function may have been created, perhaps a temporary one
+};
+
+void raise_table_marks(Session &session, ServerConnection &server, int64_t time_us);
+
+// The state of a query that pgbalancer itself runs on a leased connection, and what is held back meanwhile.
+//
+// One query runs at a time, and the client's next message waits for the answer.
 class Exchange {
   public:
     // The query's purpose. It is `none` for applying the session's settings, and for an ordinary probe.
@@ -202,19 +248,13 @@ class Exchange {
     bool cancel_due_ = false;
 };
 
-inline bool Exchange::ask_again(std::string_view sqlstate) {
-    if (probe_ == Probe::digest) {
-        probe_ = Probe::all;
-        return true;
-    }
-    // The probe was hit by a late cancel request for the client's statement, or by the client's statement_timeout.
-    const bool cancelled = sqlstate == "57014" && probe_ == Probe::all;
-    probe_ = cancelled ? Probe::patient : Probe::all;
-    return cancelled;
-}
-
-// PART
-// what a session remembers about its leased server connection. All of it is discarded when the lease ends.
+void run_own_query(Session &session, std::string_view sql, Purpose purpose);
+void await_own_query(Session &session);
+void count_probe(Session &session);
+void begin_probe(Session &session, ProbedSettings settings);
+void on_own_query_done(Session &session, Purpose purpose, const Error *error, std::string_view report_body);
+void deliver_cancel(Session &session);
+void release_ready(Session &session);
 
 // Rarely needed state, which the session deals with at the next transaction boundary or later.
 struct Unsettled {
@@ -251,7 +291,7 @@ struct Lease {
     // Whether statements of the open transaction may leave state behind.
     bool may_leave_state() const { return footprint.effects() != 0; }
     // Whether the lease has run a statement that is not known to be a read.
-    bool changes_data() const { return changes; }
+    bool changes_data() const { return changes.any(); }
 
     // Returns the SET or RESET in progress, or null if there is none.
     PendingSetting *setting() const { return unsettled ? unsettled->setting.get() : nullptr; }
@@ -264,13 +304,9 @@ struct Lease {
     std::unique_ptr<Unsettled> unsettled; // null if there is nothing to settle
 
     StatementsHere statements;
-    bool drew = false;               // a sequence may have been used since the last transaction boundary
-    bool hidden_reset = false;       // a setting may have been reset although no text shows it, so a probe is needed
-    bool changes = false;            // something not proven a read was sent since the last transaction boundary
-    bool in_block = false;           // the last ReadyForQuery reported an open transaction block
-    bool unnoted = false;            // something was sent while there was only one node, so its tables were not noted
-    bool changes_catalog = false;    // DDL was sent that concerns other sessions, and they are not notified yet
-    bool may_have_made_code = false; // a view, trigger or function may have been created, perhaps a temporary one
+    TableChanges changes;
+    bool drew = false;         // a sequence may have been used since the last transaction boundary
+    bool hidden_reset = false; // a setting may have been reset although no text shows it, so a probe is needed
 
     // -- What the session does next.
     bool barrier = false;        // send nothing more until the current statement or batch is answered

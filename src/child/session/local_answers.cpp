@@ -1,10 +1,13 @@
-// local_answers.cpp: commands that a session answers without a server: BEGIN, COMMIT or ROLLBACK of a deferred
-// transaction (session_begin.cpp), DEALLOCATE, and SHOW POOL_….
+#include "child/session/local_answers.h"
+
 #include "child/console/pooler_commands.h"
-#include "child/server/server_connection.h"
+#include "child/server/preparing.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
 #include "child/state/statement_text.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -13,58 +16,36 @@ namespace {
 constexpr int kMaxMessages = 6; // Parse, Describe, Bind, Describe, Execute, Sync
 constexpr size_t kMaxMessageBytes = VirtualTransaction::kMaxText + 64;
 
-} // namespace
-
-// Whether pgbalancer may answer now: no server reply could be overtaken, and the server's transaction has not failed.
-bool Session::may_answer_here() const {
-    return server_ == nullptr || (server_->quiet() && server_->transaction_status() != 'E');
-}
-
-bool Session::on_local_command(std::string_view text) {
-    if (!is_pooler_command(text)) {
-        return false;
-    }
-    const PoolerAnswer answer = answer_pooler_command(text, asker());
-    std::string out;
-    answer.append_description(out);
-    answer.append_rows(out);
-    end_answer(out, transaction_status());
-    reply(out);
-    return true;
-}
-
 // Returns the statement that this DEALLOCATE removes, if no server is needed for that. Returns null for any other
 // command, in a failed transaction, and if the statement is unknown or exists on a server under the client's name.
-const NamedStatement *Session::deallocated_here(const Classification &what) {
-    if (what.kind != StatementKind::deallocate || virtual_.failed()) {
+const NamedStatement *deallocated_here(Session &session, const Classification &what) {
+    if (what.kind != StatementKind::deallocate || session.transaction.failed()) {
         return nullptr;
     }
-    const NamedStatement *named = statements_.find_named(what.name);
+    const NamedStatement *named = session.statements.find_named(what.name);
     return named != nullptr && !named->materialised ? named : nullptr;
 }
 
-bool Session::on_local_deallocate(const StatementRef &statement) {
-    const NamedStatement *named = deallocated_here(statement->what());
-    if (named == nullptr) {
+// Marks a transaction that could not begin as failed, so that the client's next statements do not run outside it. That
+// is impossible while the session has a server connection. The session then ends if the client has sent `more`. Returns
+// false if the session has ended.
+bool refuse_transaction(Session &session, bool more, const ClientError &error) {
+    if (session.server() == nullptr) {
+        session.transaction.fail_here();
+    } else if (more) {
+        session.end(error);
         return false;
     }
-    statements_.remove(named->name);
-    statements_.remove({});
-    std::string out;
-    append_command_complete(out, "DEALLOCATE");
-    end_answer(out, transaction_status());
-    reply(out);
     return true;
 }
 
-// -- The same commands in the extended protocol, alone in a batch: [Parse,] Bind, [Describe,] Execute, Sync.
-
-// Collects the messages of such a batch and their replies. The session does not change until answer() is called.
-class Session::CommandBatch {
+// Answers one such command in the extended protocol, alone in a batch: [Parse,] Bind, [Describe,] Execute, Sync.
+// Collects the messages and their replies. The session does not change until answer() is called.
+class CommandBatch {
   public:
     explicit CommandBatch(Session &session)
-        : session_(session), virtual_(session.virtual_),
-          defers_(session.server_ == nullptr && (!virtual_.none() || session.worker_.config().lazy_begin)) {}
+        : session_(session), defers_(session_.server() == nullptr &&
+                                     (!session_.transaction.none() || session_.worker.config().lazy_begin)) {}
 
     // Takes the next message. Returns false if the batch cannot be answered without a server.
     bool take(char type, FieldReader fields) {
@@ -81,26 +62,26 @@ class Session::CommandBatch {
         if (!bound_) {
             return is_poolers_ && parsed_;
         }
-        return executed_ && !(virtual_.failed() && kind() == StatementKind::begin);
+        return executed_ && !(session_.transaction.failed() && kind() == StatementKind::begin);
     }
     // Whether the batch so far is a BEGIN, and `parse` is a command on a pgbalancer.* setting. Drivers send BEGIN in
     // the same batch. The BEGIN is then answered first, so that neither command needs a server.
     bool is_begin_before(FieldReader parse) const {
-        if (!executed_ || !virtual_.none() || kind() != StatementKind::begin) {
+        if (!executed_ || !session_.transaction.none() || kind() != StatementKind::begin) {
             return false;
         }
         (void)parse.string();
-        return session_.is_own_command(parse.string());
+        return is_option_text(session_, parse.string());
     }
     // Whether to wait for the rest of an incomplete batch. If the client has stalled, waiting is right only where
     // PostgreSQL would send no error or warning before Sync or Flush either.
     bool awaits_rest() const {
-        if (!session_.intake_.is_cut() || is_poolers_ || deallocated_ != nullptr) {
+        if (!session_.buffer.is_cut() || is_poolers_ || deallocated_ != nullptr) {
             return true;
         }
         const StatementKind kind = (bound_ ? bound_ : parsed_)->statement()->what().kind;
-        return virtual_.none() ? kind == StatementKind::begin
-                               : kind == StatementKind::commit || kind == StatementKind::rollback;
+        return session_.transaction.none() ? kind == StatementKind::begin
+                                           : kind == StatementKind::commit || kind == StatementKind::rollback;
     }
     // Runs the command and replies, with ReadyForQuery if `synced`. Returns false if a server must run the command.
     bool answer(bool synced);
@@ -111,11 +92,10 @@ class Session::CommandBatch {
     bool describe(FieldReader fields);
     bool execute(FieldReader fields);
     bool run();
-    bool is_poolers(std::string_view text) const { return !virtual_.failed() && is_pooler_command(text); }
+    bool is_poolers(std::string_view text) const { return !session_.transaction.failed() && is_pooler_command(text); }
     StatementKind kind() const { return bound_->statement()->what().kind; }
 
     Session &session_;
-    const VirtualTransaction &virtual_;
     PreparedStatementRef parsed_;
     PreparedStatementRef bound_;
     std::string_view name_; // the statement name in the Parse
@@ -126,27 +106,28 @@ class Session::CommandBatch {
     bool executed_ = false;
 };
 
-bool Session::CommandBatch::parse(FieldReader fields) {
+bool CommandBatch::parse(FieldReader fields) {
     const std::string_view name = fields.string();
     const std::string_view text = fields.string();
     if (parsed_ || bound_ || !fields.ok()) {
         return false;
     }
     is_poolers_ = is_poolers(text);
-    const bool transactional = defers_ && (!virtual_.none() || may_be_begin(text));
+    const bool transactional = defers_ && (!session_.transaction.none() || may_be_begin(text));
     if (!transactional && !is_poolers_ && !may_be_deallocate(text)) {
         return false;
     }
-    if (!name.empty() && ((!is_poolers_ && !virtual_.refuses()) || session_.statements_.find_named(name) != nullptr)) {
+    if (!name.empty() &&
+        ((!is_poolers_ && !session_.transaction.refuses()) || session_.statements.find_named(name) != nullptr)) {
         return false;
     }
     name_ = name;
-    parsed_ = session_.intern(text, fields.rest());
+    parsed_ = intern_statement(session_, text, fields.rest());
     out_.append(kParseComplete, sizeof kParseComplete);
     return true;
 }
 
-bool Session::CommandBatch::bind(FieldReader fields) {
+bool CommandBatch::bind(FieldReader fields) {
     const std::string_view portal = fields.string();
     const std::string_view name = fields.string();
     if (bound_ || !portal.empty() || !fields.ok()) {
@@ -154,14 +135,14 @@ bool Session::CommandBatch::bind(FieldReader fields) {
     }
     if (parsed_ && name == name_) {
         bound_ = parsed_;
-    } else if (const ClientStatement *named = session_.statements_.find(name); named != nullptr) {
+    } else if (const ClientStatement *named = session_.statements.find(name); named != nullptr) {
         bound_ = named->statement;
     }
     if (!bound_) {
         return false;
     }
     is_poolers_ = is_poolers(bound_->text());
-    deallocated_ = session_.deallocated_here(bound_->statement()->what());
+    deallocated_ = deallocated_here(session_, bound_->statement()->what());
     if (!is_poolers_ && deallocated_ == nullptr && !(defers_ && is_transaction_command(kind()))) {
         return false;
     }
@@ -169,7 +150,7 @@ bool Session::CommandBatch::bind(FieldReader fields) {
     return true;
 }
 
-bool Session::CommandBatch::describe(FieldReader fields) {
+bool CommandBatch::describe(FieldReader fields) {
     const uint8_t kind = fields.u8();
     const std::string_view name = fields.string();
     if (kind == 'S' && is_poolers_ && parsed_ && !bound_ && name == name_) {
@@ -178,14 +159,14 @@ bool Session::CommandBatch::describe(FieldReader fields) {
         return false;
     }
     if (is_poolers_) {
-        answer_pooler_command((bound_ ? bound_ : parsed_)->text(), session_.asker()).append_description(out_);
+        answer_pooler_command((bound_ ? bound_ : parsed_)->text(), console_view(session_)).append_description(out_);
     } else {
         MessageWriter(out_).begin('n').end();
     }
     return true;
 }
 
-bool Session::CommandBatch::execute(FieldReader fields) {
+bool CommandBatch::execute(FieldReader fields) {
     if (!bound_ || executed_ || !fields.string().empty()) {
         return false;
     }
@@ -194,57 +175,126 @@ bool Session::CommandBatch::execute(FieldReader fields) {
 }
 
 // Runs the command itself. Returns false if a server must run it.
-bool Session::CommandBatch::run() {
+bool CommandBatch::run() {
     if (is_poolers_) {
         if (executed_) {
-            answer_pooler_command(bound_->text(), session_.asker()).append_rows(out_);
+            answer_pooler_command(bound_->text(), console_view(session_)).append_rows(out_);
         }
         return true;
     }
     if (deallocated_ != nullptr) {
-        session_.statements_.remove(deallocated_->name);
+        session_.statements.remove(deallocated_->name);
         append_command_complete(out_, "DEALLOCATE");
         return true;
     }
-    if (!session_.virtual_command(bound_->statement(), bound_->text(), out_)) {
+    if (!session_.transaction.run_command(session_, bound_->statement(), bound_->text(), out_)) {
         return false;
     }
-    session_.virtual_.note_bound(true);
+    session_.transaction.note_bound(true);
     return true;
 }
 
-bool Session::CommandBatch::answer(bool synced) {
+bool CommandBatch::answer(bool synced) {
     if (!run()) {
         return false;
     }
     if (parsed_) {
-        session_.statements_.define({name_, parsed_});
+        session_.statements.define({name_, parsed_});
     }
     if (synced) {
-        session_.end_answer(out_, session_.transaction_status());
+        end_answer(session_, out_, session_.transaction_status());
     }
     session_.reply(out_);
     return true;
 }
 
-// A cheap pre-check. Returns false only if on_command_batch() cannot answer a batch that begins with this Parse.
-bool Session::may_be_command_batch(std::string_view parse) const {
-    if (!may_answer_here()) {
+} // namespace
+
+void end_answer(Session &session, std::string &out, char status) {
+    session.options.append_reports(session, out);
+    append_ready(out, status);
+}
+
+// Sends an answer from pgbalancer itself: `out`, the reports that the client wants, then ReadyForQuery.
+void send_answer(Session &session, std::string &&out, char status) {
+    end_answer(session, out, status);
+    session.reply(out);
+}
+
+// Ends a Query that pgbalancer has answered or failed on the server. A Sync makes the server supply the ReadyForQuery.
+void end_query_by_sync(Session &session) {
+    session.server()->send_sync();
+    session.server()->expect(Reply::sync);
+}
+
+// Whether pgbalancer may answer now: no server reply could be overtaken, and the server's transaction has not failed.
+bool may_answer_here(const Session &session) {
+    return session.server() == nullptr || (session.server()->quiet() && session.server()->transaction_status() != 'E');
+}
+
+// Makes the session wait, and returns true, while the server owes replies to earlier messages.
+bool awaits_answers(Session &session) {
+    if (session.server() == nullptr) {
         return false;
     }
-    if (server_ == nullptr && !virtual_.none()) {
+    session.server()->deliver_local_replies();
+    if (session.server()->expected().empty() || session.server()->copying_in()) {
+        return false;
+    }
+    session.server()->send_flush();
+    session.buffer.await(Wait::outcome);
+    return true;
+}
+
+// Whether the server must get the message instead: during a COPY, after an error in a batch, or in a failed block.
+bool server_must_answer(const Session &session) {
+    return session.server() != nullptr && (session.server()->copying_in() || session.server()->skipping() ||
+                                           session.server()->transaction_status() == 'E');
+}
+
+bool answer_console_command(Session &session, std::string_view text) {
+    if (!is_pooler_command(text)) {
+        return false;
+    }
+    const PoolerAnswer answer = answer_pooler_command(text, console_view(session));
+    std::string out;
+    answer.append_description(out);
+    answer.append_rows(out);
+    send_answer(session, std::move(out), session.transaction_status());
+    return true;
+}
+
+bool answer_deallocate(Session &session, const StatementRef &statement) {
+    const NamedStatement *named = deallocated_here(session, statement->what());
+    if (named == nullptr) {
+        return false;
+    }
+    session.statements.remove(named->name);
+    session.statements.remove({});
+    std::string out;
+    append_command_complete(out, "DEALLOCATE");
+    send_answer(session, std::move(out), session.transaction_status());
+    return true;
+}
+
+// A cheap pre-check. Returns false only if on_command_batch() cannot answer a batch that begins with this Parse.
+bool may_be_command_batch(const Session &session, std::string_view parse) {
+    if (!may_answer_here(session)) {
+        return false;
+    }
+    if (session.server() == nullptr && !session.transaction.none()) {
         return true;
     }
     FieldReader fields(parse.substr(kHeaderBytes));
     (void)fields.string();
     const std::string_view text = fields.rest(); // includes the bytes after the text; only the beginning matters
     return may_be_begin(text) || may_be_pooler_command(text) ||
-           (!statements_.named().empty() && may_be_deallocate(text));
+           (!session.statements.named().empty() && may_be_deallocate(text));
 }
 
 // Tries to answer a whole batch. Returns the bytes consumed, 0 to wait for more, or nullopt to handle it as usual.
-std::optional<size_t> Session::on_command_batch(std::string_view data) {
-    CommandBatch batch(*this);
+std::optional<size_t> on_command_batch(Session &session, std::string_view data) {
+    CommandBatch batch(session);
     size_t pos = 0;
     for (int messages = 1;; messages++) {
         const std::string_view rest = data.substr(pos);
@@ -270,6 +320,152 @@ std::optional<size_t> Session::on_command_batch(std::string_view data) {
             return {};
         }
     }
+}
+
+// -- Errors.
+
+// Fails a message of the extended protocol with an error. The following messages are skipped up to Sync.
+void LocalErrors::fail_message(Session &session, std::string_view sqlstate, std::string_view message) {
+    if (session.server() != nullptr) {
+        force_error(*session.server(), sqlstate, message);
+        return;
+    }
+    discarding_ = true;
+    bump(session.worker.counters().errors);
+    std::string out;
+    append_error(out, "ERROR", sqlstate, message);
+    session.reply(out);
+    session.transaction.note_failure();
+}
+
+// Fails the message that waits for a server connection, with an error from pgbalancer instead of from a server.
+void LocalErrors::fail_waiting(Session &session, const ClientError &error) {
+    if (session.phase() != Phase::ready || session.buffer.empty()) {
+        session.end(error);
+        return;
+    }
+    bump(session.worker.counters().errors);
+    session.buffer.forget_classified();
+    session.interception.reset();
+    session.destination.end();
+    if (session.transaction.deferred()) {
+        session.transaction.fail_here();
+    }
+    std::string out;
+    append_error(out, "ERROR", error);
+    const MessageHeader header = read_header(session.buffer.kept().data());
+    if (header.type == 'Q' && session.transaction.none()) {
+        if (session.buffer.size() < header.total()) {
+            session.end(error); // the Query is incomplete, so it is unknown whether it opens a transaction
+            return;
+        }
+        const std::string_view text = until_nul(session.buffer.kept().substr(kHeaderBytes, header.body()));
+        if (session.worker.statements().classify(text, session.settings.lex_rules())->what().opens_transaction &&
+            !refuse_transaction(session, session.buffer.size() > header.total(), error)) {
+            return;
+        }
+    }
+    if (header.type != 'Q' && header.type != 'F') {
+        discarding_ = true; // this also discards the message that waited
+        refused_ = session.transaction.none() ? std::make_unique<RefusedBatch>() : nullptr;
+        session.reply(out);
+    } else {
+        send_answer(session, std::move(out), session.transaction.status());
+        // Drop the message that waited, including any part of it that has not arrived yet.
+        const size_t n = std::min(session.buffer.size(), header.total());
+        session.buffer.drop(n);
+        session.buffer.stream(header.total() - n, false);
+    }
+    session.process_buffered();
+    session.worker.to_clients().flush();
+    session.update_interest();
+}
+
+// Handles a message that follows an error or a lost transaction. Returns nullopt if the message is handled as usual.
+std::optional<size_t> LocalErrors::on_message(Session &session, MessageHeader header, std::string_view data) {
+    if (discarding_ && header.type != 'S') {
+        return refused_ && !scan_refused(session, header, data) ? 0 : start_streaming(session, header, data, false);
+    }
+    const auto refused = std::move(refused_);
+    if (refused && refused->leaves_open() &&
+        !refuse_transaction(session, data.size() > header.total(),
+                            {"57P01", "terminating connection because a transaction could not begin",
+                             "The client had already sent more statements for that transaction.",
+                             "Reconnect and retry the transaction."})) {
+        return 0;
+    }
+    return session.transaction.refuses() ? refuse_in_failed_transaction(session, header, data) : std::nullopt;
+}
+
+// Records a message of a refused batch, to learn whether the batch opens a transaction. Returns false if more of the
+// message must arrive first.
+bool LocalErrors::scan_refused(Session &session, MessageHeader header, std::string_view data) {
+    constexpr size_t kLongestNames = 8192; // bytes for a portal name and a statement name
+    const std::string_view body = data.substr(kHeaderBytes, header.body());
+    const bool understood = header.total() <= kMaxUnderstoodBytes;
+    if (data.size() < header.total() && (header.type == 'P' ? understood : body.size() < kLongestNames)) {
+        return false;
+    }
+    FieldReader fields(body);
+    const std::string_view first = fields.string();
+    if (header.type == 'P') {
+        auto does = RefusedBatch::Does::nothing;
+        if (understood) {
+            does = RefusedBatch::does(
+                session.worker.statements().classify(fields.string(), session.settings.lex_rules())->what());
+        }
+        refused_->parse(first, does);
+    } else if (header.type == 'B') {
+        const std::string_view name = fields.string();
+        const ClientStatement *before = session.statements.find(name);
+        if (const RefusedBatch::Does *parsed = refused_->parsed(name)) {
+            refused_->bind(first, *parsed);
+        } else if (before != nullptr && before->statement) {
+            refused_->bind(first, RefusedBatch::does(before->statement->statement()->what()));
+        }
+    } else if (header.type == 'E') {
+        refused_->execute(first);
+    }
+    return true;
+}
+
+// Refuses a message in a failed transaction that no server has, unless the message ends the transaction. If possible,
+// the failed transaction is opened on a server instead. Returns nullopt if the message is handled as usual.
+std::optional<size_t> LocalErrors::refuse_in_failed_transaction(Session &session, MessageHeader header,
+                                                                std::string_view data) {
+    switch (header.type) {
+    case 'P':
+    case 'B':
+        if (session.server() != nullptr) {
+            break;
+        }
+        if (const auto taken = on_command_batch(session, data)) {
+            return taken;
+        }
+        break;
+    case 'Q':
+        if (header.total() <= kMaxUnderstoodBytes) {
+            return {}; // answer_query() handles the Query
+        }
+        break;
+    case 'D':
+    case 'E':
+    case 'F': break;
+    default: return {};
+    }
+    if (session.transaction.fails_on_server()) {
+        session.transaction.fail_on_server(session);
+        return 0;
+    }
+    std::string out;
+    append_loss(session, out, session.transaction.refuse());
+    if (header.type == 'Q' || header.type == 'F') {
+        end_answer(session, out, session.transaction.status());
+    } else {
+        discarding_ = true;
+    }
+    session.reply(out);
+    return start_streaming(session, header, data, false);
 }
 
 } // namespace pgbalancer

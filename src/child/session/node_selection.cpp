@@ -1,17 +1,11 @@
-// node_selection.cpp: choosing the node for a session's next Query or batch, and keeping the router's inputs current.
+// node_selection.cpp: choosing the node for a session's next Query or batch, and counting and logging the choice.
+// The router (../routing/router.h) decides; this file collects its inputs.
 #include "child/console/asker.h"
-#include "child/pool/pool.h"
-#include "child/protocol/batch_reader.h"
-#include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
-#include "child/state/prepared_statement.h"
-#include "child/state/statement_counts.h"
 #include "child/state/statement_text.h"
-#include "common/clock.h"
-#include "common/log.h"
 #include "common/masking.h"
 
+#include <fmt/core.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -20,201 +14,40 @@ namespace {
 
 RoutingNeed unfit_batch() { return {.standby = false, .why = RouteReason::batch, .hintable = false}; }
 
-} // namespace
-
-// -- Choosing the node.
-
-bool Session::ensure_server() {
-    if (server_ != nullptr) {
-        return true;
+inline CounterShm &counter_of(NodeCountersShm &counters, StatementVerb verb) {
+    switch (verb) {
+    case StatementVerb::select: return counters.selects;
+    case StatementVerb::insert: return counters.inserts;
+    case StatementVerb::update: return counters.updates;
+    case StatementVerb::delete_: return counters.deletes;
+    case StatementVerb::ddl: return counters.ddl;
+    case StatementVerb::other: break;
     }
-    destination_.reconsider();
-    destination_.go({.node = worker_.pools().primary(),
-                     .reason = worker_.topology().any_standby() ? RouteReason::unreadable : RouteReason::single});
-    return lease();
+    return counters.others;
 }
 
-bool Session::ensure_server_for_query(const StatementRef &statement, std::string_view text, std::string_view message) {
-    if (server_ == nullptr) {
-        destination_.reconsider();
-        if (worker_.topology().any_standby()) {
-            RoutingNeed need = worker_.need_of(*statement, pool_->known().facts, text, *settings_.now());
-            if (message.size() > BatchReader::kMaxBytes) {
-                need.merge(unfit_batch());
-            }
-            choose_node(need, message.size());
-            // Run such a SHOW outside the deferred transaction, so that later reads can still go to standbys.
-            if (destination_.route().reason == RouteReason::not_shown && virtual_.deferred() &&
-                shows_no_transaction_state(statement->what()) && worker_.pools().primary() >= 0) {
-                destination_.choose_as_read(message.size());
-            }
-        } else {
-            choose_single();
-        }
-    }
-    return lease_chosen(message);
-}
-
-// Returns at once for all messages of a batch except the first, which is routed.
-bool Session::ensure_server_for_batch(std::string_view data) {
-    return (server_ != nullptr && !destination_.is_chosen() && !destination_.has_kept() && !server_->may_time_out()) ||
-           route_batch(data);
-}
-
-[[gnu::noinline]] bool Session::route_batch(std::string_view data) {
-    if (server_ == nullptr) {
-        destination_.reconsider();
-        if (worker_.topology().any_standby()) {
-            RoutingNeed need;
-            size_t bytes = 0;
-            if (!look_ahead(data, need, bytes)) {
-                return false;
-            }
-            choose_node(need, bytes);
-        } else {
-            choose_single();
-        }
-    }
-    return lease_chosen(data);
-}
-
-bool Session::lease_chosen(std::string_view data) {
-    if (server_ == nullptr && !lease()) {
-        return false;
-    }
-    if (destination_.is_chosen()) {
-        server_->begin_read(data.substr(0, destination_.left()));
-        destination_.begin_read();
-        return true;
-    }
-    const size_t kept = destination_.take_kept();
-    if (kept > 0) {
-        server_->keep_read(data.substr(0, kept));
-    }
-    if (server_->may_time_out() && !destination_.is_read()) {
-        server_->begin_input_copy(data.data(), virtual_, kept > 0);
-    }
-    return true;
-}
-
-void Session::choose_node(const RoutingNeed &need, size_t bytes) {
-    const Topology &nodes = worker_.topology();
-    const LoadBalancing &how = worker_.routing().how();
-    Route route;
-    if (destination_.is_retried()) {
-        route = {.node = nodes.primary(), .reason = RouteReason::retried};
-    } else if (statements_.real_names()) {
-        // The session uses the client's own statement names, which exist only on its own server connection.
-        route = {.node = nodes.primary(), .reason = RouteReason::session};
-    } else {
-        RouteSession &memory = remember_state();
-        if (memory.read_from >= 0 && nodes.standbys() > 1 && how.fresh) {
-            memory.changed_us = worker_.last_change_us();
-        }
-        route = decide_route(need, memory, nodes, how, worker_.global_mark_us(), worker_.dice().roll());
-        if (route.node != nodes.primary() && worker_.pools().out_of_reach(*pool_, route.node)) {
-            route = {.node = nodes.primary(), .reason = RouteReason::unusable};
-        }
-        note_route(memory, route, nodes);
-    }
-    destination_.choose(route, nodes.primary(), bytes, need.standby && virtual_.none());
-    virtual_.note_read(destination_.is_chosen() && need.queries);
-}
-
-void Session::choose_single() { destination_.go({.node = worker_.pools().primary(), .reason = RouteReason::single}); }
-
-// Counts the route and starts timing, once per Query or batch. Call before sending. Returns the node's counters.
-NodeCountersShm &Session::count_route() {
-    NodeCountersShm &counters = worker_.shared().node_counters(worker_.index(), server_->node());
-    if (destination_.note_sent()) {
-        bump(counters.routed[static_cast<size_t>(destination_.route().reason)]);
-        server_->note_batch_begin(worker_.turn_ms());
-        if (const TableKey table = destination_.route().table; table != kNoTable) {
-            NamedCountsShm &held = worker_.shared().counts_of(worker_.index(), Counted::held_reads);
-            if (!held.count(table)) {
-                held.add(table, pool_->database(), pool_->known().facts.table_name(table));
-            }
-        }
-    }
-    return counters;
-}
-
-void Session::count_statement_sent(const StatementRef &statement, std::string_view text) {
-    count_statements(count_route(), statement->what());
-    if (worker_.config().log_per_node_statement || worker_.config().notice_per_node_statement) {
-        tell_route(text);
-    }
-}
-
-// Implements log_per_node_statement and notice_per_node_statement, with pgpool's wording.
-void Session::tell_route(std::string_view text) {
-    constexpr size_t kLongestShown = 1024;
-    NodeSnapshot node;
-    (void)worker_.shared().read_node(server_->node(), node);
-    const std::string reason = route_reason();
-    const std::string where = "DB node id: " + std::to_string(node.id);
-    const std::string what(text.substr(0, kLongestShown));
-    if (worker_.config().log_per_node_statement) {
-        log_at(LogLevel::log, "{} backend pid: {} reason: {} statement: {}", where, server_->server_pid(), reason,
-               masked_statement(text, kLongestShown));
-    }
-    // A notice cannot be inserted in the middle of a server message.
-    if (worker_.config().notice_per_node_statement && !server_->mid_reply()) {
-        std::string out;
-        append_notice(out, "NOTICE", "00000", where + " reason: " + reason + " statement: " + what);
-        reply(out);
-    }
-}
-
-std::string Session::route_reason() const { return describe_reason(destination_.route(), pool_->known().facts); }
-
-// Sets the route of the next Query or batch, which stays on the current server connection.
-void Session::note_tied() {
-    if (server_ == nullptr || destination_.is_read() || !destination_.was_sent()) {
+// Counts all statements of one text.
+inline void count_statements(NodeCountersShm &counters, const Classification &what) {
+    if (what.kind != StatementKind::multiple && what.kind != StatementKind::empty) {
+        bump(counter_of(counters, what.verb));
         return;
     }
-    if (worker_.topology().any_standby()) {
-        RouteSession tied;
-        tied.tie = tie();
-        destination_.go(decide_route({}, tied, worker_.topology(), worker_.routing().how(), 0, 0));
-    } else {
-        destination_.go(destination_.route());
+    for (size_t verb = 0; verb < what.verbs.size(); verb++) {
+        if (what.verbs[verb] > 0) {
+            bump(counter_of(counters, static_cast<StatementVerb>(verb)), what.verbs[verb]);
+        }
     }
-}
-
-Tie Session::tie() const {
-    if ((pins_ & kPinnedByMode) != 0) {
-        return Tie::session_mode;
-    }
-    if (pins_ != kNotPinned) {
-        return Tie::pinned;
-    }
-    return server_ != nullptr ? Tie::transaction : Tie::none;
-}
-
-Asker Session::asker() {
-    RouteSession state = remember_state();
-    state.tie = tie();
-    return {.worker = worker_,
-            .database = pool_->database(),
-            .facts = catalog(),
-            .settings = *settings_.now(),
-            .lex_rules = settings_.lex_rules(),
-            .client_encoding = settings_.client_encoding(),
-            .route = state,
-            .node = server_ != nullptr ? server_->node() : -1,
-            .reported = *settings_.told()};
 }
 
 // Updates and returns what the router knows of the session: its settings, its ticket, and the isolation level of its
 // deferred or next transaction.
-RouteSession &Session::remember_state() {
-    RouteSession &memory = destination_.memory();
-    memory.defaults_us = pool_->defaults_us();
-    memory.shown_lsn = own_ ? worker_.lsn_to_show(own_->settings.now().ticket) : 0;
-    TransactionIsolation level = settings_.now()->default_isolation();
+RouteSession &update_route_state(Session &session) {
+    RouteSession &memory = session.destination.memory();
+    memory.defaults_us = session.pool()->defaults_us();
+    memory.shown_lsn = session.options.in_use() ? session.worker.lsn_to_show(session.options.now().ticket) : 0;
+    TransactionIsolation level = session.settings.now()->default_isolation();
     if (level == TransactionIsolation::unspecified) {
-        level = pool_->default_isolation();
+        level = session.pool()->default_isolation();
     }
     switch (level) {
     case TransactionIsolation::read_uncommitted:
@@ -222,21 +55,69 @@ RouteSession &Session::remember_state() {
     case TransactionIsolation::repeatable_read: memory.isolation = DefaultIsolation::repeatable_read; break;
     default: memory.isolation = DefaultIsolation::serializable; break; // also if the level is not known yet
     }
-    memory.announced = virtual_.deferred() ? announced_by(virtual_.begun_with()->statement()->what(), memory.isolation)
-                                           : Announced::no_transaction;
+    memory.announced = session.transaction.deferred()
+                           ? announced_by(session.transaction.begun_with()->statement()->what(), memory.isolation)
+                           : Announced::no_transaction;
     return memory;
 }
 
-RoutingNeed Session::need_of(const PreparedStatementRef &statement) {
-    (void)effects_of(statement->statement()); // drops outdated catalog facts first
-    return worker_.need_of(*statement->statement(), pool_->known().facts, statement->text(), *settings_.now());
+// Asks the router for the node of a request of `bytes` bytes.
+void choose_route(Session &session, const RoutingNeed &need, size_t bytes) {
+    const Topology &nodes = session.worker.topology();
+    const LoadBalancing &how = session.worker.routing().how();
+    Route route;
+    if (session.destination.is_retried()) {
+        route = {.node = nodes.primary(), .reason = RouteReason::retried};
+    } else if (session.statements.real_names()) {
+        // The session uses the client's own statement names, which exist only on its own server connection.
+        route = {.node = nodes.primary(), .reason = RouteReason::session};
+    } else {
+        RouteSession &memory = update_route_state(session);
+        if (memory.read_from >= 0 && nodes.standbys() > 1 && how.fresh) {
+            memory.changed_us = session.worker.last_change_us();
+        }
+        route = decide_route(need, memory, nodes, how, session.worker.global_mark_us(), session.worker.dice().roll());
+        if (route.node != nodes.primary() && session.worker.pools().out_of_reach(*session.pool(), route.node)) {
+            route = {.node = nodes.primary(), .reason = RouteReason::unusable};
+        }
+        note_route(memory, route, nodes);
+    }
+    session.destination.choose(route, nodes.primary(), bytes, need.standby && session.transaction.none());
+    session.transaction.note_read(session.destination.is_chosen() && need.queries);
 }
 
-// -- Routing a batch as a whole.
+Tie tie(const Session &session) {
+    if ((session.pins() & kPinnedByMode) != 0) {
+        return Tie::session_mode;
+    }
+    if (session.pins() != kNotPinned) {
+        return Tie::pinned;
+    }
+    return session.server() != nullptr ? Tie::transaction : Tie::none;
+}
+
+RoutingNeed need_of_prepared(Session &session, const PreparedStatementRef &statement) {
+    (void)effects_of(session, statement->statement()); // drops outdated catalog facts first
+    return session.worker.need_of(*statement->statement(), session.database().facts, statement->text(),
+                                  *session.settings.now());
+}
+
+// Adds the need of statement `name`. Returns false if the statement is unknown, or is prepared under the client's name.
+bool merge_need_of(Session &session, std::string_view name, const ParsedAhead &parsed, RoutingNeed &need) {
+    if (parsed.find(name) != nullptr) {
+        return true; // the need was merged at the statement's Parse
+    }
+    const ClientStatement *named = session.statements.find(name);
+    if (named == nullptr || !named->statement || named->materialised) {
+        return false;
+    }
+    need.merge(need_of_prepared(session, named->statement));
+    return true;
+}
 
 // Merges into `need` what the batch needs, up to Sync or to a Flush before any Bind; `bytes` gets the size examined.
 // Stops early if the batch needs the primary, or if the client has stalled. Returns false to wait for the rest.
-bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes) {
+bool scan_batch(Session &session, std::string_view data, RoutingNeed &need, size_t &bytes) {
     ParsedAhead parsed;
     BatchReader reader(data);
     bool bound = false;
@@ -244,7 +125,7 @@ bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes
     bool executed = false;
     while (need.standby || (need.hintable && need.hint != RoutingHint::none)) {
         const BatchReader::Step step = reader.next();
-        if (step == BatchReader::Step::incomplete && !intake_.is_cut()) {
+        if (step == BatchReader::Step::incomplete && !session.buffer.is_cut()) {
             return false;
         }
         bytes = reader.bytes();
@@ -262,9 +143,9 @@ bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes
             const std::string_view name = fields.string();
             const std::string_view text = fields.string();
             if (fits = fields.ok(); fits) {
-                ahead_ = intern(text, fields.rest());
-                need.merge(need_of(ahead_));
-                fits = parsed.define(name, ahead_);
+                session.statements.last_scanned() = intern_statement(session, text, fields.rest());
+                need.merge(need_of_prepared(session, session.statements.last_scanned()));
+                fits = parsed.define(name, session.statements.last_scanned());
             }
             break;
         }
@@ -272,18 +153,18 @@ bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes
             // Only the unnamed portal fits. In a transaction, a named or partly read portal outlives Sync.
             const bool unnamed = fields.string().empty();
             bound = portal = true;
-            fits = unnamed && merge_need_of(fields.string(), parsed, need);
+            fits = unnamed && merge_need_of(session, fields.string(), parsed, need);
             break;
         }
         case 'D': {
             const bool of_statement = fields.u8() == 'S';
             const std::string_view name = fields.string();
-            fits = of_statement ? merge_need_of(name, parsed, need) : portal && name.empty();
+            fits = of_statement ? merge_need_of(session, name, parsed, need) : portal && name.empty();
             break;
         }
         case 'E': {
             const bool unnamed = fields.string().empty();
-            fits = std::exchange(portal, false) && unnamed && (fields.u32() == 0 || virtual_.none());
+            fits = std::exchange(portal, false) && unnamed && (fields.u32() == 0 || session.transaction.none());
             need.several |= std::exchange(executed, true);
             break;
         }
@@ -297,46 +178,138 @@ bool Session::look_ahead(std::string_view data, RoutingNeed &need, size_t &bytes
     return true;
 }
 
-// Adds the need of statement `name`. Returns false if the statement is unknown, or is prepared under the client's name.
-bool Session::merge_need_of(std::string_view name, const ParsedAhead &parsed, RoutingNeed &need) {
-    if (parsed.find(name) != nullptr) {
-        return true; // the need was merged at the statement's Parse
+[[gnu::noinline]] bool route_batch(Session &session, std::string_view data) {
+    if (session.server() == nullptr) {
+        session.destination.reconsider();
+        if (session.worker.topology().any_standby()) {
+            RoutingNeed need;
+            size_t bytes = 0;
+            if (!scan_batch(session, data, need, bytes)) {
+                return false;
+            }
+            choose_route(session, need, bytes);
+        } else {
+            choose_only_node(session);
+        }
     }
-    const ClientStatement *named = statements_.find(name);
-    if (named == nullptr || !named->statement || named->materialised) {
-        return false;
-    }
-    need.merge(need_of(named->statement));
-    return true;
+    return session.lease(data);
 }
 
-// -- The end of a transaction, and of a lease.
-
-void Session::end_transaction(bool committed) {
-    note_transaction_end(destination_.memory(), worker_.routing().how());
-    if (own_) {
-        end_own_transaction(committed);
+// Implements log_per_node_statement and notice_per_node_statement, with pgpool's wording.
+void log_route(Session &session, std::string_view text) {
+    constexpr size_t kLongestShown = 1024;
+    NodeSnapshot node;
+    (void)session.worker.shared().read_node(session.server()->node(), node);
+    const std::string reason = route_reason(session);
+    if (session.worker.config().log_per_node_statement) {
+        log_at(LogLevel::log, "DB node id: {} backend pid: {} reason: {} statement: {}", node.id,
+               session.server()->server_pid(), reason, masked_statement(text, kLongestShown));
+    }
+    // A notice cannot be inserted in the middle of a server message.
+    if (session.worker.config().notice_per_node_statement && !session.server()->mid_reply()) {
+        std::string out;
+        append_notice(
+            out, "NOTICE", "00000",
+            fmt::format("DB node id: {} reason: {} statement: {}", node.id, reason, text.substr(0, kLongestShown)));
+        session.reply(out);
     }
 }
 
-ServerConnection *Session::detach() {
-    ServerConnection *server = std::exchange(server_, nullptr);
-    lease_.statements.mean_the_same();
-    if (server != nullptr) {
-        drop(worker_.counters().active_connections);
-        worker_.topology().lease_ends(server->node());
-        if (lease_.changes) { // the outcome is unknown, so assume that the changes were committed
-            const int64_t now_us = monotonic_now_us();
-            worker_.shared().note_write(now_us);
-            raise_marks(*server, now_us);
-            end_changes(*server);
-        }
-        if (lease_.footprint.may(kDdl)) { // the DDL may have been committed, too
-            publish_ddl();
-        }
-        publish_altered_defaults(); // changed defaults may have been committed, too
+} // namespace
+
+// Leases a connection to the primary, unless the session has one. Returns false if the session must wait.
+bool ensure_server(Session &session) {
+    if (session.server() != nullptr) {
+        return true;
     }
-    return server;
+    session.destination.reconsider();
+    session.destination.go(
+        {.node = session.worker.pools().primary(),
+         .reason = session.worker.topology().any_standby() ? RouteReason::unreadable : RouteReason::single});
+    return session.request_server();
+}
+
+// Leases a connection for the batch in `data`. Returns false if the session must wait for it, or for more of the batch.
+// Only the first message of a batch is routed.
+bool ensure_server_for_batch(Session &session, std::string_view data) {
+    return (session.server() != nullptr && !session.destination.is_chosen() && !session.destination.has_kept() &&
+            !session.server()->may_time_out()) ||
+           route_batch(session, data);
+}
+
+void route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes) {
+    RoutingNeed need = session.worker.need_of(*statement, session.database().facts, text, *session.settings.now());
+    if (bytes > BatchReader::kMaxBytes) {
+        need.merge(unfit_batch());
+    }
+    choose_route(session, need, bytes);
+    // Run such a SHOW outside the deferred transaction, so that later reads can still go to standbys.
+    if (session.destination.route().reason == RouteReason::not_shown && session.transaction.deferred() &&
+        shows_no_transaction_state(statement->what()) && session.worker.pools().primary() >= 0) {
+        session.destination.choose_as_read(bytes);
+    }
+}
+
+void choose_only_node(Session &session) {
+    session.destination.go({.node = session.worker.pools().primary(), .reason = RouteReason::single});
+}
+
+// Sets the route of the next Query or batch, which stays on the current server connection.
+void keep_route(Session &session) {
+    if (session.server() == nullptr || session.destination.is_read() || !session.destination.was_sent()) {
+        return;
+    }
+    if (session.worker.topology().any_standby()) {
+        RouteSession tied;
+        tied.tie = tie(session);
+        session.destination.go(decide_route({}, tied, session.worker.topology(), session.worker.routing().how(), 0, 0));
+    } else {
+        session.destination.go(session.destination.route());
+    }
+}
+
+// Returns the session's state for SHOW POOL_… and EXPLAIN ROUTE.
+Asker console_view(Session &session) {
+    RouteSession state = update_route_state(session);
+    state.tie = tie(session);
+    return {.worker = session.worker,
+            .database = session.pool()->database(),
+            .facts = current_facts(session),
+            .settings = *session.settings.now(),
+            .lex_rules = session.settings.lex_rules(),
+            .client_encoding = session.settings.client_encoding(),
+            .route = state,
+            .node = session.server() != nullptr ? session.server()->node() : -1,
+            .reported = *session.settings.told()};
+}
+
+// -- Counting.
+
+// Counts the route and starts timing, once per Query or batch. Call before sending. Returns the node's counters.
+NodeCountersShm &count_route(Session &session) {
+    NodeCountersShm &counters = session.worker.shared().node_counters(session.worker.index(), session.server()->node());
+    if (session.destination.note_sent()) {
+        bump(counters.routed[static_cast<size_t>(session.destination.route().reason)]);
+        session.server()->note_batch_begin(session.worker.turn_ms());
+        if (const TableKey table = session.destination.route().table; table != kNoTable) {
+            NamedCountsShm &held = session.worker.shared().counts_of(session.worker.index(), Counted::held_reads);
+            if (!held.count(table)) {
+                held.add(table, session.pool()->database(), session.database().facts.table_name(table));
+            }
+        }
+    }
+    return counters;
+}
+
+void count_statement_sent(Session &session, const StatementRef &statement, std::string_view text) {
+    count_statements(count_route(session), statement->what());
+    if (session.worker.config().log_per_node_statement || session.worker.config().notice_per_node_statement) {
+        log_route(session, text);
+    }
+}
+
+std::string route_reason(const Session &session) {
+    return describe_reason(session.destination.route(), session.database().facts);
 }
 
 } // namespace pgbalancer

@@ -1,14 +1,9 @@
 #include "child/session/options.h"
 
-#include "child/pool/pool.h"
-#include "child/protocol/wire.h"
-#include "child/server/server_connection.h"
+#include "child/server/preparing.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
-#include "child/state/sequences.h"
 #include "child/state/statement_text.h"
 #include "common/clock.h"
-#include "common/log.h"
 #include "common/number_text.h"
 #include "common/wal_position.h"
 #include "common/words.h"
@@ -17,6 +12,7 @@
 
 #include <algorithm>
 #include <array>
+#include <fmt/core.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -31,38 +27,6 @@ std::string place_text(std::string_view node, std::string_view role, std::string
     append_parameter_status(out, "pgbalancer.statement", kind);
     return out;
 }
-
-} // namespace
-
-bool News::want(const ClientWishes &wishes) {
-    of_route_ = wishes.report_route;
-    of_ticket_ = wishes.report_ticket;
-    return of_route_ || of_ticket_;
-}
-
-void News::note_place(std::string_view node, std::string_view role, const std::string &reason) {
-    place_ = place_text(node, role, std::exchange(reason_, std::nullopt).value_or(reason),
-                        std::exchange(writes_, false) ? "write" : "read");
-}
-
-void News::append(std::string &out, const LogTicket &ticket, bool session_unchanged) {
-    if (std::exchange(ticket_due_, false)) {
-        append_parameter_status(out, "pgbalancer.ticket", ticket_text(ticket));
-    }
-    if (of_route_) {
-        out += place_.empty() ? place_text({}, {}, {}, {}) : std::exchange(place_, {});
-        append_parameter_status(out, "pgbalancer.session", session_unchanged ? "unchanged" : "changed");
-    }
-}
-
-// PART
-// the pgbalancer.* settings ("own" settings), and the ticket of the session's last commit.
-//
-// The session answers SET, RESET and SHOW of these settings itself, after all earlier messages are answered. A ticket
-// is a position in the primary's WAL. The session asks the primary for it, unless the session has changed nothing since
-// it last asked.
-
-namespace {
 
 using Does = SettingCommand::Does;
 
@@ -116,134 +80,245 @@ void append_text_column(std::string &out, std::string_view name) {
 
 } // namespace
 
-OwnSettings &Session::own() {
-    if (!own_) {
-        own_ = std::make_unique<OwnSettings>();
-    }
-    return *own_;
+bool News::want(const ClientWishes &wishes) {
+    of_route_ = wishes.report_route;
+    of_ticket_ = wishes.report_ticket;
+    return of_route_ || of_ticket_;
 }
 
-const ClientWishes &Session::wishes() const {
-    static constexpr ClientWishes kNone;
-    return own_ ? own_->settings.now() : kNone;
+void News::note_place(std::string_view node, std::string_view role, const std::string &reason) {
+    place_ = place_text(node, role, std::exchange(reason_, std::nullopt).value_or(reason),
+                        std::exchange(writes_, false) ? "write" : "read");
 }
 
-void Session::take_wishes(const ClientWishes &wishes) {
-    if (!own().news) {
-        own().news.emplace();
+void News::append(std::string &out, const LogTicket &ticket, bool session_unchanged) {
+    if (std::exchange(ticket_due_, false)) {
+        append_parameter_status(out, "pgbalancer.ticket", ticket_text(ticket));
     }
-    if (!own().news->want(wishes)) {
-        own().news.reset();
+    if (of_route_) {
+        out += place_.empty() ? place_text({}, {}, {}, {}) : std::exchange(place_, {});
+        append_parameter_status(out, "pgbalancer.session", session_unchanged ? "unchanged" : "changed");
+    }
+}
+
+bool is_option_command(const CachedStatement &statement, std::string_view text) {
+    const Classification &what = statement.what();
+    return what.pooler_setting &&
+           (concerns_pooler(what.name) || std::ranges::any_of(custom_settings_in(what, text), concerns_pooler));
+}
+
+bool is_option_text(Session &session, std::string_view text) {
+    return may_be_setting_command(text) &&
+           is_option_command(*session.worker.statements().classify(text, session.settings.lex_rules()), text);
+}
+
+PoolerOptions::State &PoolerOptions::make_state() {
+    if (!state_) {
+        state_ = std::make_unique<State>();
+    }
+    return *state_;
+}
+
+// Adopts the options of a startup packet, or those that the session had in another worker.
+void PoolerOptions::adopt(Session &session, const PoolerSettings &settings, const CommitTicket &ticket) {
+    make_state().settings = settings;
+    make_state().ticket = ticket;
+    apply(session, settings.now());
+}
+
+void PoolerOptions::apply(Session &session, const ClientWishes &wishes) {
+    if (!make_state().report) {
+        make_state().report.emplace();
+    }
+    if (!make_state().report->want(wishes)) {
+        make_state().report.reset();
     }
     if (wishes.report_ticket) {
-        worker_.note_changes_from_now();
+        session.worker.note_changes_from_now();
     }
-    most_row_bytes_ = wishes.most_row_bytes;
+    max_row_bytes_ = wishes.most_row_bytes;
+}
+
+// Commits or rolls back changes to the pgbalancer.* settings at the end of a transaction or batch.
+void PoolerOptions::end_transaction(Session &session, bool committed) {
+    state_->bound = {};
+    if (state_->settings.open()) {
+        state_->settings.end(committed);
+        apply(session, state_->settings.now());
+    }
+}
+
+// Resets the pgbalancer.* settings, because a server is about to run RESET ALL or DISCARD ALL.
+void PoolerOptions::reset_all(Session &session) {
+    if (state_) {
+        state_->settings.begin();
+        state_->settings.reset_all();
+        apply(session, state_->settings.now());
+    }
 }
 
 // -- The ticket.
 
 // Whether the stored ticket is known to cover all of the session's commits, so that the primary need not be asked.
-bool Session::knows_ticket() const {
-    const RouteSession &memory = destination_.memory();
-    return !memory.unnoted && (own_ ? own_->ticket.covers(memory.mark_us) : memory.mark_us == 0);
+bool PoolerOptions::knows_ticket(const Session &session) const {
+    const RouteSession &memory = session.destination.memory();
+    return !memory.unnoted && (state_ ? state_->ticket.covers(memory.mark_us) : memory.mark_us == 0);
 }
 
 // Returns the newer of two tickets: the one that the client has set, and the one of the session's own commits.
-const LogTicket &Session::present_ticket() { return own().ticket.newest(own().settings.now().ticket); }
+const LogTicket &PoolerOptions::current_ticket() {
+    return make_state().ticket.newest(make_state().settings.now().ticket);
+}
 
-void Session::ask_for_ticket() {
-    own().ticket.ask(monotonic_now_us());
-    server_->send_internal_query(position_question(worker_.shared().system_identifier()), Purpose::ticket);
-    worker_.to_servers().flush();
-    intake_.await(Wait::exchange);
+void PoolerOptions::ask_for_ticket(Session &session) {
+    make_state().ticket.ask(monotonic_now_us());
+    run_own_query(session, position_question(session.worker.shared().system_identifier()), Purpose::ticket);
 }
 
 // Called with the primary's answer to ask_for_ticket(). `answer` is null if the query failed with `error`.
-void Session::on_ticket(const std::string *answer, const Error &error) {
-    intake_.over(Wait::exchange);
+void PoolerOptions::on_ticket(Session &session, const std::string *answer, const Error &error) {
+    session.buffer.over(Wait::exchange);
     LogTicket told = answer != nullptr ? ticket_in(*answer) : LogTicket{};
-    if (lease_.exchange.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
+    if (session.this_lease.exchange.held_ready() != 0) { // the ticket was requested after a commit, not by SHOW
         if (!told) {
-            log_at(LogLevel::warning, "session {}: could not get the ticket of a commit: {}", index_, error.message);
-            told = {.system_identifier = worker_.shared().system_identifier(), .lsn = kNoLsn, .timeline = UINT32_MAX};
+            log_at(LogLevel::warning, "session {}: could not get the ticket of a commit: {}", session.index(),
+                   error.message);
+            told = {.system_identifier = session.worker.shared().system_identifier(),
+                    .lsn = kNoLsn,
+                    .timeline = UINT32_MAX};
         }
-        note_ticket(told);
-        release_ready();
-        deliver_cancel();
+        note_ticket(session, told);
+        release_ready(session);
+        deliver_cancel(session);
         return;
     }
-    (void)lease_.exchange.take_cancel(); // a cancel request comes too late now, so drop it
+    (void)session.this_lease.exchange.take_cancel(); // a cancel request comes too late now, so drop it
     if (told) {
-        note_ticket(told);
+        note_ticket(session, told);
     } else {
-        fail_locally({error.sqlstate.empty() ? "08P01" : error.sqlstate, error.message});
+        session.errors.fail_waiting(session, {error.sqlstate.empty() ? "08P01" : error.sqlstate, error.message});
     }
-    if (server_ != nullptr && pins_ == kNotPinned && server_->quiet() && server_->transaction_status() == 'I' &&
-        intake_.rest() == 0) {
-        finish_lease();
+    if (session.server() != nullptr && session.pins() == kNotPinned && session.server()->quiet() &&
+        session.server()->transaction_status() == 'I' && session.buffer.rest() == 0) {
+        session.finish_lease();
     } else {
-        go_on();
+        session.handle_input();
     }
 }
 
-void Session::note_ticket(const LogTicket &ticket) {
-    own().ticket.tell(ticket);
-    destination_.memory().unnoted = false;
+void PoolerOptions::note_ticket(Session &session, const LogTicket &ticket) {
+    make_state().ticket.tell(ticket);
+    session.destination.memory().unnoted = false;
 }
 
-// -- Commands.
+// -- Reports.
+
+// Records whether a statement writes or controls a transaction. Only the text counts: the catalog may not be known yet.
+void PoolerOptions::note_statement(const Classification &what) {
+    if (News *wanted = report()) {
+        wanted->note_statement((what.effects & kTransactionControl) != 0 ||
+                               routing_need(what, what.effects, true).changes);
+    }
+}
+
+// Records the node and the routing reason for the report. Called when the server sends ReadyForQuery.
+void PoolerOptions::note_node(Session &session) {
+    News *wanted = report();
+    if (wanted == nullptr || !wanted->of_route()) {
+        return;
+    }
+    NodeSnapshot node;
+    // The entry is rarely being written. Limit the retries, because a killed writer would never finish.
+    for (int tries = 10000; tries > 0 && !session.worker.shared().read_node(session.server()->node(), node); tries--) {
+    }
+    wanted->note_place(address_of(node), name_of(session.destination.is_read() ? NodeRole::standby : NodeRole::primary),
+                       route_reason(session));
+}
+
+// Sends the wanted reports ahead of a server's ReadyForQuery. Returns false if that message must wait for the ticket.
+bool PoolerOptions::report_before_ready(Session &session, char status) {
+    if (report()->ticket_due() && session.server()->quiet() && session.server()->transaction_status() == 'I') {
+        session.this_lease.exchange.hold(status);
+        session.this_lease.ends = false;
+        ask_for_ticket(session);
+        return false;
+    }
+    std::string out;
+    append_reports(session, out);
+    session.reply(out);
+    return true;
+}
+
+void PoolerOptions::append_reports(Session &session, std::string &out) {
+    if (News *wanted = report()) {
+        wanted->append(out, current_ticket(), is_session_unchanged(session));
+    }
+}
+
+// Whether the session is in the same state as after its login, as far as statements can observe.
+bool PoolerOptions::is_session_unchanged(Session &session) {
+    return session.pins() == kNotPinned && session.transaction.none() &&
+           session.settings.now() == session.settings.at_start() && !session.sequences.any_on_servers() &&
+           session.sequences.values() == nullptr && !session.statements.real_names() &&
+           !session.settings.chose_role() && session.statements.named().empty() &&
+           (!state_ || state_->settings.now() == state_->settings.at_start());
+}
+
+// -- SET, RESET and SHOW. Each of their messages waits until all earlier messages are answered.
 
 // Runs SET, RESET or SHOW and appends the reply to `out`. `simple` means a Query, whose reply includes RowDescription.
-Session::OwnOutcome Session::run_own_command(std::string_view text, bool simple, std::string &out, Error &error) {
+PoolerOptions::Outcome PoolerOptions::run_command(Session &session, std::string_view text, bool simple,
+                                                  std::string &out, Error &error) {
     const auto command = read_setting_command(text);
     if (!command) {
         error = {"pgbalancer.* parameters can only be used in a query that is a single SET, RESET or SHOW", "0A000"};
-        return OwnOutcome::failed;
+        return Outcome::failed;
     }
     const bool of_ticket = command->does == Does::show && (command->name == kTicket || command->name == kPoolTicket);
     if (!of_ticket && !is_pooler_setting(command->name)) {
-        error = {"unrecognized configuration parameter \"" + command->name + "\"", "42704"};
-        return OwnOutcome::failed;
+        error = {fmt::format("unrecognized configuration parameter \"{}\"", command->name), "42704"};
+        return Outcome::failed;
     }
     if (command->does != Does::show) {
-        return change_own_setting(*command, simple, out, error);
+        return change(session, *command, simple, out, error);
     }
-    if (of_ticket && !knows_ticket()) {
-        if (server_ != nullptr && !server_->quiet()) {
+    if (of_ticket && !knows_ticket(session)) {
+        if (session.server() != nullptr && !session.server()->quiet()) {
             error = {"cannot show the ticket after other statements in the same batch", "25001"};
-            return OwnOutcome::failed;
+            return Outcome::failed;
         }
-        if (ensure_server()) {
-            ask_for_ticket();
+        if (ensure_server(session)) {
+            ask_for_ticket(session);
         }
-        return OwnOutcome::waits;
+        return Outcome::waits;
     }
-    if (of_ticket && lease_.changes) {
+    if (of_ticket && session.this_lease.changes.any()) {
         append_notice(out, "WARNING", "01000", "the ticket does not include the changes of the open transaction");
     }
     const std::string value =
-        of_ticket ? ticket_text(present_ticket()) : shown_wish(own().settings.now(), command->name);
+        of_ticket ? ticket_text(current_ticket()) : shown_wish(make_state().settings.now(), command->name);
     if (simple) {
         append_text_column(out, command->name);
     }
     MessageWriter(out).begin('D').u16(1).u32(static_cast<uint32_t>(value.size())).bytes(value).end();
     append_command_complete(out, command->tag);
-    return OwnOutcome::done;
+    return Outcome::done;
 }
 
-Session::OwnOutcome Session::change_own_setting(const SettingCommand &command, bool simple, std::string &out,
-                                                Error &error) {
-    PoolerSettings &settings = own().settings;
+PoolerOptions::Outcome PoolerOptions::change(Session &session, const SettingCommand &command, bool simple,
+                                             std::string &out, Error &error) {
+    PoolerSettings &settings = make_state().settings;
     ClientWishes changed = settings.now();
     if (command.does == Does::reset) {
         copy_wish(changed, settings.at_start(), command.name);
-    } else if (const Status set = set_wish(changed, command.name, command.value, worker_.shared().system_identifier());
+    } else if (const Status set =
+                   set_wish(changed, command.name, command.value, session.worker.shared().system_identifier());
                !set) {
         error = set.error();
-        return OwnOutcome::failed;
+        return Outcome::failed;
     }
-    const bool in_block = !virtual_.none() || (server_ != nullptr && server_->transaction_status() != 'I');
+    const bool in_block =
+        !session.transaction.none() || (session.server() != nullptr && session.server()->transaction_status() != 'I');
     if (in_block || !simple) {
         settings.begin(); // an extended-protocol batch is a transaction, too
     }
@@ -251,128 +326,91 @@ Session::OwnOutcome Session::change_own_setting(const SettingCommand &command, b
         append_notice(out, "WARNING", "25P01", "SET LOCAL can only be used in transaction blocks");
     } else {
         settings.change(changed, command.name, command.local);
-        take_wishes(settings.now());
+        apply(session, settings.now());
     }
     append_command_complete(out, command.tag);
-    return OwnOutcome::done;
+    return Outcome::done;
 }
 
-// Commits or rolls back changes to the pgbalancer.* settings at the end of a transaction or batch.
-void Session::end_own_transaction(bool committed) {
-    own_->bound = {};
-    if (own_->settings.open()) {
-        own_->settings.end(committed);
-        take_wishes(own_->settings.now());
+// Returns the pgbalancer.* command in the client's portal ('P') or statement ('S'), or null if it holds something else.
+PreparedStatementRef PoolerOptions::command_in(Session &session, char kind, std::string_view name) {
+    if (kind == 'P') {
+        return state_->portal == name ? state_->bound : PreparedStatementRef();
     }
+    const ClientStatement *named = session.statements.find(name);
+    const bool is_own = named != nullptr && named->statement &&
+                        is_option_command(*named->statement->statement(), named->statement->text());
+    return is_own ? named->statement : PreparedStatementRef();
 }
 
-// Resets the pgbalancer.* settings, because a server is about to run RESET ALL or DISCARD ALL.
-void Session::reset_own_settings() {
-    if (own_) {
-        own_->settings.begin();
-        own_->settings.reset_all();
-        take_wishes(own_->settings.now());
-    }
-}
-
-// -- The messages that carry these commands. Each waits until all earlier messages are answered.
-
-// Whether the server must get the message instead: during a COPY, after an error in a batch, or in a failed block.
-bool Session::server_answers_own() const {
-    return server_ != nullptr && (server_->copying_in() || server_->skipping() || server_->transaction_status() == 'E');
-}
-
-Session::Step Session::on_own_query(std::string_view text) {
-    if (awaits_answers()) {
+Step PoolerOptions::on_query(Session &session, std::string_view text) {
+    if (awaits_answers(session)) {
         return Step::wait;
     }
-    if (server_answers_own()) {
+    if (server_must_answer(session)) {
         return Step::next;
     }
     std::string out;
     Error error;
-    const OwnOutcome outcome = run_own_command(text, true, out, error);
-    if (outcome == OwnOutcome::waits) {
+    const Outcome outcome = run_command(session, text, true, out, error);
+    if (outcome == Outcome::waits) {
         return Step::wait;
     }
-    statements_.remove({});
-    if (outcome == OwnOutcome::failed) {
-        if (server_ != nullptr && server_->transaction_status() == 'T') {
-            force_error(*server_, error.sqlstate, error.message);
-            server_->send_sync(); // the Sync supplies the ReadyForQuery for this Query
-            server_->expect(Reply::sync);
+    session.statements.remove({});
+    if (outcome == Outcome::failed) {
+        if (session.server() != nullptr && session.server()->transaction_status() == 'T') {
+            force_error(*session.server(), error.sqlstate, error.message);
+            end_query_by_sync(session);
             return Step::done;
         }
-        bump(worker_.counters().errors);
+        bump(session.worker.counters().errors);
         append_error(out, "ERROR", error.sqlstate, error.message);
-        virtual_.note_failure();
+        session.transaction.note_failure();
     }
-    end_answer(out, transaction_status());
-    reply(out);
+    send_answer(session, std::move(out), session.transaction_status());
     return Step::done;
 }
 
-Session::Step Session::on_own_parse(std::string_view name, const PreparedStatementRef &statement) {
-    if (awaits_answers()) {
+Step PoolerOptions::on_parse(Session &session, std::string_view name, const PreparedStatementRef &statement) {
+    if (awaits_answers(session)) {
         return Step::wait;
     }
-    if (server_answers_own()) {
+    if (server_must_answer(session)) {
         return Step::next;
     }
-    if (statements_.find_named(name) != nullptr) {
-        refuse("42P05", "prepared statement \"" + std::string(name) + "\" already exists");
+    if (session.statements.find_named(name) != nullptr) {
+        session.errors.fail_message(session, "42P05", fmt::format("prepared statement \"{}\" already exists", name));
         return Step::done;
     }
-    (void)own(); // creates own_, so that Bind, Describe and Execute look for such commands from now on
-    statements_.define({name, statement});
-    reply({kParseComplete, sizeof kParseComplete});
+    (void)make_state(); // creates the state, so that Bind, Describe and Execute look for such commands from now on
+    session.statements.define({name, statement});
+    session.reply({kParseComplete, sizeof kParseComplete});
     return Step::done;
 }
 
-Session::Step Session::on_own_bind(std::string_view portal, std::string_view name) {
-    const PreparedStatementRef command = own_command('S', name);
-    if (command && awaits_answers()) {
+Step PoolerOptions::on_bind(Session &session, std::string_view portal, std::string_view name) {
+    const PreparedStatementRef command = command_in(session, 'S', name);
+    if (command && awaits_answers(session)) {
         return Step::wait;
     }
-    if (!command || server_answers_own()) {
-        if (own_->portal == portal) {
-            own_->bound = {}; // this Bind replaces the command's portal
+    if (!command || server_must_answer(session)) {
+        if (state_->portal == portal) {
+            state_->bound = {}; // this Bind replaces the command's portal
         }
         return Step::next;
     }
-    own_->portal = portal;
-    own_->bound = command;
-    reply({kBindComplete, sizeof kBindComplete});
+    state_->portal = portal;
+    state_->bound = command;
+    session.reply({kBindComplete, sizeof kBindComplete});
     return Step::done;
 }
 
-// Returns the pgbalancer.* command in the client's portal ('P') or statement ('S'), or null if it holds something else.
-PreparedStatementRef Session::own_command(char kind, std::string_view name) {
-    if (kind == 'P') {
-        return own_->portal == name ? own_->bound : PreparedStatementRef();
-    }
-    const ClientStatement *named = statements_.find(name);
-    const bool is_own =
-        named != nullptr && named->statement && concerns_own(*named->statement->statement(), named->statement->text());
-    return is_own ? named->statement : PreparedStatementRef();
-}
-
-bool Session::concerns_own(const CachedStatement &statement, std::string_view text) {
-    const Classification &what = statement.what();
-    return what.pooler_setting &&
-           (concerns_pooler(what.name) || std::ranges::any_of(custom_settings_in(what, text), concerns_pooler));
-}
-
-bool Session::is_own_command(std::string_view text) {
-    return may_be_setting_command(text) && concerns_own(*worker_.statements().classify(text, lex_rules()), text);
-}
-
-Session::Step Session::on_own_describe(char kind, std::string_view name) {
-    const PreparedStatementRef command = own_command(kind, name);
-    if (command && awaits_answers()) {
+Step PoolerOptions::on_describe(Session &session, char kind, std::string_view name) {
+    const PreparedStatementRef command = command_in(session, kind, name);
+    if (command && awaits_answers(session)) {
         return Step::wait;
     }
-    if (!command || server_answers_own()) {
+    if (!command || server_must_answer(session)) {
         return Step::next;
     }
     std::string out;
@@ -385,65 +423,26 @@ Session::Step Session::on_own_describe(char kind, std::string_view name) {
     } else {
         MessageWriter(out).begin('n').end();
     }
-    reply(out);
+    session.reply(out);
     return Step::done;
 }
 
-Session::Step Session::on_own_execute(std::string_view portal) {
-    const PreparedStatementRef command = own_command('P', portal);
-    if (command && awaits_answers()) {
+Step PoolerOptions::on_execute(Session &session, std::string_view portal) {
+    const PreparedStatementRef command = command_in(session, 'P', portal);
+    if (command && awaits_answers(session)) {
         return Step::wait;
     }
-    if (!command || server_answers_own()) {
+    if (!command || server_must_answer(session)) {
         return Step::next;
     }
     std::string out;
     Error error;
-    switch (run_own_command(command->text(), false, out, error)) {
-    case OwnOutcome::waits: return Step::wait;
-    case OwnOutcome::failed: refuse(error.sqlstate, error.message); break;
-    case OwnOutcome::done: reply(out); break;
+    switch (run_command(session, command->text(), false, out, error)) {
+    case Outcome::waits: return Step::wait;
+    case Outcome::failed: session.errors.fail_message(session, error.sqlstate, error.message); break;
+    case Outcome::done: session.reply(out); break;
     }
     return Step::done;
-}
-
-// PART
-// reporting to a client where its statements ran, and the tickets of its commits. A client that asks
-// for these reports gets them as ParameterStatus messages before ReadyForQuery.
-
-// Records whether a statement writes or controls a transaction. Only the text counts: the catalog may not be known yet.
-void Session::note_kind(const Classification &what) {
-    if (News *news = this->news()) {
-        news->note_statement((what.effects & kTransactionControl) != 0 ||
-                             routing_need(what, what.effects, true).changes);
-    }
-}
-
-// Records the node and the routing reason for the report. Called when the server sends ReadyForQuery.
-void Session::note_where_it_ran() {
-    News *news = this->news();
-    if (news == nullptr || !news->of_route()) {
-        return;
-    }
-    NodeSnapshot node;
-    // The entry is rarely being written. Limit the retries, because a killed writer would never finish.
-    for (int tries = 10000; tries > 0 && !worker_.shared().read_node(server_->node(), node); tries--) {
-    }
-    news->note_place(address_of(node), name_of(destination_.is_read() ? NodeRole::standby : NodeRole::primary),
-                     route_reason());
-}
-
-void Session::append_news(std::string &out) {
-    if (News *news = this->news()) {
-        news->append(out, present_ticket(), is_unchanged());
-    }
-}
-
-// Whether the session is in the same state as after its login, as far as statements can observe.
-bool Session::is_unchanged() {
-    return pins_ == kNotPinned && virtual_.none() && settings_.now() == settings_.at_start() && !owns_sequences_ &&
-           !drawn_ && !statements_.real_names() && !settings_.chose_role() && statements_.named().empty() &&
-           (!own_ || own_->settings.now() == own_->settings.at_start());
 }
 
 } // namespace pgbalancer

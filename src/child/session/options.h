@@ -1,17 +1,25 @@
-// options.h: a client's values of pgbalancer's own settings, and the reports that these settings turn on. Few
-// clients use them. No I/O.
+// options.h: a client's *options*, the pgbalancer.* settings, and the reports that they turn on. Few clients use them.
+//
+// The session answers SET, RESET and SHOW of these settings itself, after all earlier messages are answered. A ticket
+// is a position in the primary's WAL. The session asks the primary for it, unless the session has changed nothing since
+// it last asked. A client that asks for reports gets them as ParameterStatus messages before ReadyForQuery.
 #pragma once
 
 #include "child/protocol/pooler_settings.h"
+#include "child/session/statement.h"
 #include "child/state/prepared_statement.h"
+#include "common/result.h"
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 
 namespace pgbalancer {
+
+struct SettingCommand;
 
 // Caches the ticket (WAL position) of a session's commits, so that the primary need not be asked again. Plain data.
 class CommitTicket {
@@ -32,7 +40,7 @@ class CommitTicket {
     int64_t asked_us_ = 0;
 };
 
-// News: the reports that precede ReadyForQuery: where the last Query or batch ran, and the ticket of a commit.
+// The reports that precede ReadyForQuery: where the last Query or batch ran, and the ticket of a commit.
 class News {
   public:
     // Records which reports the client wants. Returns false if it wants none.
@@ -59,12 +67,68 @@ class News {
     std::string place_; // ParameterStatus messages about the node; empty if the statement ran on no node
 };
 
-struct OwnSettings {
-    PoolerSettings settings;
-    CommitTicket ticket;
-    std::optional<News> news;
-    std::string portal; // the last portal to which a command about one of these settings was bound
-    PreparedStatementRef bound;
+class PoolerOptions {
+  public:
+    // Allocated when the session first uses an option.
+    struct State {
+        PoolerSettings settings;
+        CommitTicket ticket;
+        std::optional<News> report;
+        std::string portal; // the last portal to which a command about one of these settings was bound
+        PreparedStatementRef bound;
+    };
+    bool in_use() const { return state_ != nullptr; }
+    const State *state() const { return state_.get(); }
+    const ClientWishes &now() const { return state_ ? state_->settings.now() : kDefaults; }
+    uint32_t max_row_bytes() const { return max_row_bytes_; }
+    void adopt(Session &session, const PoolerSettings &settings, const CommitTicket &ticket);
+    void reset_all(Session &session);
+    void end_transaction(Session &session, bool committed); // call only if in_use()
+    // Called when the transaction that has just ended was rolled back.
+    void on_rollback(Session &session) {
+        if (state_) {
+            end_transaction(session, false);
+        }
+    }
+
+    // -- The ticket.
+    bool knows_ticket(const Session &session) const;
+    void ask_for_ticket(Session &session);
+    void on_ticket(Session &session, const std::string *answer, const Error &error);
+
+    // -- Reports. report() is null if the client wants none.
+    News *report() const { return state_ && state_->report ? &*state_->report : nullptr; }
+    void note_statement(const Classification &what);
+    void note_node(Session &session);
+    bool report_before_ready(Session &session, char status);
+    void append_reports(Session &session, std::string &out);
+
+    // -- The messages of SET, RESET and SHOW. Step::next means that the message is not for pgbalancer to answer.
+    Step on_query(Session &session, std::string_view text);
+    Step on_parse(Session &session, std::string_view name, const PreparedStatementRef &statement);
+    Step on_bind(Session &session, std::string_view portal, std::string_view name);
+    Step on_describe(Session &session, char kind, std::string_view name);
+    Step on_execute(Session &session, std::string_view portal);
+
+  private:
+    enum class Outcome : uint8_t { done, failed, waits };
+    static constexpr ClientWishes kDefaults{};
+
+    State &make_state();
+    void apply(Session &session, const ClientWishes &wishes);
+    const LogTicket &current_ticket();
+    void note_ticket(Session &session, const LogTicket &ticket);
+    bool is_session_unchanged(Session &session);
+    Outcome run_command(Session &session, std::string_view text, bool simple, std::string &out, Error &error);
+    Outcome change(Session &session, const SettingCommand &command, bool simple, std::string &out, Error &error);
+    PreparedStatementRef command_in(Session &session, char kind, std::string_view name);
+
+    std::unique_ptr<State> state_;
+    uint32_t max_row_bytes_ = UINT32_MAX; // a copy of the option, because it is checked for every row
 };
+
+// Whether a statement is a SET, RESET or SHOW of a pgbalancer.* setting.
+bool is_option_command(const CachedStatement &statement, std::string_view text);
+bool is_option_text(Session &session, std::string_view text);
 
 } // namespace pgbalancer

@@ -1,9 +1,17 @@
-#include "child/session/sequence_values.h"
-
-#include "child/state/sequences.h"
+// restored_sequences.cpp: makes a server process answer currval() and lastval() with values from another connection.
+// This is needed only for calls in a function, view or default, where the saved value cannot be substituted.
+//
+// Only nextval() and setval() give a server process a value, and both change the sequence for all sessions. But the
+// process remembers a value after a rollback, whereas ALTER SEQUENCE is undone. So if the session's role owns the
+// sequence, the query restarts it at the value, calls nextval() and rolls back. No other session sees the change. For
+// lastval() alone, a temporary sequence is enough.
+#include "child/session/serving_worker.h"
+#include "sql/catalog_facts.h"
+#include "sql/statement_rest.h"
 
 #include <algorithm>
-#include <vector>
+#include <optional>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -136,6 +144,117 @@ std::optional<RestoredNumbers> read_restored_numbers(std::string_view text) {
         }
     }
     return restored;
+}
+
+// Returns which sequence values a statement may read indirectly: in functions, views, defaults, DO blocks or stored
+// text. `statement` is null for an unread text. `unsearched` gets sources to look up in the catalog first.
+Asked values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
+                             std::string &unsearched) {
+    if (!statement) {
+        return may_read_sequences(session) ? Asked::any : Asked::nothing;
+    }
+    const Classification &what = statement->what();
+    if (what.kind == StatementKind::multiple) {
+        Asked asked = Asked::nothing;
+        for (const std::string_view part : split_statements(text, session.settings.lex_rules())) {
+            asked =
+                std::max(asked, values_read_indirectly(
+                                    session, session.worker.statements().classify(part, session.settings.lex_rules()),
+                                    part, unsearched));
+        }
+        return asked;
+    }
+    constexpr uint32_t kExecutes = kNamesPrepared | kOpaque;
+    if ((what.effects & kExecutes) == kExecutes && may_read_sequences(session)) {
+        return Asked::any; // an EXECUTE, whose prepared statement may read any value
+    }
+    const bool is_unread = what.kind == StatementKind::do_block || what.kind == StatementKind::unknown;
+    const bool keeps_question = (what.effects & kReadsSequenceState) != 0 && !what.runs_query;
+    const Asked asked = is_unread || keeps_question ? asked_in(text) : Asked::nothing;
+    const CatalogFacts &facts = session.database().facts;
+    if (facts.loaded() && (!facts.asks_sequences() || sequence_effects(session, statement) == 0)) {
+        return asked;
+    }
+    const std::string sources = sources_of(what, kOpaque, text, session.settings.lex_rules());
+    if (sources.empty()) {
+        return is_unread ? Asked::any : asked;
+    }
+    const auto *known = session.database().sequence_sources.find(sources);
+    if (known == nullptr) {
+        unsearched = sources;
+        return asked;
+    }
+    return std::max(asked, known->asked);
+}
+
+// Restores the saved values on the server, for calls that cannot be replaced in the statement's text. `unsearched` is
+// as in values_read_indirectly().
+SequenceClaim SessionSequences::restore(Session &session, Asked asked, std::string unsearched) {
+    DrawnHere &there = session.server()->drawn_here();
+    if ((unsearched.empty() && there.has_restored(asked)) || session.server()->transaction_status() == 'E' ||
+        there.take_attempt(user(session))) {
+        return SequenceClaim::own;
+    }
+    if (!session.server()->quiet()) {
+        if (!session.server()->ends_by_itself()) {
+            return SequenceClaim::own; // no internal query can be sent within a batch
+        }
+        session.buffer.await(Wait::ready);
+        return SequenceClaim::wait;
+    }
+    if (!unsearched.empty() || values_->untold()) {
+        if (!add_sources(unsearched, values_->from)) {
+            return SequenceClaim::own; // too many sources for one query
+        }
+        session.worker.pools().ask_for_numbers(*session.server(), session, std::move(unsearched));
+    } else {
+        session.worker.pools().restore_numbers(*session.server(), session, asked);
+    }
+    session.buffer.await(Wait::exchange);
+    return SequenceClaim::wait;
+}
+
+// Before a batch is sent, restores the sequence values that its `rest` needs. They cannot be restored in the middle of
+// a batch, and drivers send BEGIN and the first statement together. Returns false if the message must wait.
+bool SessionSequences::restore_for_batch(Session &session, SequenceClaim sequences, std::string_view rest) {
+    if (sequences != SequenceClaim::ahead) {
+        return sequences != SequenceClaim::wait;
+    }
+    Asked asked = Asked::nothing;
+    std::string unsearched;
+    while (rest.size() >= kHeaderBytes) {
+        const MessageHeader header = read_header(rest.data());
+        if (check_frontend_header(header) != FrontendCheck::ok || header.type == 'S' || rest.size() < header.total()) {
+            break;
+        }
+        FieldReader fields(rest.substr(kHeaderBytes, header.body()));
+        (void)fields.string(); // skip the statement name of a Parse, or the portal name of a Bind
+        const std::string_view second = fields.string();
+        if (header.type == 'P' && fields.ok()) {
+            const StatementRef statement = session.worker.statements().classify(second, session.settings.lex_rules());
+            asked = std::max(asked, values_read_indirectly(session, statement, second, unsearched));
+        } else if (header.type == 'B' && fields.ok()) {
+            const ClientStatement *bound = session.statements.find(second);
+            if (bound != nullptr && bound->statement) {
+                asked = std::max(asked, values_read_indirectly(session, bound->statement->statement(),
+                                                               bound->statement->text(), unsearched));
+            }
+        }
+        rest.remove_prefix(header.total());
+    }
+    return (asked == Asked::nothing && unsearched.empty()) ||
+           restore(session, asked, std::move(unsearched)) != SequenceClaim::wait;
+}
+
+// Returns a hint for a currval() or lastval() error that arises because the value came from another server connection.
+std::string_view SessionSequences::hint_on(const ServerReport &report) const {
+    if (report.sqlstate != "55000" || (report.routine != "currval_oid" && report.routine != "lastval") || !values_ ||
+        values_->told.empty()) {
+        return {};
+    }
+    return "Call nextval() in the same transaction. Inside a function, view or default, currval() from an earlier "
+           "transaction is known only if your role owns the sequence, directly or by membership. It is not known while "
+           "another open transaction uses the sequence.";
 }
 
 } // namespace pgbalancer

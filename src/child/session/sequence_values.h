@@ -1,18 +1,102 @@
-// sequence_values.h: makes a server process answer currval() and lastval() with values from another connection.
+// sequence_values.h: keeping currval() and lastval() correct, although PostgreSQL keeps them per server connection.
 //
-// Only nextval() and setval() give a server process a value, and both change the sequence for all sessions. But the
-// process remembers a value after a rollback, whereas ALTER SEQUENCE is undone. So if the session's role owns the
-// sequence, the query restarts it at the value, calls nextval() and rolls back. No other session sees the change. For
-// lastval() alone, a temporary sequence is enough. Pure; runs in a worker.
+// Before another session gets the connection, the session receives its sequence values (Pools::ask_for_numbers()).
+// These saved values replace its later calls of currval() and lastval(). A statement's "sources" are the tables and
+// functions through which it may advance a sequence (../state/sequences.h).
 #pragma once
 
+#include "child/protocol/wire.h"
+#include "child/server/drawn_here.h"
+#include "child/state/sequences.h"
 #include "sql/sequence_questions.h"
+#include "sql/statement_cache.h"
 
+#include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
 
 namespace pgbalancer {
+
+class Session;
+
+inline constexpr uint32_t kCurrval = 1575; // function OIDs from pg_proc.dat
+inline constexpr uint32_t kLastval = 2559;
+
+enum class SequenceClaim : uint8_t {
+    own,     // the server connection has this session's sequence values, or none
+    wait,    // the session must wait while sequence values are discarded, fetched or restored
+    foreign, // the connection has another session's values, which cannot be discarded now
+    ahead,   // like `own`, but later statements of the batch may need more values: see restore_for_batch()
+};
+
+class SessionSequences {
+  public:
+    // What the session knows about its sequence values; null if it is not known to have used a sequence.
+    const DrawnNumbers *values() const { return values_.get(); }
+    // Whether some server connection may still hold sequence values of this session.
+    bool any_on_servers() const { return on_servers_; }
+
+    // -- Before a statement with these effects is sent. `statement` is null if the text is not known.
+    void note_reading(uint32_t effects) { reading_ = (effects & kReadsSequenceState) != 0; }
+    SequenceClaim claim(Session &session, uint32_t effects, const StatementRef &statement = {},
+                        std::string_view text = {}) {
+        return (effects & (kReadsSequenceState | kMayMoveSequences)) == 0
+                   ? SequenceClaim::own
+                   : claim_values(session, effects, statement, text);
+    }
+    bool restore_for_batch(Session &session, SequenceClaim sequences, std::string_view rest);
+    bool can_substitute(uint32_t effects) const { return (effects & kReadsSequenceState) != 0 && values_ != nullptr; }
+    [[gnu::cold]] std::string substitute(const Session &session, const StatementRef &statement,
+                                         std::string_view text) const;
+    std::string substitute_call(std::string_view body) const;
+    void note_statement(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
+    void note_hidden_use(Session &session);
+
+    // -- When the server has answered.
+    std::string_view hint_on(const ServerReport &report) const;
+    uint32_t forget_transient(Session &session, uint32_t effects);
+    void end_transaction(Session &session);
+
+    // -- For the pools.
+    SequenceUser user(const Session &session) const;
+    bool will_be_read(const Session &session) const;
+    bool need_saving(const Session &session) const;
+    void on_saved(Session &session, SequenceNumbers numbers);
+    void on_lost(Session &session);
+    void forget() { values_.reset(); }
+    static bool can_unpin(const Session &session, bool urgent);
+    static void unpin(Session &session);
+
+  private:
+    DrawnNumbers &make_values();
+    SequenceClaim claim_values(Session &session, uint32_t effects, const StatementRef &statement,
+                               std::string_view text);
+    SequenceClaim refresh(Session &session, bool asks, const StatementRef &statement, std::string_view text);
+    SequenceClaim restore(Session &session, Asked asked, std::string unsearched);
+    SequenceNumbers still_valid(const Session &session) const;
+    void note_use(Session &session, const Classification &what, uint32_t effects, std::string_view text);
+
+    std::unique_ptr<DrawnNumbers> values_;
+    uint32_t uses_ = 0; // how many transactions may have advanced a sequence
+    bool on_servers_ = false;
+    bool reading_ = false; // the current statement calls currval() or lastval()
+};
+
+// Adds kPinSequence for an opaque statement, because hidden code may read or advance a sequence.
+inline uint32_t with_hidden_sequence_use(const StatementRef &statement, uint32_t effects) {
+    return (statement->what().effects & kOpaque) != 0 ? effects | kPinSequence : effects;
+}
+// Whether the session's application, or an object in its database, is known to call currval() or lastval().
+bool may_read_sequences(const Session &session);
+uint32_t sequence_effects(const Session &session, const StatementRef &statement);
+bool sequences_pin_session(const Session &session);
+uint32_t release_doubted(Session &session, uint32_t effects);
+
+// -- Restoring values on a server (restored_sequences.cpp).
+Asked values_read_indirectly(const Session &session, const StatementRef &statement, std::string_view text,
+                             std::string &unsearched);
 
 // Returns one Query that yields one row, for a server process that has no sequence values. An open transaction stays as
 // it was. Restarting a sequence needs a lock, which waits for all open transactions that have used the sequence, and

@@ -1,12 +1,9 @@
 #include "child/session/server_loss.h"
 
-#include "child/pool/pool.h"
-#include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
 #include "common/clock.h"
-#include "common/log.h"
 
+#include <fmt/core.h>
 #include <utility>
 
 namespace pgbalancer {
@@ -45,6 +42,279 @@ bool leaves_in_doubt(const LossView &view) {
     const bool hidden_end = (view.sent & kSentHiddenEnd) != 0;
     const bool commits_and_goes_on = has(view.sent, StatementKind::commit) && (view.effects & kChain) != 0;
     return (hidden_end && (view.in_block || has(view.sent, StatementKind::unknown))) || commits_and_goes_on;
+}
+
+// Appends the success reply, without rows, for one expected reply.
+void append_success(std::string &out, Reply reply, std::string_view tag) {
+    switch (reply) {
+    case Reply::parse: MessageWriter(out).begin('1').end(); break;
+    case Reply::bind: MessageWriter(out).begin('2').end(); break;
+    case Reply::describe_statement: MessageWriter(out).begin('t').u16(0).end(); [[fallthrough]];
+    case Reply::describe_portal: MessageWriter(out).begin('n').end(); break;
+    case Reply::close:
+    case Reply::close_locally: MessageWriter(out).begin('3').end(); break;
+    case Reply::query:
+    case Reply::execute: append_command_complete(out, tag); break;
+    default: break;
+    }
+}
+
+// A summary of the replies that the lost server still owed.
+struct Owed {
+    bool any = false;
+    bool single = false; // as `one`, and with only one statement
+    bool one = false;    // the replies belong to one Query, or to one batch with its Sync
+    bool work = false;   // some reply is for a message other than Sync or Close
+    bool probing = false;
+    bool failing = false; // fail_on_server() was opening a failed transaction on the server
+
+    explicit Owed(const ExpectationQueue &expected) {
+        int statements = 0;
+        int ends = 0;
+        for (size_t i = 0; i < expected.size(); i++) {
+            const Expectation &e = expected.at(i);
+            probing |= e.purpose == Purpose::probe;
+            failing |= e.purpose == Purpose::fail;
+            if (e.purpose == Purpose::client && e.reply != Reply::copy_end) {
+                any = true;
+                work |= e.reply != Reply::sync && e.reply != Reply::close && e.reply != Reply::close_locally;
+                statements += e.reply == Reply::query || e.reply == Reply::execute || e.reply == Reply::function_call;
+                ends += ends_with_ready(e.reply);
+            }
+        }
+        one = ends == 1 && ends_with_ready(expected.at(expected.size() - 1).reply);
+        single = one && statements == 1;
+    }
+};
+
+// State of the client's transaction when the server connection was lost, as far as it is known.
+struct Interrupted {
+    Loss loss;
+    bool in_block;
+    bool failed;     // the transaction block had failed, and the client knows that
+    bool ends_block; // the client awaits the reply to the command that ends the block
+    bool rolls_back;
+    bool several; // several pipelined transactions were in progress
+};
+
+Interrupted interrupted(const Session &session, const ServerConnection &server, const Owed &owed) {
+    const Footprint &footprint = session.this_lease.footprint;
+    // Whether a COMMIT or ROLLBACK tag proves that the transaction ended. ROLLBACK TO has the same tag as ROLLBACK.
+    using ToldEnd = ServerConnection::ToldEnd;
+    const bool over_by_tag = footprint.has_sent(kSentEnds) && !footprint.may(kChain) &&
+                             !footprint.has_sent(sent_kind(StatementKind::savepoint));
+    // The transaction is over if only ReadyForQuery was missing, or if pgbalancer was holding back a ReadyForQuery
+    // with status 'I'. The server sends the COMMIT tag only when the commit is complete, synchronous standbys included.
+    const bool ended = over_by_tag && server.told_end() == ToldEnd::last && !owed.work;
+    const bool holds_ready = session.this_lease.exchange.held_ready() != 0;
+    const bool over = ended || (holds_ready && server.transaction_status() == 'I');
+    // Statements that ran after the transaction's end, up to Sync, were a separate transaction.
+    const bool another = over_by_tag && server.told_end() == ToldEnd::before;
+
+    Interrupted was;
+    was.in_block =
+        owed.failing ||
+        (!another && (server.transaction_status() != 'I' || footprint.has_sent(sent_kind(StatementKind::begin))));
+    was.failed = owed.failing || (!another && server.transaction_status() == 'E');
+    // An unanswered end command ends the block. It is the last statement; otherwise `several` would apply.
+    constexpr SentKinds kPlainEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
+                                     sent_kind(StatementKind::prepare_transaction);
+    was.ends_block = owed.any && footprint.has_sent(kPlainEnds) && !footprint.may(kChain);
+    was.rolls_back = was.failed || footprint.has_sent(sent_kind(StatementKind::rollback));
+    // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
+    was.several = footprint.has_sent(kSentSeveral) && owed.any && (owed.work || server.told_end() == ToldEnd::no);
+    // A Query is committed when the last of its statements is answered.
+    const bool completed =
+        server.told_end() != ToldEnd::no || server.completed() >= (owed.one ? footprint.query_size() : uint32_t{1});
+    was.loss = decide_loss({.pinned = session.pins() != kNotPinned,
+                            .probing = owed.probing || (ended && !was.rolls_back),
+                            .in_block = was.in_block,
+                            .failed = was.failed,
+                            .owed = owed.any || holds_ready,
+                            .single = owed.single,
+                            .copying = server.copying_in(),
+                            .several = was.several,
+                            .completed = completed,
+                            .farewell = server.farewell(),
+                            .sent = footprint.sent(),
+                            .effects = footprint.effects()});
+    if (over && was.loss != Loss::session) {
+        was.loss = Loss::finished;
+    }
+    return was;
+}
+
+// Ends the session after a loss. `several` means that several transactions were in progress, with unknown outcomes.
+void end_with_server(Session &session, bool several) {
+    constexpr const char *kMessage = "terminating connection because the server connection was lost";
+    if (several) {
+        session.end({"57P01", kMessage,
+                     "Several transactions were in progress, and each may or may not have been committed.",
+                     "Reconnect, and check which changes exist before you retry the transactions."});
+        return;
+    }
+    const std::string why =
+        session.pins() != kNotPinned ? fmt::format(" ({})", pin_reason_text(session.pins())) : std::string();
+    session.end({"57P01", kMessage,
+                 fmt::format("The server connection held session state that cannot be restored{}.", why),
+                 "Reconnect. If a transaction was in progress, check whether it was committed."});
+}
+
+// Sets the state of the client's transaction after the loss: ended or failed.
+void lose_transaction(Session &session, const Interrupted &was) {
+    if (!session.transaction.none()) { // the transaction is deferred: it has only read, on standbys
+        session.transaction.note_failure();
+    } else if (was.loss == Loss::finished || was.loss == Loss::unknown || !was.in_block || was.ends_block) {
+        end_transaction(session, was.loss == Loss::finished && !was.rolls_back);
+    } else {
+        session.transaction.fail_here();
+    }
+}
+
+// Records the loss for a client that awaits no reply. The client's next statement gets the error.
+void remember_loss(Session &session, const Interrupted &was) {
+    switch (was.loss) {
+    case Loss::unknown: session.transaction.lose(VirtualTransaction::State::doubtful_batch); break;
+    case Loss::rolled_back:
+        if (!was.failed) {
+            session.transaction.lose(was.in_block ? VirtualTransaction::State::lost
+                                                  : VirtualTransaction::State::lost_batch);
+        }
+        break;
+    case Loss::unnoticed:
+    case Loss::finished:
+    case Loss::terminated:
+    case Loss::aborted:
+    case Loss::session: break;
+    }
+}
+
+// Clears all state and waits that belong to the lost server connection. Returns the state of the ended lease.
+Lease forget_server(Session &session) {
+    session.buffer.forget_server();
+    session.destination.end();
+    return std::exchange(session.this_lease, {});
+}
+
+// Repeats a read outside a transaction, of which the client has received nothing. Unless `anywhere` is set, the read
+// may have crashed the server, so it is repeated only once, on the primary.
+void run_again(Session &session, const std::string &batch, bool anywhere) {
+    forget_server(session);
+    if (!anywhere && !session.worker.pools().isolated()) {
+        (void)session.destination.retry();
+    }
+    session.buffer.put_back(batch);
+    session.handle_input();
+}
+
+// Continues on another server connection. The lost one had run nothing for the client, so the client notices nothing.
+void try_elsewhere(Session &session) {
+    const int64_t limit = session.worker.config().connect_timeout.count();
+    const bool wants = session.phase() == Phase::login || !session.buffer.empty();
+    if (wants && limit > 0 && session.worker.now_ms() - session.waiting_since_ms() >= limit) {
+        session.errors.fail_waiting(
+            session,
+            {"08006", "server closed the connection unexpectedly",
+             "Every server connection tried within connect_timeout was closed before the session could use it.",
+             "See the server's log."});
+        return;
+    }
+    session.ask_again(true);
+}
+
+// Sends the client the replies that the lost server owed, in their order.
+void send_owed_replies(Session &session, const ServerConnection &server, const Lease &lost, const Interrupted &was) {
+    Loss loss = was.loss;
+    const char status = session.transaction.status();
+    bool told = lost.footprint.failed() || server.skipping(); // the first batch has already had its error
+    const ExpectationQueue &expected = server.expected();
+    std::string out;
+    const auto fail = [&] {
+        if (!std::exchange(told, true)) {
+            if (loss == Loss::terminated) {
+                bump(session.worker.counters().errors);
+                append_error_as(out, "ERROR", server.last_words());
+            } else {
+                append_loss(session, out, loss);
+            }
+            loss = status == 'E' ? Loss::aborted : loss; // later statements of the failed block get 25P02
+        }
+    };
+    const bool done = loss == Loss::finished;
+    // `open` means that the next Sync needs an error first. A server that shuts down may answer every statement of the
+    // first batch without committing. A ReadyForQuery alone would then look like a success.
+    const bool in_vain = may_have_written(lost.footprint.sent(), lost.footprint.effects()) || status == 'E';
+    bool open = loss == Loss::unknown || ((loss == Loss::rolled_back || loss == Loss::terminated) && in_vain);
+    for (size_t i = 0; i < expected.size(); i++) {
+        const Expectation &e = expected.at(i);
+        if (e.purpose != Purpose::client || e.reply == Reply::copy_end) {
+            continue;
+        }
+        const bool ours = e.reply == Reply::sync && i + 1 == expected.size() && lost.sync_is_ours;
+        if (done) {
+            append_success(out, e.reply, was.rolls_back ? "ROLLBACK" : "COMMIT");
+        } else if (e.reply != Reply::sync || open) {
+            fail();
+        }
+        open = !ends_with_ready(e.reply) || ours;
+        if (!open) {
+            end_answer(session, out, status);
+            told = false;
+        }
+    }
+    if (lost.exchange.held_ready() != 0) {
+        if (!done && server.transaction_status() != 'E') {
+            fail();
+        }
+        end_answer(session, out, status);
+        open = false;
+    }
+    session.errors.skip_to_sync(open && !done);
+    session.reply(out);
+}
+
+void on_server_lost(Session &session, const ServerConnection &server) {
+    if (const InputCopy *unread = server.unread_input()) {
+        forget_server(session);
+        session.transaction = unread->transaction();
+        session.buffer.stream(0, false); // a message that was being streamed is handled again from its start
+        session.buffer.put_back(unread->bytes());
+        try_elsewhere(session);
+        return;
+    }
+    const Owed owed(server.expected());
+    if (const std::string *read = server.unanswered_read();
+        read != nullptr && owed.one && session.pins() == kNotPinned && server.farewell() != Farewell::alone) {
+        const std::string batch = *read;
+        run_again(session, batch, server.given_up());
+        return;
+    }
+    const Interrupted was = interrupted(session, server, owed);
+    log_at(LogLevel::debug, "session {}: server connection lost (kind of loss: {})", session.index(),
+           static_cast<int>(was.loss));
+    if (was.loss == Loss::session) {
+        end_with_server(session, was.several);
+        return;
+    }
+    if (was.loss == Loss::unknown) {
+        // A later read must see the possible commit.
+        note_write(session.destination.memory(), monotonic_now_us(), was.in_block);
+    }
+    const Lease lost = forget_server(session);
+    if (was.loss == Loss::unnoticed) {
+        try_elsewhere(session);
+        return;
+    }
+    lose_transaction(session, was);
+    if (owed.any || lost.exchange.held_ready() != 0) {
+        send_owed_replies(session, server, lost, was);
+    } else if (server.skipping()) {
+        session.errors.skip_to_sync(true);
+    } else {
+        remember_loss(session, was);
+    }
+    session.worker.to_clients().flush();
+    session.handle_input();
 }
 
 } // namespace
@@ -106,250 +376,40 @@ Loss decide_loss(const LossView &view) {
     return view.farewell == Farewell::alone ? Loss::terminated : Loss::rolled_back;
 }
 
-// PART
-// a lost server connection: which replies the client gets, and how the session continues.
-//
-// decide_loss() (loss_policy.h) decides what the loss means. The client then gets every reply that it is owed, as
-// PostgreSQL would send it: one error per batch or Query, and one ReadyForQuery per Query or Sync. A client that awaits
-// no reply gets the error with its next statement (VirtualTransaction::State::lost). Messages that were not sent yet
-// stay in the buffer and are handled normally.
+// -- What the session does after the loss.
 
-namespace {
-
-// Appends the success reply, without rows, for one expected reply.
-void append_success(std::string &out, Reply reply, std::string_view tag) {
-    switch (reply) {
-    case Reply::parse: MessageWriter(out).begin('1').end(); break;
-    case Reply::bind: MessageWriter(out).begin('2').end(); break;
-    case Reply::describe_statement: MessageWriter(out).begin('t').u16(0).end(); [[fallthrough]];
-    case Reply::describe_portal: MessageWriter(out).begin('n').end(); break;
-    case Reply::close:
-    case Reply::close_locally: MessageWriter(out).begin('3').end(); break;
-    case Reply::query:
-    case Reply::execute: append_command_complete(out, tag); break;
-    default: break;
+void Session::on_server_closed(ServerConnection &server, std::string_view why) {
+    detach();
+    if (this_lease.drew) {
+        sequences.on_lost(*this);
     }
-}
-
-} // namespace
-
-// A summary of the replies that the lost server still owed.
-struct Session::Owed {
-    bool any = false;
-    bool single = false; // as `one`, and with only one statement
-    bool one = false;    // the replies belong to one Query, or to one batch with its Sync
-    bool work = false;   // some reply is for a message other than Sync or Close
-    bool probing = false;
-    bool failing = false; // fail_on_server() was opening a failed transaction on the server
-
-    explicit Owed(const ExpectationQueue &expected) {
-        int statements = 0;
-        int ends = 0;
-        for (size_t i = 0; i < expected.size(); i++) {
-            const Expectation &e = expected.at(i);
-            probing |= e.purpose == Purpose::probe;
-            failing |= e.purpose == Purpose::fail;
-            if (e.purpose == Purpose::client && e.reply != Reply::copy_end) {
-                any = true;
-                work |= e.reply != Reply::sync && e.reply != Reply::close && e.reply != Reply::close_locally;
-                statements += e.reply == Reply::query || e.reply == Reply::execute || e.reply == Reply::function_call;
-                ends += ends_with_ready(e.reply);
-            }
+    if (phase_ == Phase::ready && read_can_go_elsewhere(*this, server)) {
+        run_on_primary(*this, server);
+        handle_input();
+        return;
+    }
+    if (server.lost() && !server.mid_reply()) {
+        if (phase_ == Phase::ready) {
+            on_server_lost(*this, server);
+            return;
         }
-        one = ends == 1 && ends_with_ready(expected.at(expected.size() - 1).reply);
-        single = one && statements == 1;
-    }
-};
-
-// State of the client's transaction when the server connection was lost, as far as it is known.
-struct Session::Interrupted {
-    Loss loss;
-    bool in_block;
-    bool failed;     // the transaction block had failed, and the client knows that
-    bool ends_block; // the client awaits the reply to the command that ends the block
-    bool rolls_back;
-    bool several; // several pipelined transactions were in progress
-};
-
-Session::Interrupted Session::interrupted(const ServerConnection &server, const Owed &owed) const {
-    const Footprint &footprint = lease_.footprint;
-    // Whether a COMMIT or ROLLBACK tag proves that the transaction ended. ROLLBACK TO has the same tag as ROLLBACK.
-    using ToldEnd = ServerConnection::ToldEnd;
-    const bool over_by_tag = footprint.has_sent(kSentEnds) && !footprint.may(kChain) &&
-                             !footprint.has_sent(sent_kind(StatementKind::savepoint));
-    // The transaction is over if only ReadyForQuery was missing, or if pgbalancer was holding back a ReadyForQuery
-    // with status 'I'. The server sends the COMMIT tag only when the commit is complete, synchronous standbys included.
-    const bool ended = over_by_tag && server.told_end() == ToldEnd::last && !owed.work;
-    const bool holds_ready = lease_.exchange.held_ready() != 0;
-    const bool over = ended || (holds_ready && server.transaction_status() == 'I');
-    // Statements that ran after the transaction's end, up to Sync, were a separate transaction.
-    const bool another = over_by_tag && server.told_end() == ToldEnd::before;
-
-    Interrupted was;
-    was.in_block =
-        owed.failing ||
-        (!another && (server.transaction_status() != 'I' || footprint.has_sent(sent_kind(StatementKind::begin))));
-    was.failed = owed.failing || (!another && server.transaction_status() == 'E');
-    // An unanswered end command ends the block. It is the last statement; otherwise `several` would apply.
-    constexpr SentKinds kPlainEnds = sent_kind(StatementKind::commit) | sent_kind(StatementKind::rollback) |
-                                     sent_kind(StatementKind::prepare_transaction);
-    was.ends_block = owed.any && footprint.has_sent(kPlainEnds) && !footprint.may(kChain);
-    was.rolls_back = was.failed || footprint.has_sent(sent_kind(StatementKind::rollback));
-    // If only the end of a batch was unanswered, the last command tag shows which transaction was affected.
-    was.several = footprint.has_sent(kSentSeveral) && owed.any && (owed.work || server.told_end() == ToldEnd::no);
-    // A Query is committed when the last of its statements is answered.
-    const bool completed =
-        server.told_end() != ToldEnd::no || server.completed() >= (owed.one ? footprint.query_size() : uint32_t{1});
-    was.loss = decide_loss({.pinned = pins_ != kNotPinned,
-                            .probing = owed.probing || (ended && !was.rolls_back),
-                            .in_block = was.in_block,
-                            .failed = was.failed,
-                            .owed = owed.any || holds_ready,
-                            .single = owed.single,
-                            .copying = server.copying_in(),
-                            .several = was.several,
-                            .completed = completed,
-                            .farewell = server.farewell(),
-                            .sent = footprint.sent(),
-                            .effects = footprint.effects()});
-    if (over && was.loss != Loss::session) {
-        was.loss = Loss::finished;
-    }
-    return was;
-}
-
-// Whether the session survives the loss of its server. A session that is not pinned loses at most a transaction.
-bool Session::outlives_server() const { return phase_ == Phase::ready && pins_ == kNotPinned; }
-
-void Session::on_server_lost(const ServerConnection &server) {
-    if (const InputCopy *unread = server.unread_input()) {
-        forget_server();
-        virtual_ = unread->transaction();
-        intake_.stream(0, false); // a message that was being streamed is handled again from its start
-        intake_.put_back(unread->bytes());
-        try_elsewhere();
-        return;
-    }
-    const Owed owed(server.expected());
-    if (const std::string *read = server.unanswered_read();
-        read != nullptr && owed.one && pins_ == kNotPinned && server.farewell() != Farewell::alone) {
-        const std::string batch = *read;
-        run_again(batch, server.given_up());
-        return;
-    }
-    const Interrupted was = interrupted(server, owed);
-    log_at(LogLevel::debug, "session {}: server connection lost (kind of loss: {})", index_,
-           static_cast<int>(was.loss));
-    if (was.loss == Loss::session) {
-        end_with_server(was.several);
-        return;
-    }
-    if (was.loss == Loss::unknown) {
-        note_write(destination_.memory(), monotonic_now_us(),
-                   was.in_block); // a later read must see the possible commit
-    }
-    const Lease lost = forget_server();
-    if (was.loss == Loss::unnoticed) {
-        try_elsewhere();
-        return;
-    }
-    lose_transaction(was);
-    if (owed.any || lost.exchange.held_ready() != 0) {
-        answer_for(server, lost, was);
-    } else if (server.skipping()) {
-        discarding_ = true;
-    } else {
-        remember_loss(was);
-    }
-    worker_.to_clients().flush();
-    go_on();
-}
-
-// Ends the session after a loss. `several` means that several transactions were in progress, with unknown outcomes.
-void Session::end_with_server(bool several) {
-    constexpr const char *kMessage = "terminating connection because the server connection was lost";
-    if (several) {
-        end({"57P01", kMessage, "Several transactions were in progress, and each may or may not have been committed.",
-             "Reconnect, and check which changes exist before you retry the transactions."});
-        return;
-    }
-    const std::string why = pins_ != kNotPinned ? " (" + std::string(pin_reason_text(pins_)) + ")" : std::string();
-    end({"57P01", kMessage, "The server connection held session state that cannot be restored" + why + ".",
-         "Reconnect. If a transaction was in progress, check whether it was committed."});
-}
-
-// Sets the state of the client's transaction after the loss: ended or failed.
-void Session::lose_transaction(const Interrupted &was) {
-    if (!virtual_.none()) { // the transaction is deferred: it has only read, on standbys
-        virtual_.note_failure();
-    } else if (was.loss == Loss::finished || was.loss == Loss::unknown || !was.in_block || was.ends_block) {
-        end_transaction(was.loss == Loss::finished && !was.rolls_back);
-    } else {
-        virtual_.fail_here();
-    }
-}
-
-// Records the loss for a client that awaits no reply. The client's next statement gets the error.
-void Session::remember_loss(const Interrupted &was) {
-    switch (was.loss) {
-    case Loss::unknown: virtual_.lose(VirtualTransaction::State::doubtful_batch); break;
-    case Loss::rolled_back:
-        if (!was.failed) {
-            virtual_.lose(was.in_block ? VirtualTransaction::State::lost : VirtualTransaction::State::lost_batch);
+        if (phase_ == Phase::login) {
+            forget_server(*this);
+            try_elsewhere(*this);
+            return;
         }
-        break;
-    case Loss::unnoticed:
-    case Loss::finished:
-    case Loss::terminated:
-    case Loss::aborted:
-    case Loss::session: break;
     }
-}
-
-void Session::on_server_ending() {
-    intake_.await(Wait::ready);
-    update_interest();
-}
-
-// Repeats a read outside a transaction, of which the client has received nothing. Unless `anywhere` is set, the read
-// may have crashed the server, so it is repeated only once, on the primary.
-void Session::run_again(const std::string &batch, bool anywhere) {
-    forget_server();
-    if (!anywhere && !worker_.pools().isolated()) {
-        (void)destination_.retry();
-    }
-    intake_.put_back(batch);
-    go_on();
-}
-
-// Continues on another server connection. The lost one had run nothing for the client, so the client notices nothing.
-void Session::try_elsewhere() {
-    const int64_t limit = worker_.config().connect_timeout.count();
-    const bool wants = phase_ == Phase::login || !intake_.empty();
-    if (wants && limit > 0 && worker_.now_ms() - waiting_since_ms_ >= limit) {
-        fail_locally(
-            {"08006", "server closed the connection unexpectedly",
-             "Every server connection tried within connect_timeout was closed before the session could use it.",
-             "See the server's log."});
+    if (why.empty()) {
+        if (phase_ == Phase::ready || phase_ == Phase::login) {
+            end_with({}); // the server's own error has already been passed to the client
+        }
         return;
     }
-    asks_again_ = true;
-    if (phase_ == Phase::login) {
-        login_with_server();
-    }
-    go_on();
-    asks_again_ = false;
+    end_with(why);
 }
 
-// Clears all state and waits that belong to the lost server connection. Returns the state of the ended lease.
-Lease Session::forget_server() {
-    intake_.forget_server();
-    destination_.end();
-    return std::exchange(lease_, {});
-}
-
-void Session::append_loss(std::string &out, Loss loss) {
-    bump(worker_.counters().errors);
+void append_loss(Session &session, std::string &out, Loss loss) {
+    bump(session.worker.counters().errors);
     switch (loss) {
     case Loss::unknown:
         append_error(out, "ERROR", "08007", "server connection was lost before the commit was confirmed",
@@ -365,57 +425,6 @@ void Session::append_loss(std::string &out, Loss loss) {
                      "Nothing in the transaction was committed.", "Retry the transaction.");
         break;
     }
-}
-
-// Sends the client the replies that the lost server owed, in their order.
-void Session::answer_for(const ServerConnection &server, const Lease &lost, const Interrupted &was) {
-    Loss loss = was.loss;
-    const char status = virtual_.status();
-    bool told = lost.footprint.failed() || server.skipping(); // the first batch has already had its error
-    const ExpectationQueue &expected = server.expected();
-    std::string out;
-    const auto fail = [&] {
-        if (!std::exchange(told, true)) {
-            if (loss == Loss::terminated) {
-                bump(worker_.counters().errors);
-                append_error_as(out, "ERROR", server.last_words());
-            } else {
-                append_loss(out, loss);
-            }
-            loss = status == 'E' ? Loss::aborted : loss; // later statements of the failed block get 25P02
-        }
-    };
-    const bool done = loss == Loss::finished;
-    // `open` means that the next Sync needs an error first. A server that shuts down may answer every statement of the
-    // first batch without committing. A ReadyForQuery alone would then look like a success.
-    const bool in_vain = may_have_written(lost.footprint.sent(), lost.footprint.effects()) || status == 'E';
-    bool open = loss == Loss::unknown || ((loss == Loss::rolled_back || loss == Loss::terminated) && in_vain);
-    for (size_t i = 0; i < expected.size(); i++) {
-        const Expectation &e = expected.at(i);
-        if (e.purpose != Purpose::client || e.reply == Reply::copy_end) {
-            continue;
-        }
-        const bool ours = e.reply == Reply::sync && i + 1 == expected.size() && lost.sync_is_ours;
-        if (done) {
-            append_success(out, e.reply, was.rolls_back ? "ROLLBACK" : "COMMIT");
-        } else if (e.reply != Reply::sync || open) {
-            fail();
-        }
-        open = !ends_with_ready(e.reply) || ours;
-        if (!open) {
-            end_answer(out, status);
-            told = false;
-        }
-    }
-    if (lost.exchange.held_ready() != 0) {
-        if (!done && server.transaction_status() != 'E') {
-            fail();
-        }
-        end_answer(out, status);
-        open = false;
-    }
-    discarding_ = open && !done;
-    reply(out);
 }
 
 } // namespace pgbalancer

@@ -1,15 +1,23 @@
-// server_loss.h: what the loss of a server connection means for the session that was using it. Pure.
+// server_loss.h: what the loss of a server connection means for the session that was using it.
 //
 // A lost server process takes its uncommitted work and all session state with it. A commit in progress may or may not
 // have succeeded, so it is never retried. The exception is a process that has reported its own termination: it has not
 // committed anything that it had not answered by then.
+//
+// decide_loss() is pure. The client then gets every reply that it is owed, as PostgreSQL would send it: one error per
+// batch or Query, and one ReadyForQuery per Query or Sync. A client that awaits no reply gets the error with its next
+// statement (VirtualTransaction::State::lost). Messages that were not sent yet stay in the buffer and are handled
+// normally.
 #pragma once
 
 #include "sql/classification.h"
 
 #include <cstdint>
+#include <string>
 
 namespace pgbalancer {
+
+class Session;
 
 // A bit mask of the kinds of statements that a session has sent. Queries that write nothing count as reads.
 using SentKinds = uint64_t;
@@ -66,7 +74,7 @@ struct LossView {
     uint32_t effects = 0; // the effects of those statements
 };
 
-// Session::append_loss() writes the error for the client: at once if the client waits for a reply, otherwise at its
+// append_loss() writes the error for the client: at once if the client waits for a reply, otherwise at its
 // next statement, through VirtualTransaction::lose(). LISTEN and LOCK do not count as writes.
 enum class Loss : uint8_t {
     unnoticed,   // the session continues on another connection
@@ -79,5 +87,6 @@ enum class Loss : uint8_t {
 };
 
 [[nodiscard]] Loss decide_loss(const LossView &view);
+void append_loss(Session &session, std::string &out, Loss loss);
 
 } // namespace pgbalancer

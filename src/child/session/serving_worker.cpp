@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <fmt/core.h>
 #include <sys/socket.h>
 
 namespace pgbalancer {
@@ -13,6 +14,35 @@ namespace pgbalancer {
 namespace {
 
 constexpr uint64_t kNeverSeen = UINT64_MAX; // a value that SharedState::changes() never has
+
+// relieve_door() disconnects only clients that have been logging in for at least this long.
+constexpr int64_t kPatienceMs = 1000;
+// relieve_door() examines at most this many session slots. When many clients log in, a sample is enough.
+constexpr size_t kLooks = 64;
+
+// Refuses a client without parsing its first packet. An error is a valid answer to any, even to a request for TLS.
+void refuse_unheard(const UniqueFd &fd, const ClientError &error) {
+    char unread[1024]; // unread bytes would turn the close into a TCP reset, which can overtake the error
+    (void)recv(fd.get(), unread, sizeof unread, MSG_DONTWAIT);
+    std::string out;
+    append_error(out, "FATAL", error);
+    (void)send(fd.get(), out.data(), out.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+    shutdown(fd.get(), SHUT_WR);
+}
+
+ClientError too_many_logins() {
+    return {"53300", "sorry, too many clients are logging in already",
+            "pgbalancer has reached max_login_connections or max_client_conn.", "Try again later."};
+}
+
+// The most cancel requests that a worker sends to peer pgbalancers in one tick.
+constexpr int kMostDistantCancels = 50;
+// How long the sender waits for peer pgbalancers, which do not reply. Enough to reach their servers in a local network.
+constexpr int64_t kDistantCancelMs = 200;
+// The sender waits this much longer than connect_timeout, and then gives up: the target's worker may have died.
+constexpr int64_t kLostCancelMs = 2000;
+
+bool is_unauthenticated(const Session &session) { return session.phase() <= Phase::refused; }
 
 } // namespace
 
@@ -79,25 +109,22 @@ void ServingWorker::on_write_lease() {
 }
 
 void ServingWorker::on_fetched(uint32_t session, uint64_t identity, const FetchedSecret &answer) {
-    Session *asker = this->session(session);
-    if (asker != nullptr && asker->identity() == identity) {
-        asker->on_fetched(answer);
+    if (Session *asker = find({session, identity})) {
+        asker->login.on_fetched(*asker, answer);
         to_clients().flush();
     }
 }
 
 void ServingWorker::on_looked_up(uint32_t session, uint64_t identity, const std::string *host_name) {
-    Session *asker = this->session(session);
-    if (asker != nullptr && asker->identity() == identity) {
-        asker->on_looked_up(host_name);
+    if (Session *asker = find({session, identity})) {
+        asker->login.on_looked_up(*asker, host_name);
         to_clients().flush();
     }
 }
 
 void ServingWorker::on_checked(uint32_t session, uint64_t identity, const LoginAnswer &answer) {
-    Session *asker = this->session(session);
-    if (asker != nullptr && asker->identity() == identity) {
-        asker->on_checked(answer);
+    if (Session *asker = find({session, identity})) {
+        asker->login.on_checked(*asker, answer);
         to_clients().flush();
     }
 }
@@ -115,11 +142,18 @@ std::optional<uint32_t> ServingWorker::find_place() {
     return std::nullopt;
 }
 
+Session &ServingWorker::add_session(uint32_t index, UniqueFd fd, std::unique_ptr<Login> login) {
+    sessions_[index] = std::make_unique<Session>(*this, std::move(fd), index, std::move(login));
+    session_count_++;
+    bump(counters().sockets);
+    return *sessions_[index];
+}
+
 // Closes the session that has been silent longest among those that have not authenticated.
 void ServingWorker::end_a_stranger() {
     Session *oldest = nullptr;
     for (const auto &session : sessions_) {
-        if (session != nullptr && session->is_stranger() &&
+        if (session != nullptr && is_unauthenticated(*session) &&
             (oldest == nullptr || session->activity_ms() < oldest->activity_ms())) {
             oldest = session.get();
         }
@@ -136,15 +170,13 @@ bool ServingWorker::take_over(UniqueFd fd, std::string_view state) {
         index = find_place();
     }
     if (!index) {
-        Session::lose(*this, state);
+        SessionTransfer::discard(*this, state);
         bump(counters().disconnections);
         return false;
     }
-    sessions_[*index] = std::make_unique<Session>(*this, std::move(fd), *index, nullptr);
-    session_count_++;
-    bump(counters().sockets);
-    if (!sessions_[*index]->arrive(state)) {
-        sessions_[*index]->close();
+    Session &added = add_session(*index, std::move(fd), nullptr);
+    if (!SessionTransfer::restore(added, state)) {
+        added.close();
         return false;
     }
     return true;
@@ -163,14 +195,11 @@ void ServingWorker::take_tls_client(UniqueFd fd, const TlsClientBody &about) {
         bump(counters().disconnections);
         return;
     }
-    sessions_[*index] =
-        std::make_unique<Session>(*this, std::move(fd), *index, make_login(client->address, about.has_asked));
+    Session &added = add_session(*index, std::move(fd), make_login(client->address, about.has_asked));
     if (about.proxied) {
         proxied().add(*index, *client);
     }
-    session_count_++;
-    bump(counters().sockets);
-    sessions_[*index]->begin_tls();
+    added.login.begin_tls(added);
 }
 
 void ServingWorker::session_closed(Session &session) {
@@ -182,32 +211,7 @@ void ServingWorker::session_closed(Session &session) {
     drop(counters().sockets);
 }
 
-// PART
-// the limits on clients that are logging in ("at the door"), and ending slow logins to make room.
-
-namespace {
-
-// relieve_door() disconnects only clients that have been logging in for at least this long.
-constexpr int64_t kPatienceMs = 1000;
-// relieve_door() examines at most this many session slots. When many clients log in, a sample is enough.
-constexpr size_t kLooks = 64;
-
-// Refuses a client without parsing its first packet. An error is a valid answer to any, even to a request for TLS.
-void refuse_unheard(const UniqueFd &fd, const ClientError &error) {
-    char unread[1024]; // unread bytes would turn the close into a TCP reset, which can overtake the error
-    (void)recv(fd.get(), unread, sizeof unread, MSG_DONTWAIT);
-    std::string out;
-    append_error(out, "FATAL", error);
-    (void)send(fd.get(), out.data(), out.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
-    shutdown(fd.get(), SHUT_WR);
-}
-
-ClientError too_many_logins() {
-    return {"53300", "sorry, too many clients are logging in already",
-            "pgbalancer has reached max_login_connections or max_client_conn.", "Try again later."};
-}
-
-} // namespace
+// -- The limits on clients that are logging in, and ending slow logins to make room.
 
 ClientError too_many_clients() {
     return {"53300", "sorry, too many clients already", "pgbalancer has reached max_client_conn.",
@@ -227,13 +231,11 @@ void ServingWorker::add_client(UniqueFd fd, const PeerAddress &address) {
         bump(counters().disconnections);
         return;
     }
-    sessions_[*index] = std::make_unique<Session>(*this, std::move(fd), *index, make_login(address, false));
-    session_count_++;
-    bump(counters().sockets);
+    Session &added = add_session(*index, std::move(fd), make_login(address, false));
     if (proxied) {
-        sessions_[*index]->start_proxied();
+        added.login.start_proxied(added);
     } else {
-        sessions_[*index]->start_accepted();
+        added.login.start_accepted(added);
     }
 }
 
@@ -249,7 +251,7 @@ std::optional<ClientError> ServingWorker::too_many_from(const PeerAddress &addre
         return std::nullopt;
     }
     note_refusal("max_login_connections_per_address", address);
-    return ClientError{"53300", "too many connections from " + address.text() + " are logging in",
+    return ClientError{"53300", fmt::format("too many connections from {} are logging in", address.text()),
                        "The address has reached pgbalancer's max_login_connections_per_address.", "Try again later."};
 }
 
@@ -274,8 +276,8 @@ bool ServingWorker::relieve_door(bool counted) {
     for (size_t i = 0; i < kLooks && i < sessions_.size(); i++) {
         next_to_leave_ = (next_to_leave_ + 1) % sessions_.size();
         Session *session = sessions_[next_to_leave_].get();
-        if (session != nullptr && session->is_stranger() && now_ms() - session->came_ms() >= kPatienceMs &&
-            (!counted || session->is_authenticating())) {
+        if (session != nullptr && is_unauthenticated(*session) && now_ms() - session->login.came_ms() >= kPatienceMs &&
+            (!counted || session->phase() >= Phase::authenticating)) {
             note_refusal(counted ? "max_client_conn" : "max_login_connections", PeerAddress());
             session->end(too_many_logins());
             return true;
@@ -293,20 +295,7 @@ void ServingWorker::note_refusal(const char *limit, const PeerAddress &address) 
     }
 }
 
-// PART
-// passing a cancel request to the worker that has the target session, and notifying the sender when
-// the request has taken effect.
-
-namespace {
-
-// The most cancel requests that a worker sends to peer pgbalancers in one tick.
-constexpr int kMostDistantCancels = 50;
-// How long the sender waits for peer pgbalancers, which do not reply. Enough to reach their servers in a local network.
-constexpr int64_t kDistantCancelMs = 200;
-// The sender waits this much longer than connect_timeout, and then gives up: the target's worker may have died.
-constexpr int64_t kLostCancelMs = 2000;
-
-} // namespace
+// -- Passing a cancel request to the worker of its session, and notifying the sender when it has taken effect.
 
 void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool terminates) {
     const CancelBody request{
@@ -322,7 +311,7 @@ void ServingWorker::route_cancel(const Session &sender, uint64_t key, bool termi
                    .session = sender.index()}};
     awaited_cancels_.push_back({request.sender, now_ms() + config().connect_timeout.count() + kLostCancelMs});
     if (!pass_cancel(request)) {
-        cancel_again({.request = request, .by_client = sender.is_stranger()});
+        cancel_again({.request = request, .by_client = is_unauthenticated(sender)});
     }
 }
 
@@ -415,8 +404,7 @@ void ServingWorker::on_cancel_done(const CancelSender &sender) {
         return;
     }
     awaited_cancels_.erase(awaited);
-    Session *waiting = session(sender.session);
-    if (waiting != nullptr && waiting->identity() == sender.identity) {
+    if (Session *waiting = find({sender.session, sender.identity})) {
         waiting->on_cancel_done();
         to_clients().flush();
     }

@@ -35,7 +35,7 @@ class ServingWorker : public Worker {
         }
     }
 
-    // -- Admitting new clients (admission.cpp).
+    // -- Admitting new clients.
     void add_client(UniqueFd fd, const PeerAddress &address);
     // Returns the error to send if this address has reached max_login_connections_per_address.
     std::optional<ClientError> too_many_from(const PeerAddress &address);
@@ -49,6 +49,11 @@ class ServingWorker : public Worker {
     [[nodiscard]] bool take_over(UniqueFd fd, std::string_view state);
     void session_closed(Session &session);
     Session *session(uint32_t index) { return index < sessions_.size() ? sessions_[index].get() : nullptr; }
+    // Returns null if the session has ended.
+    Session *find(const SessionId &id) {
+        Session *found = session(id.index);
+        return found != nullptr && found->identity() == id.identity ? found : nullptr;
+    }
     uint32_t session_slots() const { return static_cast<uint32_t>(sessions_.size()); }
     // Calls `visit` for each session. `visit` may close sessions, and new sessions may be added meanwhile.
     template <class Visit> void for_each_session(Visit visit) {
@@ -64,15 +69,12 @@ class ServingWorker : public Worker {
     bool draining() const { return draining_; }
 
     // While clients should move to another worker (handover.h), each session offers itself when its transaction ends.
-    struct Offer {
-        uint32_t index;
-        uint64_t identity;
-    };
+    using Offer = SessionId;
     bool wants_offers() const { return wants_offers_; }
     void want_offers(bool wanted) { wants_offers_ = wanted; }
     void offer(const Session &session) { offered_.push_back({session.index(), session.identity()}); }
     std::vector<Offer> take_offers() { return std::exchange(offered_, {}); }
-    // Queues a session that wants TLS. Handover moves it to another worker, or calls Session::begin_tls() here.
+    // Queues a session that wants TLS. Handover moves it to another worker, or calls ClientLogin::begin_tls() here.
     void offer_for_tls(const Session &session) { tls_offers_.push_back({session.index(), session.identity()}); }
     std::vector<Offer> take_tls_offers() { return std::exchange(tls_offers_, {}); }
     void take_tls_client(UniqueFd fd, const TlsClientBody &about);
@@ -82,7 +84,7 @@ class ServingWorker : public Worker {
     // A client has logged in to this pool. If its password is new, the other workers need it for their open sessions.
     virtual void share_secret(Pool &pool) = 0;
 
-    // -- Cancel requests (cancel_routing.cpp).
+    // -- Cancel requests.
     // Sends a cancel request to the session with this key. The sender then gets on_cancel_done(), perhaps at once.
     void route_cancel(const Session &sender, uint64_t key, bool terminates = false);
     void on_cancel_done(const CancelSender &sender) override;
@@ -108,6 +110,7 @@ class ServingWorker : public Worker {
   private:
     void take_up_changes();
     std::optional<uint32_t> find_place();
+    Session &add_session(uint32_t index, UniqueFd fd, std::unique_ptr<Login> login);
     void end_a_stranger();
     std::unique_ptr<Login> make_login(const PeerAddress &address, bool has_asked_for_tls);
     bool is_door_full();

@@ -1,57 +1,46 @@
+// session.cpp: a session's socket, its end, cancel requests, and the events that come from its pool and its server
+// connection. statement.cpp handles the client's messages.
 #include "child/session/session.h"
 
-#include "child/pool/pool.h"
-#include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
-#include "common/log.h"
 
 #include <cerrno>
+#include <optional>
 #include <poll.h>
 #include <sys/socket.h>
 #include <utility>
 
 namespace pgbalancer {
 
-namespace {
-
-// The most unprocessed input allowed before login: one login message plus one recv().
-constexpr size_t kMaxLoginBytes = 66000;
-
-} // namespace
-
-Session::Session(ServingWorker &worker, UniqueFd fd, uint32_t index, std::unique_ptr<Login> login)
-    : settings_(worker.no_settings()), identity_(worker.next_session_identity()), index_(index),
-      activity_ms_(worker.now_ms()), worker_(worker), login_(std::move(login)),
-      registration_(worker.shared(), worker.index(), index) {
+Session::Session(ServingWorker &owner, UniqueFd fd, uint32_t index, std::unique_ptr<Login> new_login)
+    : worker(owner), login(std::move(new_login)), registration(owner.shared(), owner.index(), index),
+      settings(owner.no_settings()), index_(index), identity_(owner.next_session_identity()),
+      activity_ms_(owner.now_ms()) {
     fd_ = std::move(fd);
 }
 
-Session::~Session() { worker_.to_clients().forget(*this); }
+Session::~Session() { worker.to_clients().forget(*this); }
+
+// -- The socket.
 
 void Session::start() {
-    if (phase_ == Phase::startup && worker_.tls() != nullptr) {
-        await_first_byte();
+    if (phase_ == Phase::startup && worker.tls() != nullptr) {
+        // Peek at the first byte. A client may start TLS without asking first, and then OpenSSL must read that byte.
+        io_.arm<&Session::on_login_io>(worker.loop(), fd_.get(), EV_READ, this);
     } else {
         wait_for(EV_READ);
     }
 }
 
-// Starts a new client and reads at once. Its first packet has usually arrived already, so this saves a loop turn.
-void Session::start_accepted() {
-    start();
-    if (worker_.tls() != nullptr) {
-        on_first_byte(EV_READ);
-    } else {
-        on_io(EV_READ);
-    }
-}
+// Handles a socket event before the startup packet: the proxy's header, the first byte, or a step of the TLS handshake.
+void Session::on_login_io(short) { login.on_io(*this); }
 
 void Session::change_interest(short what) {
     if (io_.interest() != what) {
         if (what == 0) {
             io_.disarm();
         } else {
-            io_.arm<&Session::on_io>(worker_.loop(), fd_.get(), what, this);
+            io_.arm<&Session::on_io>(worker.loop(), fd_.get(), what, this);
         }
     }
     if ((what & EV_READ) != 0) {
@@ -66,7 +55,7 @@ void Session::update_interest() {
         return;
     }
     const bool closing = phase_ == Phase::closing;
-    const short read = closing || intake_.ended() || !intake_.may_go_on() ? short{0} : short{EV_READ};
+    const short read = closing || buffer.ended() || !buffer.may_go_on() ? short{0} : short{EV_READ};
     wait_for(static_cast<short>(read | (blocked() || closing ? EV_WRITE : 0)));
 }
 
@@ -82,15 +71,15 @@ void Session::on_blocked() {
 }
 
 void Session::on_io(short what) {
-    if (what == EV_READ && read_with_others(worker_.turn_receives())) {
+    if (what == EV_READ && read_with_others(worker.turn_receives())) {
         return;
     }
     if ((what & EV_WRITE) != 0 && (blocked() || phase_ == Phase::closing)) {
-        if (!write_pending(&worker_.counters().client_bytes_out)) {
+        if (!write_pending(&worker.counters().client_bytes_out)) {
             close();
             return;
         }
-        activity_ms_ = worker_.now_ms();
+        activity_ms_ = worker.now_ms();
         if (!blocked()) {
             if (phase_ == Phase::closing) {
                 if (has_left()) {
@@ -102,7 +91,7 @@ void Session::on_io(short what) {
             if (server_ != nullptr) {
                 server_->resume_reading();
             }
-            if (intake_.waits_for(Wait::client)) {
+            if (buffer.waits_for(Wait::client)) {
                 resume(Wait::client);
             }
         }
@@ -111,23 +100,23 @@ void Session::on_io(short what) {
         read_some();
         read_more_soon();
     }
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    worker.to_servers().flush();
+    worker.to_clients().flush();
 }
 
 void Session::read_some() {
     if (broken()) {
-        gone();
+        on_client_gone();
         return;
     }
-    if (!intake_.may_go_on() || phase_ == Phase::closing) {
+    if (!buffer.may_go_on() || phase_ == Phase::closing) {
         update_interest();
         return;
     }
-    char *scratch = worker_.client_scratch();
-    const ssize_t n = receive({scratch, Worker::kScratchBytes});
+    char *scratch = worker.client_scratch();
+    const ssize_t n = Endpoint::receive({scratch, Worker::kScratchBytes});
     if (n > 0) {
-        take_in({scratch, static_cast<size_t>(n)});
+        receive({scratch, static_cast<size_t>(n)});
     } else {
         on_nothing_read(n);
     }
@@ -136,25 +125,31 @@ void Session::read_some() {
 void Session::on_received(const char *bytes, ssize_t result) {
     const bool takes = is_open() && !broken();
     if (takes && result > 0) {
-        take_in({bytes, static_cast<size_t>(result)}); // buffers the bytes if the session must wait by now
+        receive({bytes, static_cast<size_t>(result)}); // buffers the bytes if the session must wait by now
         if (reads_much() && is_open()) {
             read_some();
         }
-    } else if (takes && result != -EINTR && intake_.may_go_on()) {
+    } else if (takes && result != -EINTR && buffer.may_go_on()) {
         errno = static_cast<int>(-result);
         on_nothing_read(result);
     } else {
         read_some();
     }
     read_more_soon();
-    worker_.to_servers().flush();
-    worker_.to_clients().flush();
+    worker.to_servers().flush();
+    worker.to_clients().flush();
 }
 
 // Schedules a read if OpenSSL has buffered data, because no socket event announces that data.
 void Session::read_more_soon() {
     if (tls_ != nullptr && tls_->has_unread()) {
-        worker_.tls_turns().queue_reading(*this);
+        worker.tls_turns().queue_reading(*this);
+    }
+}
+
+void Session::read_unread() {
+    if (tls_ != nullptr && tls_->has_unread() && (io_.interest() & EV_READ) != 0) {
+        on_io(EV_READ);
     }
 }
 
@@ -164,147 +159,211 @@ void Session::on_nothing_read(ssize_t n) {
     }
     if (n == 0 && must_finish_first()) {
         // The client may have closed only its sending side. Answer its requests first, as PostgreSQL would.
-        intake_.end();
+        buffer.end();
         wait_for(blocked() ? EV_WRITE : short{0});
         return;
     }
     if (n < 0 && tls_ != nullptr && !tls_->problem().empty()) {
-        end_encryption(tls_->problem());
+        // The client's requests stay unanswered, but an error can still be sent.
+        log_at(LogLevel::notice, "session {}: disconnecting client {} after an SSL error: {}", index_, client_address(),
+               tls_->problem());
+        end({"08006", "SSL error: " + tls_->problem()});
         return;
     }
-    gone();
+    on_client_gone();
 }
 
-void Session::take_in(std::string_view fresh) {
-    bump(worker_.counters().client_bytes_in, fresh.size());
-    activity_ms_ = worker_.now_ms();
-    worker_.catch_up();
-    if (is_open()) {
-        take(fresh);
-    }
+void Session::reply(std::string_view bytes) { worker.to_clients().add_copy(*this, bytes); }
+
+std::optional<PeerSocket> Session::client_socket() const {
+    const PeerSocket *proxied = worker.proxied().find(index_);
+    return proxied != nullptr ? *proxied : PeerSocket::of_peer(fd_.get());
 }
 
-void Session::take(std::string_view fresh) {
-    const auto handle = [this](std::string_view bytes) {
-        const size_t taken = process(bytes);
-        worker_.to_servers().flush();
-        return is_open() ? taken : Intake::kOver;
-    };
-    if (intake_.take(fresh, handle)) {
-        process_buffered();
-    }
+std::string Session::client_address() const {
+    const auto known = client_socket();
+    return known ? known->address.text() : std::string();
 }
 
-void Session::process_buffered() {
-    intake_.work_off([this](std::string_view bytes) {
-        const size_t taken = process(bytes);
-        worker_.to_servers().flush();
-        worker_.to_clients().flush();
-        return is_open() ? taken : Intake::kOver;
-    });
+// -- Waiting, and continuing afterwards.
+
+// Stops reading from the client until resume() is called with the same reason.
+void Session::pause_input(Wait reason) {
+    buffer.await(reason);
+    update_interest();
 }
 
+// Ends one reason to wait. If it was the last one, the session handles its buffered input.
 void Session::resume(Wait reason) {
-    if (!intake_.over(reason) || !intake_.may_go_on() || !is_open()) {
+    if (!buffer.over(reason) || !buffer.may_go_on() || !is_open()) {
         return;
     }
-    intake_.go_on();
+    buffer.go_on();
     process_buffered();
     if (phase_ != Phase::closed) {
         update_interest();
     }
 }
 
-// Whether the server has requests that will finish without more client input. False while a message is being streamed.
-bool Session::must_finish_first() const {
-    return server_ != nullptr && intake_.rest() == 0 && server_->ends_by_itself();
-}
-
-void Session::go_on() {
-    if (intake_.ended() && !(destination_.is_retried() && server_ == nullptr)) {
+// Handles the buffered input if nothing holds it up, or ends the session if its client has hung up.
+void Session::handle_input() {
+    if (buffer.ended() && !(destination.is_retried() && server_ == nullptr)) {
         if (!must_finish_first()) {
-            gone();
+            on_client_gone();
         }
         return;
     }
-    if (phase_ == Phase::ready && intake_.may_go_on()) {
+    if (phase_ == Phase::ready && buffer.may_go_on()) {
         process_buffered();
         update_interest();
     }
 }
 
-size_t Session::process(std::string_view data) {
-    if (is_replication() && phase_ == Phase::ready && server_ != nullptr) {
-        server_->send(data);
-        worker_.to_servers().flush();
-        if (server_->blocked()) {
-            intake_.await(Wait::server);
-        }
-        return data.size();
+// Called when the server needs more input before it can answer: it skips messages until Sync, or has begun COPY IN.
+void Session::on_server_needs_input() {
+    if (buffer.over(Wait::ready)) {
+        this_lease.go_on_after_ready = true;
     }
-    if (phase_ != Phase::ready) {
-        const size_t taken = process_login(data);
-        if (phase_ != Phase::ready) {
-            if (data.size() - taken > kMaxLoginBytes) {
-                end("08P01", "client sent too much data before authentication");
-            }
-            return taken;
-        }
-        return taken; // the bytes after the login are processed later, from the buffer
+}
+
+bool Session::may_send_sync() {
+    if (buffer.forwards()) {
+        buffer.postpone(Intake::Then::barrier_and_sync);
+        return false;
     }
-    size_t pos = 0;
-    while (pos < data.size() && intake_.may_go_on() && phase_ == Phase::ready) {
-        if (intake_.rest() > 0) {
-            const size_t n = std::min(intake_.rest(), data.size() - pos);
-            if (intake_.forwards() && server_ != nullptr) {
-                if (lease_.unsettled && lease_.unsettled->large) {
-                    note_settings_in_large(data.substr(pos, n), n < intake_.rest());
-                }
-                server_->send(data.substr(pos, n));
-                if (server_->blocked()) {
-                    intake_.await(Wait::server);
-                }
-            }
-            pos += n;
-            intake_.pass(n);
-            on_streamed();
-            continue;
-        }
-        if (data.size() - pos < kHeaderBytes) {
-            break;
-        }
-        const size_t taken = handle(read_header(data.data() + pos), data.substr(pos));
-        if (taken == 0) {
-            break;
-        }
-        pos += taken;
-        if (waiting_statement_) {
-            waiting_statement_ = {}; // the Query that waited was skipped or refused
-        }
-        destination_.handled(taken);
-        if (blocked()) {
-            intake_.await(Wait::client); // stop reading, so that pgbalancer's own answers do not pile up
-        }
+    return true;
+}
+
+void Session::on_replies_drained() {
+    activity_ms_ = worker.now_ms(); // the client's idle time starts now
+    if (buffer.waits_for(Wait::queue) && server_ != nullptr && !server_->queue_full()) {
+        resume(Wait::queue);
     }
-    // Flush before the session pauses: the output may point into `data`, so it must be sent or buffered now.
-    worker_.to_servers().flush();
+    resume(Wait::outcome);
+    if (std::exchange(this_lease.go_on_after_ready, false) || buffer.ended()) {
+        handle_input();
+    }
+}
+
+// -- Waiting for a server connection.
+
+int Session::wanted_node() const {
+    if (destination.is_chosen()) {
+        return destination.route().node;
+    }
+    const int standby = phase_ == Phase::login && pins_ == kNotPinned ? worker.pools().node_for_logins() : -1;
+    return standby >= 0 ? standby : worker.pools().primary();
+}
+
+void Session::on_lease(ServerConnection &server) {
+    attach(server);
+    if (phase_ == Phase::login) {
+        buffer.over(Wait::lease);
+        if (buffer.may_go_on()) {
+            login.complete(*this);
+            worker.to_clients().flush();
+        }
+        handle_input();
+        return;
+    }
+    resume(Wait::lease);
+}
+
+void Session::look_again() {
+    if (!waiting()) {
+        return;
+    }
+    asks_again_ = true;
+    if (phase_ == Phase::login) {
+        buffer.over(Wait::lease);
+        login.ask_server(*this);
+        handle_input();
+    } else {
+        resume(Wait::lease);
+    }
+    asks_again_ = false;
+}
+
+// Repeats the step that needs a server connection. With `keeps_time`, the time that the session has waited still
+// counts.
+void Session::ask_again(bool keeps_time) {
+    asks_again_ = keeps_time;
+    if (phase_ == Phase::login) {
+        login.ask_server(*this);
+    }
+    handle_input();
+    asks_again_ = false;
+}
+
+// Leaves the queue for a server connection, if the session is in it.
+void Session::stop_waiting() {
+    if (waiting()) {
+        worker.pools().withdraw(*this);
+        buffer.over(Wait::lease);
+    }
+}
+
+void Session::give_up_waiting(ClientError error) {
+    if (phase_ != Phase::ready && phase_ != Phase::login) {
+        return;
+    }
+    stop_waiting();
+    buffer.over(Wait::hold);
+    // The detail may name a database or a host. Before the login is complete, PostgreSQL converts nothing either.
+    if (phase_ == Phase::ready) {
+        error.detail = in_client_encoding(error.detail, settings.client_encoding());
+    }
+    errors.fail_waiting(*this, error);
+}
+
+void Session::on_lease_failed(std::string_view report_body) {
+    buffer.over(Wait::lease);
+    server_ = nullptr;
+    end_with_report(*this, report_body);
+}
+
+void Session::set_pins(uint16_t pins) {
+    if (pins_ == pins) {
+        return;
+    }
+    pins_ = pins;
     if (server_ != nullptr) {
-        if (server_->copies_input()) {
-            server_->copy_input(data.substr(0, pos));
-        }
-        if (server_->blocked()) {
-            intake_.await(Wait::server);
-        }
+        server_->publish_info(pin_reason_text(pins));
+        server_->publish_lease();
     }
-    return pos;
+}
+
+// Takes the server connection from the session, and returns it, or null. The caller gives it back or abandons it.
+ServerConnection *Session::detach() {
+    ServerConnection *server = std::exchange(server_, nullptr);
+    this_lease.statements.mean_the_same();
+    if (server != nullptr) {
+        drop(worker.counters().active_connections);
+        worker.topology().lease_ends(server->node());
+        if (this_lease.changes.any()) {
+            this_lease.changes.assume_committed(*this, *server);
+        }
+        if (this_lease.footprint.may(kDdl)) { // the DDL may have been committed, too
+            this_lease.changes.publish_ddl(*this);
+        }
+        publish_altered_defaults(*this); // changed defaults may have been committed, too
+    }
+    return server;
+}
+
+// -- The end of the session.
+
+// Whether the server has requests that will finish without more client input. False while a message is being streamed.
+bool Session::must_finish_first() const {
+    return server_ != nullptr && buffer.rest() == 0 && server_->ends_by_itself();
 }
 
 // The client has hung up, or the connection broke.
-void Session::gone() {
-    if (worker_.config().log_disconnections && registration_.shown()) {
+void Session::on_client_gone() {
+    if (worker.config().log_disconnections && registration.shown()) {
         log_at(LogLevel::log, "session {}: client {} disconnected", index_, client_address());
     }
-    worker_.to_clients().flush(); // send the answers that are already queued
+    worker.to_clients().flush(); // send the answers that are already queued
     send_at_once();
     if ((blocked() || !has_left()) && !broken()) {
         end_with({}); // the client may still be reading, so close only after the output is sent
@@ -325,49 +384,54 @@ bool Session::has_vanished() {
         return true;
     }
     static constexpr std::string_view kKnown = "server_version";
-    const std::string *value = settings_.told()->find(kKnown);
+    const std::string *value = settings.told()->find(kKnown);
     if (value != nullptr && !blocked() && !server_->mid_reply()) {
         std::string out;
         append_parameter_status(out, kKnown, *value);
         reply(out);
-        worker_.to_clients().flush();
-        activity_ms_ = worker_.now_ms(); // delays the next such test
+        worker.to_clients().flush();
+        activity_ms_ = worker.now_ms(); // delays the next such test
     }
     return false;
 }
 
 bool Session::is_worth_finishing(const ServerConnection &server) const {
-    if (wishes().cancel_abandoned || terminated_) {
+    if (options.now().cancel_abandoned || terminated_) {
         return false;
     }
     const bool in_block =
-        server.transaction_status() != 'I' || lease_.footprint.has_sent(sent_kind(StatementKind::begin));
-    return will_be_committed(lease_.footprint.sent(), in_block, server.ends_by_itself() && !mid_message());
+        server.transaction_status() != 'I' || this_lease.footprint.has_sent(sent_kind(StatementKind::begin));
+    return will_be_committed(this_lease.footprint.sent(), in_block, server.ends_by_itself() && !buffer.forwards());
+}
+
+bool Session::leaves_unknown_state() const {
+    return (pins_ & (kPinnedByLoad | kPinnedByUnknown)) != 0 ||
+           this_lease.footprint.ever_may(kPinLoad | kPinSession | kPinTempObject);
 }
 
 void Session::close() {
     if (phase_ == Phase::closed) {
         return;
     }
-    worker_.to_servers().flush();
-    worker_.to_clients().forget(*this);
-    worker_.turn_receives().forget(*this);
+    worker.to_servers().flush();
+    worker.to_clients().forget(*this);
+    worker.turn_receives().forget(*this);
     send_at_once();
     if (phase_ == Phase::authenticating) {
-        worker_.checks().forget(index_, identity());
+        worker.checks().forget(index_, identity());
     }
     phase_ = Phase::closed;
     if (waiting()) {
-        worker_.pools().withdraw(*this);
+        worker.pools().withdraw(*this);
     }
-    if (owns_sequences_) {
-        worker_.pools().disown(*this);
+    if (sequences.any_on_servers()) {
+        worker.pools().disown(*this);
     }
     if (ServerConnection *server = detach()) {
         server->abandon();
     }
-    registration_.hide();
-    registration_.give_places_back();
+    registration.hide();
+    registration.give_places_back();
     if (pool_ != nullptr) {
         pool_->session_removed();
     }
@@ -377,17 +441,13 @@ void Session::close() {
             tls_->say_goodbye();
         }
         tls_.reset();
-        drop(worker_.counters().tls_clients);
+        drop(worker.counters().tls_clients);
     }
     fd_.reset();
-    intake_.clear();
+    buffer.clear();
     pending_.clear();
-    worker_.session_closed(*this);
-    bump(worker_.counters().disconnections);
-}
-
-void Session::end(std::string_view sqlstate, std::string_view message) {
-    end({std::string(sqlstate), std::string(message)});
+    worker.session_closed(*this);
+    bump(worker.counters().disconnections);
 }
 
 void Session::end(const ClientError &error) {
@@ -397,20 +457,17 @@ void Session::end(const ClientError &error) {
 }
 
 void Session::end_with(std::string_view messages) {
-    if (phase_ == Phase::closed || phase_ == Phase::closing) {
+    if (!is_open()) {
         return;
     }
     if (!messages.empty() && phase_ != Phase::handshake && (server_ == nullptr || !server_->mid_reply())) {
-        worker_.to_clients().add_copy(*this, messages);
-        bump(worker_.counters().errors);
+        worker.to_clients().add_copy(*this, messages);
+        bump(worker.counters().errors);
     }
-    worker_.to_clients().flush();
+    worker.to_clients().flush();
     send_at_once();
     phase_ = Phase::closing;
-    if (waiting()) {
-        worker_.pools().withdraw(*this);
-        intake_.over(Wait::lease);
-    }
+    stop_waiting();
     if (ServerConnection *server = detach()) {
         server->abandon();
     }
@@ -426,95 +483,50 @@ void Session::end_with(std::string_view messages) {
         close();
         return;
     }
-    activity_ms_ = worker_.now_ms();
-    intake_.clear();
+    activity_ms_ = worker.now_ms();
+    buffer.clear();
     update_interest();
 }
 
-void Session::reply(std::string_view bytes) { worker_.to_clients().add_copy(*this, bytes); }
+// Ends the session with the fields of a server's ErrorResponse, at severity FATAL.
+void end_with_report(Session &session, std::string_view report_body) {
+    std::string out;
+    append_error_as(out, "FATAL", report_body);
+    session.end_with(out);
+}
 
-void Session::protocol_violation(std::string_view message) { end("08P01", message); }
+// -- Cancel requests.
 
 bool Session::cancel(const CancelSender &sender) {
-    bump(worker_.counters().cancels);
-    if (is_kept_waiting() && phase_ == Phase::ready) {
+    bump(worker.counters().cancels);
+    if (is_kept_waiting(*this) && phase_ == Phase::ready) {
         give_up_waiting({"57014", "canceling statement due to user request"});
         return false;
     }
-    if (lease_.exchange.held_ready() != 0) {
+    if (this_lease.exchange.held_ready() != 0) {
         return false; // the statement has finished, so PostgreSQL would ignore the cancel too
     }
-    if (intake_.waits_for(Wait::exchange)) {
-        lease_.exchange.postpone_cancel(); // the cancel is for the client's statement, which is not sent yet
+    if (buffer.waits_for(Wait::exchange)) {
+        this_lease.exchange.postpone_cancel(); // the cancel is for the client's statement, which is not sent yet
         return false;
     }
     // pgbalancer does not know what a replication connection runs, so its cancel requests are always forwarded.
     return server_ != nullptr && (!server_->expected().empty() || is_replication()) &&
-           worker_.pools().cancels().send(*server_, sender);
+           worker.pools().cancels().send(*server_, sender);
 }
 
 void Session::terminate() {
     terminated_ = true;
-    end("57P01", "terminating connection due to administrator command");
+    end({"57P01", "terminating connection due to administrator command"});
 }
 
 // A cancel request's connection is closed only here, after the request has taken effect. PostgreSQL does the same, and
 // drivers send their next statement when that connection closes.
 void Session::on_cancel_done() {
     if (phase_ == Phase::ready) {
-        on_signal_done();
+        on_signal_done(*this);
     } else {
         close();
-    }
-}
-
-// -- Called by the leased server connection.
-
-void Session::on_server_closed(ServerConnection &server, std::string_view why) {
-    detach();
-    if (lease_.drew) {
-        lose_numbers();
-    }
-    if (phase_ == Phase::ready && read_can_go_elsewhere(server)) {
-        run_on_primary(server);
-        go_on();
-        return;
-    }
-    if (server.lost() && !server.mid_reply()) {
-        if (phase_ == Phase::ready) {
-            on_server_lost(server);
-            return;
-        }
-        if (phase_ == Phase::login) {
-            forget_server();
-            try_elsewhere();
-            return;
-        }
-    }
-    if (why.empty()) {
-        if (phase_ == Phase::ready || phase_ == Phase::login) {
-            end_with({}); // the server's own error has already been passed to the client
-        }
-        return;
-    }
-    end_with(why);
-}
-
-void Session::on_server_blocked() {
-    intake_.await(Wait::server);
-    update_interest();
-}
-
-void Session::on_server_unblocked() { resume(Wait::server); }
-
-void Session::on_replies_drained() {
-    activity_ms_ = worker_.now_ms(); // the client's idle time starts now
-    if (intake_.waits_for(Wait::queue) && server_ != nullptr && !server_->queue_full()) {
-        resume(Wait::queue);
-    }
-    resume(Wait::outcome);
-    if (std::exchange(lease_.go_on_after_ready, false) || intake_.ended()) {
-        go_on();
     }
 }
 

@@ -2,12 +2,9 @@
 //
 // The state is everything that a session has between two transactions. It has no references into the worker: interned
 // texts are sent in full and interned again. Both workers run the same binary, so plain structs are copied bytewise.
-#include "child/pool/pool.h"
-#include "child/protocol/kernel_tls.h"
+#include "child/protocol/tls_stream.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
 
-#include <algorithm>
 #include <cstring>
 #include <type_traits>
 #include <utility>
@@ -137,48 +134,53 @@ class StateReader {
 // Whether the session can move. It must be between two transactions, with nothing in progress. It must have no state
 // that only this worker knows: state on a server connection, OpenSSL's state, or custom settings. A session that waits
 // for a server connection can move, because its message is simply handled again, as in look_again().
-bool Session::may_leave() {
-    const bool waits_only = intake_.waits_only_for(Wait::lease) && worker_.pools().away_since_ms(wanted_node()) == 0;
-    const bool idle = (phase_ == Phase::ready || (phase_ == Phase::login && waits_only)) && server_ == nullptr &&
-                      virtual_.none() && !blocked() && !waits_to_send() &&
-                      (waits_only || (intake_.may_go_on() && intake_.empty())) && !intake_.ended() && !broken() &&
-                      !discarding_ && intake_.rest() == 0 && !destination_.is_retried();
-    return idle && (tls_ == nullptr || tls_->terms() != nullptr) && pins_ == kNotPinned && !owns_sequences_ &&
-           !statements_.real_names() && !settings_.needs_birth() && !settings_.chose_role() &&
-           statements_.named().size() <= kMostStatements && statements_.settled() && !settings_.has_custom();
+bool SessionTransfer::may_leave(Session &session) {
+    const bool waits_only =
+        session.buffer.waits_only_for(Wait::lease) && session.worker.pools().away_since_ms(session.wanted_node()) == 0;
+    const bool idle = (session.phase() == Phase::ready || (session.phase() == Phase::login && waits_only)) &&
+                      session.server() == nullptr && session.transaction.none() && !session.blocked() &&
+                      !session.waits_to_send() &&
+                      (waits_only || (session.buffer.may_go_on() && session.buffer.empty())) &&
+                      !session.buffer.ended() && !session.broken() && !session.errors.skips_to_sync() &&
+                      session.buffer.rest() == 0 && !session.destination.is_retried();
+    return idle && (session.tls_ == nullptr || session.tls_->terms() != nullptr) && session.pins() == kNotPinned &&
+           !session.sequences.any_on_servers() && !session.statements.real_names() && !session.settings.needs_birth() &&
+           !session.settings.chose_role() && session.statements.named().size() <= kMostStatements &&
+           session.statements.settled() && !session.settings.has_custom();
 }
 
-std::string Session::state_to_take(size_t most) {
+std::string SessionTransfer::serialize(Session &session, size_t most) {
     StateWriter out(most);
-    const PeerSocket *proxied = worker_.proxied().find(index_);
-    const bool chosen = destination_.memory().chosen_version == worker_.topology().version();
+    const PeerSocket *proxied = session.worker.proxied().find(session.index());
+    const PoolerOptions::State *own = session.options.state();
+    const bool chosen = session.destination.memory().chosen_version == session.worker.topology().version();
     out.plain(PlainState{.client = proxied != nullptr ? *proxied : PeerSocket(),
                          .proxied = proxied != nullptr,
-                         .activity_ms = activity_ms_,
-                         .waiting_since_ms = waiting() ? waiting_since_ms_ : 0,
-                         .route = destination_.memory(),
-                         .registration = registration_.luggage(),
-                         .nodes = chosen ? worker_.topology().nodes_generation() : 0,
-                         .asks_sequences = pool_->known().sequence_askers.has_asked(settings_.at_start()),
-                         .has_own = own_ != nullptr,
-                         .settings = own_ ? own_->settings : PoolerSettings(),
-                         .ticket = own_ ? own_->ticket : CommitTicket(),
-                         .encryption = tls_ != nullptr ? *tls_->terms() : EncryptionTerms(),
-                         .logging_in = phase_ == Phase::login});
-    out.text(pool_->database());
-    out.text(pool_->user());
-    out.text(client_user_ ? *client_user_ : std::string());
-    out.text(intake_.kept());
-    out.set(*settings_.at_start());
-    out.set(*settings_.now());
-    out.set(*settings_.told());
-    const std::vector<std::string> &custom = pool_->known().custom_settings;
+                         .activity_ms = session.activity_ms(),
+                         .waiting_since_ms = session.waiting() ? session.waiting_since_ms() : 0,
+                         .route = session.destination.memory(),
+                         .registration = session.registration.luggage(),
+                         .nodes = chosen ? session.worker.topology().nodes_generation() : 0,
+                         .asks_sequences = session.database().sequence_askers.has_asked(session.settings.at_start()),
+                         .has_own = own != nullptr,
+                         .settings = own ? own->settings : PoolerSettings(),
+                         .ticket = own ? own->ticket : CommitTicket(),
+                         .encryption = session.tls_ != nullptr ? *session.tls_->terms() : EncryptionTerms(),
+                         .logging_in = session.phase() == Phase::login});
+    out.text(session.pool()->database());
+    out.text(session.pool()->user());
+    out.text(session.login.client_user() ? *session.login.client_user() : std::string());
+    out.text(session.buffer.kept());
+    out.set(*session.settings.at_start());
+    out.set(*session.settings.now());
+    out.set(*session.settings.told());
+    const std::vector<std::string> &custom = session.database().custom_settings;
     out.plain(static_cast<uint32_t>(custom.size()));
     for (const std::string &name : custom) {
         out.text(name);
     }
-    out.statement({}, statements_.unnamed());
-    for (const NamedStatement &named : statements_.named()) {
+    out.statement({}, session.statements.unnamed());
+    for (const NamedStatement &named : session.statements.named()) {
         out.statement(named.name, named);
     }
     return out.take();
@@ -186,23 +188,26 @@ std::string Session::state_to_take(size_t most) {
 
 // Closes the session here, since another worker has the client now. Keep the returned socket open until the event loop
 // has removed it.
-UniqueFd Session::leave() {
-    if (waiting()) {
-        worker_.pools().withdraw(*this);
-        intake_.over(Wait::lease);
+UniqueFd SessionTransfer::leave(Session &session) {
+    session.stop_waiting();
+    session.phase_ = Phase::closed;
+    session.pool()->session_removed();
+    session.io_.disarm();
+    if (session.tls_ != nullptr) {
+        session.tls_.reset();
+        drop(session.worker.counters().tls_clients);
     }
-    phase_ = Phase::closed;
-    pool_->session_removed();
-    io_.disarm();
-    if (tls_ != nullptr) {
-        tls_.reset();
-        drop(worker_.counters().tls_clients);
-    }
-    worker_.session_closed(*this);
-    return std::move(fd_);
+    session.worker.session_closed(session);
+    return std::move(session.fd_);
 }
 
-void Session::lose(ServingWorker &worker, std::string_view state) {
+UniqueFd SessionTransfer::leave_unencrypted(Session &session) {
+    session.phase_ = Phase::closed;
+    session.worker.session_closed(session);
+    return std::move(session.fd_);
+}
+
+void SessionTransfer::discard(ServingWorker &worker, std::string_view state) {
     StateReader in(state);
     const auto plain = in.plain<PlainState>();
     if (in.ok()) {
@@ -212,82 +217,71 @@ void Session::lose(ServingWorker &worker, std::string_view state) {
     }
 }
 
-bool Session::arrive(std::string_view state) {
+bool SessionTransfer::restore(Session &session, std::string_view state) {
     StateReader in(state);
     const auto plain = in.plain<PlainState>();
     if (!in.ok()) {
         return false;
     }
-    registration_.arrive(plain.registration);
+    session.registration.arrive(plain.registration);
     if (!plain.encryption.view().empty()) {
-        tls_ = std::make_unique<KernelTls>(fd_.get(), plain.encryption);
-        bump(worker_.counters().tls_clients);
+        session.tls_ = std::make_unique<KernelTls>(session.descriptor(), plain.encryption);
+        bump(session.worker.counters().tls_clients);
     }
-    const std::string database(in.text());
+    const std::string database_name(in.text());
     const std::string user(in.text());
     if (const std::string_view client_user = in.text(); !client_user.empty()) {
-        client_user_ = std::make_unique<const std::string>(client_user);
+        session.login.set_client_user(client_user);
     }
     const std::string_view unread = in.text();
-    const ParameterSetRef at_start = in.set(worker_.parameters());
-    const ParameterSetRef now = in.set(worker_.parameters());
-    settings_.arrive(at_start, now, in.set(worker_.parameters()));
+    const ParameterSetRef at_start = in.set(session.worker.parameters());
+    const ParameterSetRef now = in.set(session.worker.parameters());
+    session.settings.arrive(at_start, now, in.set(session.worker.parameters()));
     std::vector<std::string_view> custom;
     for (auto n = in.plain<uint32_t>(); n > 0 && in.ok(); n--) {
         custom.push_back(in.text());
     }
-    statements_.define(in.statement(worker_)); // the unnamed statement comes first
+    session.statements.define(in.statement(session.worker)); // the unnamed statement comes first
     while (in.ok() && !in.complete()) {
-        statements_.define(in.statement(worker_));
+        session.statements.define(in.statement(session.worker));
     }
     if (!in.complete()) {
         return false;
     }
-    activity_ms_ = plain.activity_ms;
+    session.activity_ms_ = plain.activity_ms;
     if (plain.proxied) {
-        worker_.proxied().add(index_, plain.client);
+        session.worker.proxied().add(session.index(), plain.client);
     }
-    destination_.memory() = plain.route;
+    session.destination.memory() = plain.route;
     if (plain.has_own) {
-        own().settings = plain.settings;
-        own().ticket = plain.ticket;
-        take_wishes(plain.settings.now());
+        session.options.adopt(session, plain.settings, plain.ticket);
     }
-    worker_.catch_up();
-    if (plain.nodes != 0 && plain.nodes == worker_.topology().nodes_generation()) {
-        destination_.memory().chosen_version = worker_.topology().version();
+    session.worker.catch_up();
+    if (plain.nodes != 0 && plain.nodes == session.worker.topology().nodes_generation()) {
+        session.destination.memory().chosen_version = session.worker.topology().version();
     } else {
-        destination_.memory().chosen = -1;
+        session.destination.memory().chosen = -1;
     }
-    pool_ = &worker_.pools().find_or_make(database, user);
-    publish_client(worker_.now_ms() * 1000);
-    registration_.show();
-    pool_->session_added();
-    worker_.pools().check_standbys(*pool_);
+    session.pool_ = &session.worker.pools().find_or_make(database_name, user);
+    publish_client(session, session.worker.now_ms() * 1000);
+    session.registration.show();
+    session.pool()->session_added();
+    session.worker.pools().check_standbys(*session.pool());
     if (plain.asks_sequences) {
-        pool_->known().sequence_askers.note_question(settings_.at_start());
+        session.database().sequence_askers.note_question(session.settings.at_start());
     }
     for (const std::string_view name : custom) {
-        (void)pool_->known().add_custom_setting(std::string(name)); // if the list is full, setting this name pins
+        (void)session.database().add_custom_setting(std::string(name)); // if the list is full, setting this name pins
     }
-    phase_ = plain.logging_in ? Phase::login : Phase::ready;
-    if (phase_ == Phase::ready) {
-        gather(worker_.turn_sends());
+    session.phase_ = plain.logging_in ? Phase::login : Phase::ready;
+    if (session.phase() == Phase::ready) {
+        session.gather(session.worker.turn_sends());
     }
-    waiting_since_ms_ = plain.waiting_since_ms;
-    intake_.keep(unread);
-    go_on_here();
+    session.waiting_since_ms_ = plain.waiting_since_ms;
+    session.buffer.keep(unread);
+    session.start();
+    session.ask_again(session.waiting_since_ms() != 0);
     return true;
-}
-
-void Session::go_on_here() {
-    start();
-    asks_again_ = waiting_since_ms_ != 0;
-    if (phase_ == Phase::login) {
-        login_with_server();
-    }
-    go_on();
-    asks_again_ = false;
 }
 
 } // namespace pgbalancer

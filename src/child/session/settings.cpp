@@ -1,14 +1,8 @@
 #include "child/session/settings.h"
 
-#include "child/pool/pool.h"
-#include "child/protocol/client_encoding.h"
-#include "child/protocol/wire.h"
-#include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
 #include "child/state/statement_text.h"
 #include "common/host_port.h"
-#include "common/log.h"
 #include "common/typed_text.h"
 #include "shm/shared_state.h"
 
@@ -22,6 +16,120 @@ namespace pgbalancer {
 namespace {
 
 bool is_custom(const ParameterSet::SharedEntry &entry) { return entry.name.find('.') != std::string::npos; }
+
+constexpr std::string_view kSetting = "application_name";
+constexpr std::string_view kUnnamed = "app";
+constexpr size_t kMaxShownBytes = 63; // NAMEDATALEN - 1
+
+bool is_plain(char c) { return c >= ' ' && c <= '~'; }
+
+// Returns the highest server version of all nodes, or 0 if no health check has logged in yet.
+int server_version(const SharedState &shared) {
+    int version = 0;
+    for (int node = 0; node < shared.node_count(); node++) {
+        NodeObservation seen;
+        if (shared.read_observation(node, seen)) {
+            version = std::max(version, seen.server_version);
+        }
+    }
+    return version;
+}
+
+std::string in_ascii(std::string_view name, int version) {
+    constexpr int kFirstWithEscapes = 160000;
+    constexpr std::string_view kDigits = "0123456789abcdef";
+    std::string out;
+    for (const char c : name) {
+        const auto byte = static_cast<unsigned char>(c);
+        if (is_ascii(c)) {
+            out += c;
+        } else if (version < kFirstWithEscapes) {
+            out += '?';
+        } else {
+            out += {'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 0xfU]};
+        }
+    }
+    return out;
+}
+
+// Takes over what a login trigger has done on the server connection.
+[[gnu::cold]] void take_login_state(Session &session) {
+    session.settings.follow_login_trigger(session.server()->established().login_settings());
+    if (session.server()->inspection().login_left_state) {
+        session.server()->mark_stale();
+        session.set_pins(session.pins() | (session.destination.is_read() ? kNotPinned : kPinnedByUnknown));
+    }
+}
+
+// Whether the server connection has prepared statements of another client user. A view or a function could show their
+// texts, so they are closed.
+[[gnu::cold]] bool inherits_statements(Session &session) {
+    const std::string_view user =
+        session.login.client_user() ? std::string_view(*session.login.client_user()) : std::string_view();
+    if (session.server()->mapped_user() == user) {
+        return false;
+    }
+    session.server()->mapped_user() = user;
+    return session.server()->statements().size() > 0;
+}
+
+// Sends the session's settings without waiting for the answer (sent_ahead.h). Returns false, and sends nothing, if the
+// answer is needed first: a login reports the values, a read must leave a standby that refuses a setting, and some
+// settings decide how the server reads the next text.
+bool send_settings_ahead(Session &session) {
+    const ParameterSet &from = *session.server()->settings();
+    if (session.phase() != Phase::ready || session.destination.is_chosen() ||
+        !settings_statements(from, *session.settings.now(), SettingsPart::reading).empty()) {
+        return false;
+    }
+    session.server()->send_settings_ahead(settings_statements(from, *session.settings.now(), SettingsPart::others));
+    session.server()->set_settings(session.settings.now());
+    // Send nothing after this batch yet: if a setting fails, the server skips messages only up to the first Sync.
+    session.this_lease.barrier = session.this_lease.settings_ahead = true;
+    return true;
+}
+
+// Records the names of the custom settings in a statement, because a probe can read them only by name.
+void note_custom_settings(Session &session, const Classification &what, std::string_view text) {
+    for (std::string &name : custom_settings_in(what, text)) {
+        if (session.pins() != kNotPinned || session.server()->established().distrusts_settings()) {
+            session.server()->note_custom_setting(name); // there may be no later probe to record this name
+        }
+        if (!session.database().add_custom_setting(std::move(name))) {
+            session.this_lease.footprint.add(kPinSession);
+        }
+    }
+    if (sets_unknown_custom_setting(text)) {
+        session.this_lease.footprint.add(kPinSession);
+    }
+}
+
+// Records a SET or RESET. The session adopts the new value when the statement has succeeded.
+void note_setting(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+    std::unique_ptr<PendingSetting> &setting = session.this_lease.to_settle().setting;
+    if (setting) {
+        setting->alone = false;
+    } else {
+        const bool first = session.server()->quiet() && session.server()->transaction_status() == 'I' &&
+                           session.this_lease.footprint.effects() == effects;
+        setting = std::make_unique<PendingSetting>();
+        const std::string bare = first && !what.name.empty() ? without_comments(text) : std::string();
+        setting->alone = first && tells_what_it_sets(what, effects, bare, session.settings.has_role()) &&
+                         ((effects & kResets) == 0 || !session.server()->established().has_login_settings());
+        if (setting->alone) {
+            setting->name = what.name;
+            setting->statement = (effects & kResets) == 0 ? bare : std::string();
+        }
+    }
+    if ((effects & kResets) != 0) {
+        for (std::string &name : settings_reset_in(what, text)) {
+            if (name == "all") {
+                session.options.reset_all(session);
+            }
+            setting->resets.push_back(std::move(name));
+        }
+    }
+}
 
 } // namespace
 
@@ -166,44 +274,153 @@ std::string ClientSettings::tell(const ParameterSetRef &reported) {
     return messages;
 }
 
-namespace {
+// -- Replaying the settings on a server connection.
 
-constexpr std::string_view kSetting = "application_name";
-constexpr std::string_view kUnnamed = "app";
-constexpr size_t kMaxShownBytes = 63; // NAMEDATALEN - 1
-
-bool is_plain(char c) { return c >= ' ' && c <= '~'; }
-
-// Returns the highest server version of all nodes, or 0 if no health check has logged in yet.
-int server_version(const SharedState &shared) {
-    int version = 0;
-    for (int node = 0; node < shared.node_count(); node++) {
-        NodeObservation seen;
-        if (shared.read_observation(node, seen)) {
-            version = std::max(version, seen.server_version);
-        }
+// Gives a newly leased server connection the session's settings.
+void replay_settings(Session &session) {
+    if (session.server()->inspection().login_probed) {
+        take_login_state(session);
     }
-    return version;
+    const bool deallocate = (session.login.client_user() != nullptr || !session.server()->mapped_user().empty()) &&
+                            inherits_statements(session);
+    if (deallocate || session.server()->settings() == session.settings.now() || !send_settings_ahead(session)) {
+        apply_settings(session, deallocate);
+    }
 }
 
-std::string in_ascii(std::string_view name, int version) {
-    constexpr int kFirstWithEscapes = 160000;
-    constexpr std::string_view kDigits = "0123456789abcdef";
-    std::string out;
-    for (const char c : name) {
-        const auto byte = static_cast<unsigned char>(c);
-        if (is_ascii(c)) {
-            out += c;
-        } else if (version < kFirstWithEscapes) {
-            out += '?';
-        } else {
-            out += {'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 0xfU]};
-        }
+// Applies the session's settings to the server connection. The session waits for the answer, because its statements
+// must not run with a wrong value if the server refuses a setting.
+void apply_settings(Session &session, bool deallocate) {
+    // A login may need a query just to get the server's current parameters. In session mode, the query also restarts
+    // idle_session_timeout: the connection's time in the pool must not count against the client.
+    const bool asks =
+        session.phase() == Phase::login && (session.worker.pools().may_be_behind(*session.server()) ||
+                                            (session.pins() != kNotPinned && session.server()->may_time_out()));
+    if (session.server()->settings() == session.settings.now() && !asks && !deallocate) {
+        report_settings(session);
+        return;
     }
-    return out;
+    // Encoding and quoting rules decide how the server reads the other settings, so they go first, in their own Query.
+    const std::string reading =
+        settings_difference(*session.server()->settings(), *session.settings.now(), SettingsPart::reading);
+    std::string sql = settings_difference(*session.server()->settings(), *session.settings.now(), SettingsPart::others);
+    if (deallocate) {
+        session.server()->forget_statements();
+        sql.insert(0, "DEALLOCATE ALL;\n"); // first, so that it takes effect even if a setting is refused
+    }
+    if (asks && sql.empty()) {
+        sql = "SELECT";
+    }
+    if (!reading.empty()) {
+        session.server()->send_internal_query(reading, sql.empty() ? Purpose::settings : Purpose::reading);
+    }
+    if (sql.empty() && reading.empty()) {
+        session.server()->set_settings(session.settings.now());
+        report_settings(session);
+        return;
+    }
+    if (!sql.empty()) {
+        session.server()->send_internal_query(sql, Purpose::settings);
+    }
+    await_own_query(session);
 }
 
-} // namespace
+// -- Following the client's changes.
+
+// Records changes to the session's settings, and SQL commands that refer to prepared statements by name.
+void note_session_state(Session &session, const Classification &what, uint32_t effects, std::string_view text) {
+    if ((effects & (kResets | kDeallocatesAll)) != 0) {
+        session.this_lease.barrier = true;
+    }
+    if ((effects & kNamesPrepared) != 0) {
+        prepare_by_client_names(session, what);
+    }
+    const bool sets = (effects & (kSetsSetting | kResets)) != 0;
+    if (sets || may_set_out_of_sight(what.kind)) {
+        note_custom_settings(session, what, text);
+    } else if (PendingSetting *setting = session.this_lease.setting()) {
+        setting->alone = false;
+    }
+    if (sets) {
+        note_setting(session, what, effects, text);
+    }
+}
+
+// Scans `text`, the next part of a large streamed Query, for custom settings. Most of such a Query is data that may
+// look like anything, so no names are learned. A name that the probe does not ask for pins the session instead.
+void note_settings_in_large(Session &session, std::string_view text, bool more) {
+    std::string &large = *session.this_lease.unsettled->large;
+    large.append(text);
+    const size_t end = large.size() - std::min(large.size(), more ? kLongestSet : 0);
+    const auto &asked = session.database().custom_settings;
+    for (const std::string &name : custom_settings_before(end, large)) {
+        if (std::ranges::find(asked, name) == asked.end()) {
+            session.this_lease.footprint.add(kPinSession);
+        }
+    }
+    large.erase(0, end);
+}
+
+// Called at a ReadyForQuery that more pipelined requests follow.
+void on_ready_in_pipeline(Session &session) {
+    PendingSetting *setting = session.this_lease.setting();
+    if (setting != nullptr) {
+        setting->alone = false; // a later statement may fail on its own, so the probe must read the value
+    }
+    if (setting == nullptr || setting->resets.empty()) {
+        report_settings(session); // after a RESET, the report waits until the startup values are restored
+    }
+}
+
+// Called at a ReadyForQuery inside a transaction block. After a RESET, that ReadyForQuery is held back.
+void on_ready_in_block(Session &session, char status) {
+    if (PendingSetting *setting = session.this_lease.setting(); setting != nullptr && status == 'E') {
+        session.this_lease.unsettled->setting.reset(); // the transaction has failed, so the SET will be rolled back
+    } else if (setting != nullptr && !setting->resets.empty()) {
+        setting->alone = false;
+        restore_startup(session, std::exchange(setting->resets, {}), status);
+    }
+    if (session.this_lease.exchange.held_ready() == 0) {
+        report_settings(session); // otherwise the report follows when the startup values are restored
+    }
+}
+
+// Called for a server's ParameterStatus. Returns true if the message is to be forwarded to the client.
+bool note_parameter_status(Session &session, std::string_view name, std::string_view value) {
+    if (session.phase() != Phase::ready) {
+        return false; // complete() reports all parameters
+    }
+    if (session.settings.was_told(name, value)) {
+        return false;
+    }
+    if (session.this_lease.footprint.may(kOpaque | kRunsCode)) {
+        session.this_lease.statements
+            .mean_something_else(); // a function may have changed a setting that affects parsing
+    }
+    if ((session.this_lease.footprint.may(kResets) && !server_has_startup_settings(session)) ||
+        session.this_lease.exchange.aims_at(Exchange::Aim::restore)) {
+        return false; // the startup value is about to be restored; report_settings() reports the final value
+    }
+    if (may_be_hidden_reset(session, name, value)) {
+        session.this_lease.hidden_reset = true;
+        return false; // report_settings() reports the final value here, too
+    }
+    session.settings.note_told(name, value);
+    return true;
+}
+
+// Sends the client a ParameterStatus for each value that the server connection has and the client does not know yet.
+void report_settings(Session &session) {
+    if (session.phase() != Phase::ready || session.settings.told() == session.server()->reported()) {
+        return;
+    }
+    const std::string out = session.settings.tell(session.server()->reported());
+    if (!out.empty()) {
+        session.reply(out);
+    }
+}
+
+// -- application_name.
 
 void clean_application_name(ParameterSet::Entries &settings, const SharedState &shared) {
     for (ParameterSet::Entry &entry : settings) {
@@ -252,199 +469,6 @@ ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef 
     const std::string name = setting_in_statement(*statement).value;
     const bool is_told_so = name.size() <= kMaxShownBytes && std::ranges::all_of(name, is_plain);
     return is_told_so ? told->table().with(*told, kSetting, name) : ParameterSetRef();
-}
-
-// PART
-// requesting a server connection, waiting for it, applying the settings, and returning it.
-
-bool Session::lease() {
-    if (!std::exchange(asks_again_, false)) {
-        waiting_since_ms_ = worker_.now_ms();
-    }
-    ServerConnection *server = worker_.pools().lease(*this, wanted_node());
-    if (server == nullptr) {
-        intake_.await(Wait::lease);
-        return false;
-    }
-    attach(*server);
-    return intake_.may_go_on();
-}
-
-int Session::wanted_node() const {
-    if (destination_.is_chosen()) {
-        return destination_.route().node;
-    }
-    const int standby = phase_ == Phase::login && pins_ == kNotPinned ? worker_.pools().node_for_logins() : -1;
-    return standby >= 0 ? standby : worker_.pools().primary();
-}
-
-void Session::give_up_waiting(ClientError error) {
-    if (phase_ != Phase::ready && phase_ != Phase::login) {
-        return;
-    }
-    if (waiting()) {
-        worker_.pools().withdraw(*this);
-    }
-    intake_.over(Wait::lease);
-    intake_.over(Wait::hold);
-    // The detail may name a database or a host. Before the login is complete, PostgreSQL converts nothing either.
-    if (phase_ == Phase::ready) {
-        error.detail = in_client_encoding(error.detail, settings_.client_encoding());
-    }
-    fail_locally(error);
-}
-
-bool Session::leaves_unknown_state() const {
-    return (pins_ & (kPinnedByLoad | kPinnedByUnknown)) != 0 ||
-           lease_.footprint.ever_may(kPinLoad | kPinSession | kPinTempObject);
-}
-
-void Session::attach(ServerConnection &server) {
-    server_ = &server;
-    server.lease_to(*this);
-    bump(worker_.counters().active_connections);
-    worker_.topology().lease_begins(server.node());
-    if (is_replication()) {
-        return;
-    }
-    if (server.inspection().login_probed) {
-        take_login_state();
-    }
-    const bool deallocate = (client_user_ || !server.mapped_user().empty()) && inherits_statements();
-    if (deallocate || server.settings() == settings_.now() || !send_settings_ahead()) {
-        bring_in_line(deallocate);
-    }
-}
-
-// Sends the session's settings without waiting for the answer (sent_ahead.h). Returns false, and sends nothing, if the
-// answer is needed first: a login reports the values, a read must leave a standby that refuses a setting, and some
-// settings decide how the server reads the next text.
-bool Session::send_settings_ahead() {
-    const ParameterSet &from = *server_->settings();
-    if (phase_ != Phase::ready || destination_.is_chosen() ||
-        !settings_statements(from, *settings_.now(), SettingsPart::reading).empty()) {
-        return false;
-    }
-    server_->send_settings_ahead(settings_statements(from, *settings_.now(), SettingsPart::others));
-    server_->set_settings(settings_.now());
-    // Send nothing after this batch yet: if a setting fails, the server skips messages only up to the first Sync.
-    lease_.barrier = lease_.settings_ahead = true;
-    return true;
-}
-
-// Takes over what a login trigger has done on the server connection.
-void Session::take_login_state() {
-    settings_.follow_login_trigger(server_->established().login_settings());
-    if (server_->inspection().login_left_state) {
-        server_->mark_stale();
-        set_pins(pins_ | (destination_.is_read() ? kNotPinned : kPinnedByUnknown));
-    }
-}
-
-// Whether the server connection has prepared statements of another client user. A view or a function could show their
-// texts, so they are closed.
-bool Session::inherits_statements() {
-    const std::string_view user = client_user_ ? std::string_view(*client_user_) : std::string_view();
-    if (server_->mapped_user() == user) {
-        return false;
-    }
-    server_->mapped_user() = user;
-    return server_->statements().size() > 0;
-}
-
-void Session::on_lease(ServerConnection &server) {
-    attach(server);
-    if (phase_ == Phase::login) {
-        intake_.over(Wait::lease);
-        if (intake_.may_go_on()) {
-            complete_login();
-            worker_.to_clients().flush();
-        }
-        go_on();
-        return;
-    }
-    resume(Wait::lease);
-}
-
-void Session::look_again() {
-    if (!waiting()) {
-        return;
-    }
-    asks_again_ = true;
-    if (phase_ == Phase::login) {
-        intake_.over(Wait::lease);
-        login_with_server();
-        go_on();
-    } else {
-        resume(Wait::lease);
-    }
-    asks_again_ = false;
-}
-
-void Session::on_lease_failed(std::string_view report_body) {
-    intake_.over(Wait::lease);
-    server_ = nullptr;
-    std::string out;
-    append_error_as(out, "FATAL", report_body);
-    end_with(out);
-}
-
-// Applies the session's settings to the server connection. The session waits for the answer, because its statements
-// must not run with a wrong value if the server refuses a setting.
-void Session::bring_in_line(bool deallocate) {
-    // A login may need a query just to get the server's current parameters. In session mode, the query also restarts
-    // idle_session_timeout: the connection's time in the pool must not count against the client.
-    const bool asks = phase_ == Phase::login &&
-                      (worker_.pools().may_be_behind(*server_) || (pins_ != kNotPinned && server_->may_time_out()));
-    if (server_->settings() == settings_.now() && !asks && !deallocate) {
-        report_changes();
-        return;
-    }
-    // Encoding and quoting rules decide how the server reads the other settings, so they go first, in their own Query.
-    const std::string reading = settings_difference(*server_->settings(), *settings_.now(), SettingsPart::reading);
-    std::string sql = settings_difference(*server_->settings(), *settings_.now(), SettingsPart::others);
-    if (deallocate) {
-        server_->forget_statements();
-        sql.insert(0, "DEALLOCATE ALL;\n"); // first, so that it takes effect even if a setting is refused
-    }
-    if (asks && sql.empty()) {
-        sql = "SELECT";
-    }
-    if (!reading.empty()) {
-        server_->send_internal_query(reading, sql.empty() ? Purpose::settings : Purpose::reading);
-    }
-    if (sql.empty() && reading.empty()) {
-        server_->set_settings(settings_.now());
-        report_changes();
-        return;
-    }
-    if (!sql.empty()) {
-        server_->send_internal_query(sql, Purpose::settings);
-    }
-    worker_.to_servers().flush();
-    intake_.await(Wait::exchange);
-}
-
-void Session::finish_lease() {
-    ServerConnection *server = detach();
-    if (server == nullptr) {
-        return;
-    }
-    if (destination_.is_refused()) {
-        run_on_primary(*server);
-    } else {
-        destination_.end();
-        lease_.reset();
-    }
-    worker_.pools().take_back(*server);
-    if (worker_.draining() && phase_ == Phase::ready && at_boundary()) {
-        end("57P01", "terminating connection due to administrator command");
-        return;
-    }
-    if (worker_.wants_offers()) {
-        worker_.offer(*this);
-    }
-    go_on();
 }
 
 } // namespace pgbalancer

@@ -5,19 +5,23 @@
 // decides how to apply the client's settings to a connection, and when to report changes. A server connection
 // *restores* if its startup packet carried the client's startup settings: RESET then works there as it does without a
 // pooler. On other connections RESET gives the server's default, and the session sets the client's value again.
-// Single-threaded, no I/O.
 #pragma once
 
+#include "child/session/statement.h"
 #include "child/state/parameter_set.h"
 #include "common/auth_address.h"
 #include "sql/classification.h"
 #include "sql/fingerprint.h"
 
+#include <cstdint>
 #include <string>
 #include <string_view>
 #include <vector>
 
 namespace pgbalancer {
+
+class Session;
+class SharedState;
 
 class ClientSettings {
   public:
@@ -87,15 +91,12 @@ class ClientSettings {
     bool chose_role_ = false;
 };
 
-// PART
-// converts the application_name that a client gives at login to plain ASCII, and adds the client's
-// address to it (application_name_add_host).
+// -- application_name. These functions convert the name that a client gives at login to plain ASCII, and add
+// the client's address to it (application_name_add_host).
 //
 // The client's address is appended as pgbouncer does it: "psql - 192.0.2.7:50123"; a missing name becomes "app". No two
 // TCP clients have equal settings then (Unix-domain clients all get "[local]"). The last two functions let clients that
 // differ only in the name share one cached set of ParameterStatus values. No I/O.
-
-class SharedState;
 
 // PostgreSQL takes any bytes as the name at login, and replaces those that are not ASCII: by '?', and since version 16
 // by \xNN. A pooled connection gets the name in SQL, which must be valid in the client's encoding. So the bytes are
@@ -115,14 +116,42 @@ ParameterSetRef without_application_name(const ParameterSetRef &settings);
 // if `told` is null, if `settings` has no name, or if the server would not report the name unchanged.
 ParameterSetRef with_name_of(const ParameterSetRef &told, const ParameterSetRef &settings);
 
-// PART
-// which settings a text resets. Pure.
-//
-// Finds RESET a, SET a TO DEFAULT and SET TIME ZONE DEFAULT wherever a statement may begin, also in a block, a function
-// or a string (for EXECUTE). Also finds set_config('a', NULL, …) and UPDATE pg_settings SET setting = NULL. A false
-// match costs little, so the text is scanned, not parsed. An ordinary UPDATE … SET a = DEFAULT does not match.
+// Whether a statement of this kind can change settings that its text does not show.
+inline bool may_set_out_of_sight(StatementKind kind) {
+    return kind == StatementKind::do_block || kind == StatementKind::unknown;
+}
 
-// Returns the names in lower case and text order. "all" stands for RESET ALL, DISCARD ALL, or a name that is not shown.
+// -- Between a session and its server connection (settings.cpp).
+void replay_settings(Session &session);
+void apply_settings(Session &session, bool deallocate = false);
+void note_session_state(Session &session, const Classification &what, uint32_t effects, std::string_view text);
+void note_settings_in_large(Session &session, std::string_view text, bool more);
+void on_ready_in_pipeline(Session &session);
+void on_ready_in_block(Session &session, char status);
+bool note_parameter_status(Session &session, std::string_view name, std::string_view value);
+void report_settings(Session &session);
+
+// -- RESET of startup settings (resets.cpp).
+enum class ResetCheck : uint8_t {
+    ok,     // the server connection, or the one that will be leased, may run the statement
+    wait,   // wait for the running statement to end, or for more of the batch
+    refuse, // the connection was opened with other settings, and cannot be exchanged now
+};
+const ParameterSetRef &required_startup_settings(const Session &session);
+void require_startup_settings(Session &session);
+bool server_has_startup_settings(const Session &session);
+void restore_startup(Session &session, const std::vector<std::string> &names, char status);
+bool may_be_hidden_reset(const Session &session, std::string_view name, std::string_view value);
+Step check_reset_in_query(Session &session, const StatementRef &statement, uint32_t effects, std::string_view text);
+ResetCheck check_reset_in_batch(Session &session, const StatementRef &statement, uint32_t effects,
+                                std::string_view text, std::string_view data, size_t end);
+void refuse_reset(Session &session);
+
+// Finds the settings that a text resets: RESET a, SET a TO DEFAULT and SET TIME ZONE DEFAULT wherever a statement may
+// begin, also in a block, a function or a string (for EXECUTE). Also finds set_config('a', NULL, …) and UPDATE
+// pg_settings SET setting = NULL. A false match costs little, so the text is scanned, not parsed. An ordinary UPDATE …
+// SET a = DEFAULT does not match. Returns the names in lower case and text order. "all" stands for RESET ALL, DISCARD
+// ALL, or a name that is not shown.
 std::vector<std::string> settings_reset_in(const Classification &what, std::string_view text);
 
 } // namespace pgbalancer

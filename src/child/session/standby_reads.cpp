@@ -1,12 +1,8 @@
 #include "child/session/standby_reads.h"
 
-#include "child/pool/pool.h"
-#include "child/protocol/batch_reader.h"
-#include "child/server/server_connection.h"
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
-#include "child/state/prepared_statement.h"
 #include "common/clock.h"
+#include "sql/catalog_facts.h"
 #include "sql/statement_rest.h"
 
 #include <chrono>
@@ -25,6 +21,58 @@ void empty(std::string &text) {
         text = std::string();
     } else {
         text.clear();
+    }
+}
+
+// The effects of a read that leave no state on its server connection.
+constexpr uint32_t kTraceless =
+    kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks | kReadsSequenceState | kSignalsBackend;
+
+// Records which standby the session read from, and when. The standby can only have shown data written before now.
+void note_standby_read(Session &session, const ServerConnection &server) {
+    session.destination.memory().read_from = static_cast<int16_t>(server.node());
+    if (session.worker.topology().size() > 2) {
+        using std::chrono::microseconds;
+        constexpr microseconds kLongestTick{10000};
+        session.destination.memory().read_us =
+            (std::chrono::duration_cast<microseconds>(coarse_monotonic_now()) + kLongestTick).count();
+    }
+}
+
+// Remembers that standbys refuse a statement. `batch` holds only the unanswered messages, so the refused statement is
+// the first that it runs. A Query counts as one statement.
+void learn_refusal(Session &session, std::string_view batch) {
+    const CatalogFacts &facts = session.database().facts;
+    ParsedAhead parsed;
+    BatchReader reader(batch);
+    while (reader.next() == BatchReader::Step::message) {
+        FieldReader fields(reader.body());
+        if (reader.type() == 'Q') {
+            const StatementRef statement =
+                session.worker.statements().classify(fields.string(), session.settings.lex_rules());
+            session.worker.routing().refuse_standbys(*statement, facts);
+            return;
+        }
+        if (reader.type() == 'P') {
+            const std::string_view name = fields.string();
+            const std::string_view text = fields.string();
+            (void)parsed.define(name, intern_statement(session, text, fields.rest()));
+        } else if (reader.type() == 'B') {
+            (void)fields.string();
+            const std::string_view name = fields.string();
+            const PreparedStatementRef *statement = parsed.find(name);
+            if (statement == nullptr) {
+                const ClientStatement *named = session.statements.find(name);
+                statement = named != nullptr ? &named->statement : nullptr;
+            }
+            if (statement != nullptr && *statement) {
+                session.worker.routing().refuse_standbys(*(*statement)->statement(), facts);
+            }
+            return;
+        }
+    }
+    if (const PreparedStatementRef *statement = parsed.last()) {
+        session.worker.routing().refuse_standbys(*(*statement)->statement(), facts);
     }
 }
 
@@ -122,158 +170,99 @@ bool ReadGuard::hold(std::string_view message) {
     return true;
 }
 
-// PART
-// running a read on a standby, and retrying it on the primary.
-//
-// A lease on a standby covers one Query, or one batch up to Sync, that only reads (Destination::is_read()). The lease
-// ends with ReadyForQuery, even if the client is in a transaction, and no later message is sent before that. If the
-// standby cannot run the read, its messages return to the front of the input, and run on the primary (run_on_primary).
-
-namespace {
-
-// The effects of a read that leave no state on its server connection.
-constexpr uint32_t kTraceless =
-    kNow | kNodeBound | kShowsSetting | kVolatile | kRunsCode | kLocks | kReadsSequenceState | kSignalsBackend;
-
-} // namespace
+// -- The session's side of a read.
 
 // Saves the client's statement `name` before the current message defines, describes or closes it. A retry restores it.
-void Session::keep_for_rerun(std::string_view name) {
-    ReadGuard *guard = destination_.is_read() ? server_->read_guard() : nullptr;
+void keep_for_rerun(Session &session, std::string_view name) {
+    ReadGuard *guard = session.destination.is_read() ? session.server()->read_guard() : nullptr;
     if (guard == nullptr) {
         return;
     }
-    guard->before().push_back({.at = guard->batch().size() - destination_.left(), .named = statements_.copy(name)});
+    guard->before().push_back(
+        {.at = guard->batch().size() - session.destination.left(), .named = session.statements.copy(name)});
 }
 
 // Ends a read at the standby's ReadyForQuery. Returns whether that ReadyForQuery is passed on to the client.
-bool Session::end_read() {
-    destination_.end();
-    note_read(*server_);
-    intake_.statement_ended(); // the next message is handled when the lease has ended
-    if ((lease_.footprint.forget_effects() & ~kTraceless) != 0 || may_have_run_new_code()) {
-        server_->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
+bool end_read(Session &session) {
+    session.destination.end();
+    note_standby_read(session, *session.server());
+    session.buffer.statement_ended(); // the next message is handled when the lease has ended
+    if ((session.this_lease.footprint.forget_effects() & ~kTraceless) != 0 || may_have_run_new_code(session)) {
+        session.server()
+            ->mark_stale(); // the read may have left state (a hint allows that), so do not reuse the connection
     }
-    lease_.ends = true;
-    const bool failed = lease_.footprint.failed();
-    if (lease_.sync_is_ours) {
-        discarding_ = failed;
+    session.this_lease.ends = true;
+    const bool failed = session.this_lease.footprint.failed();
+    if (session.this_lease.sync_is_ours) {
+        session.errors.skip_to_sync(failed);
         if (failed) {
-            virtual_.note_failure();
+            session.transaction.note_failure();
         }
         return false;
     }
-    if (virtual_.none()) {
-        bump(worker_.counters().transactions);
-        end_transaction(!failed);
+    if (session.transaction.none()) {
+        bump(session.worker.counters().transactions);
+        end_transaction(session, !failed);
         return true;
     }
     if (failed) {
-        virtual_.note_failure();
+        session.transaction.note_failure();
     }
-    std::string out;
-    end_answer(out, virtual_.status());
-    reply(out);
+    send_answer(session, {}, session.transaction.status());
     return false;
-}
-
-// Records which standby the session read from, and when. The standby can only have shown data written before now.
-void Session::note_read(const ServerConnection &server) {
-    destination_.memory().read_from = static_cast<int16_t>(server.node());
-    if (worker_.topology().size() > 2) {
-        using std::chrono::microseconds;
-        constexpr microseconds kLongestTick{10000};
-        destination_.memory().read_us =
-            (std::chrono::duration_cast<microseconds>(coarse_monotonic_now()) + kLongestTick).count();
-    }
 }
 
 // Handles Flush after Parse or Describe on a standby, by sending Sync instead. Nothing has run, so the client cannot
 // notice that the batch ends here. The later Bind may then go to another node.
-void Session::flush_read() {
-    server_->send_sync();
-    server_->stop_skipping();
-    server_->expect(Reply::sync);
-    lease_.sync_is_ours = true;
+void flush_read(Session &session) {
+    session.server()->send_sync();
+    session.server()->stop_skipping();
+    session.server()->expect(Reply::sync);
+    session.this_lease.sync_is_ours = true;
 }
 
-void Session::on_read_refused() {
-    destination_.refuse();
-    lease_.ends = true;
+// Called when a standby has refused a read, and the client has received no part of the reply.
+void on_read_refused(Session &session) {
+    session.destination.refuse();
+    session.this_lease.ends = true;
 }
 
 // Whether a lost standby's read can be retried: nothing was sent to the standby, or none of its answer was passed on.
-bool Session::read_can_go_elsewhere(ServerConnection &server) const {
+bool read_can_go_elsewhere(const Session &session, ServerConnection &server) {
     const ReadGuard *guard = server.read_guard();
-    return destination_.is_read() ? guard != nullptr && guard->may_run_again() : destination_.is_chosen();
+    return session.destination.is_read() ? guard != nullptr && guard->may_run_again() : session.destination.is_chosen();
 }
 
 // Moves the read to the primary, because the standby has refused the session's settings.
-void Session::leave_standby() {
-    ServerConnection *server = detach();
-    run_on_primary(*server);
+void leave_standby(Session &session) {
+    ServerConnection *server = session.detach();
+    run_on_primary(session, *server);
     server->mark_stale();
     server->abandon();
-    go_on();
+    session.handle_input();
 }
 
-void Session::run_on_primary(ServerConnection &server) {
-    intake_.forget_server();
-    waiting_statement_ = {}; // the retried messages come before the Query that waited
-    const bool was_sent = destination_.is_read();
-    const uint32_t left = destination_.retry();
-    lease_ = {};
+void run_on_primary(Session &session, ServerConnection &server) {
+    session.buffer.forget_server();
+    session.buffer.forget_classified(); // the retried messages come before the Query that waited
+    const bool was_sent = session.destination.is_read();
+    const uint32_t left = session.destination.retry();
+    session.this_lease = {};
     if (!was_sent) {
         return; // the read's messages are still in the input
     }
     ReadGuard &guard = *server.read_guard();
     const size_t answered = guard.answered_bytes();
     for (size_t i = guard.before().size(); i-- > 0 && guard.before()[i].at >= answered;) {
-        statements_.put_back(std::move(guard.before()[i].named));
+        session.statements.put_back(std::move(guard.before()[i].named));
     }
     if (guard.completed() > 0) {
-        note_read(server);
+        note_standby_read(session, server);
     }
     if (guard.why() == Refusal::lasting) {
-        learn_refusal(std::string_view(guard.batch()).substr(answered));
+        learn_refusal(session, std::string_view(guard.batch()).substr(answered));
     }
-    intake_.put_back(guard.rest(lex_rules(), settings_.speaks_utf8()), left);
-}
-
-// Remembers that standbys refuse a statement. `batch` holds only the unanswered messages, so the refused statement is
-// the first that it runs. A Query counts as one statement.
-void Session::learn_refusal(std::string_view batch) {
-    const CatalogFacts &facts = pool_->known().facts;
-    ParsedAhead parsed;
-    BatchReader reader(batch);
-    while (reader.next() == BatchReader::Step::message) {
-        FieldReader fields(reader.body());
-        if (reader.type() == 'Q') {
-            const StatementRef statement = worker_.statements().classify(fields.string(), lex_rules());
-            worker_.routing().refuse_standbys(*statement, facts);
-            return;
-        }
-        if (reader.type() == 'P') {
-            const std::string_view name = fields.string();
-            const std::string_view text = fields.string();
-            (void)parsed.define(name, intern(text, fields.rest()));
-        } else if (reader.type() == 'B') {
-            (void)fields.string();
-            const std::string_view name = fields.string();
-            const PreparedStatementRef *statement = parsed.find(name);
-            if (statement == nullptr) {
-                const ClientStatement *named = statements_.find(name);
-                statement = named != nullptr ? &named->statement : nullptr;
-            }
-            if (statement != nullptr && *statement) {
-                worker_.routing().refuse_standbys(*(*statement)->statement(), facts);
-            }
-            return;
-        }
-    }
-    if (const PreparedStatementRef *statement = parsed.last()) {
-        worker_.routing().refuse_standbys(*(*statement)->statement(), facts);
-    }
+    session.buffer.put_back(guard.rest(session.settings.lex_rules(), session.settings.speaks_utf8()), left);
 }
 
 } // namespace pgbalancer

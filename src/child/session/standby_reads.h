@@ -1,12 +1,8 @@
-// standby_reads.h: keeps a read that runs on a standby repeatable on the primary, until its first result arrives.
+// standby_reads.h: running a read on a standby, and retrying it on the primary.
 //
-// The guard keeps the client's messages. It holds back ParseComplete, BindComplete, descriptions and notices until the
-// first reply that shows the outcome. From then on all replies are forwarded, and the read cannot be repeated. If the
-// standby refuses the read or is lost before that, the client has seen nothing. Each statement of a batch is guarded
-// separately: after one has completed, the next is held back, and can be repeated with the statements that follow it.
-//
-// One per server connection to a standby, made with the first read there. Its memory is used again by the next read.
-// Single-threaded, no I/O.
+// A lease on a standby covers one Query, or one batch up to Sync, that only reads (Destination::is_read()). The lease
+// ends with ReadyForQuery, even if the client is in a transaction, and no later message is sent before that. If the
+// standby cannot run the read, its messages return to the front of the input, and run on the primary (run_on_primary).
 #pragma once
 
 #include "child/state/prepared_statement.h"
@@ -19,6 +15,9 @@
 
 namespace pgbalancer {
 
+class ServerConnection;
+class Session;
+
 // What a standby's error means for the read that caused it.
 enum class Refusal : uint8_t {
     none,    // not specific to the standby, such as a data error, a cancel request or a timeout
@@ -30,6 +29,15 @@ Refusal refusal_of(std::string_view sqlstate);
 // Whether a backend message of this type may be held back until later replies arrive.
 bool may_be_held(char type);
 
+// ReadGuard keeps a read that runs on a standby repeatable on the primary, until its first result arrives.
+//
+// The guard keeps the client's messages. It holds back ParseComplete, BindComplete, descriptions and notices until the
+// first reply that shows the outcome. From then on all replies are forwarded, and the read cannot be repeated. If the
+// standby refuses the read or is lost before that, the client has seen nothing. Each statement of a batch is guarded
+// separately: after one has completed, the next is held back, and can be repeated with the statements that follow it.
+//
+// One per server connection to a standby, made with the first read there. Its memory is used again by the next read.
+// Single-threaded, no I/O.
 class ReadGuard {
   public:
     // Starts guarding a read. `batch` is everything that the client sent for it.
@@ -89,5 +97,13 @@ class ReadGuard {
     std::vector<Before> before_;
     size_t completed_ = 0; // the number of completed statements
 };
+
+void keep_for_rerun(Session &session, std::string_view name);
+bool end_read(Session &session);
+void flush_read(Session &session);
+void on_read_refused(Session &session);
+bool read_can_go_elsewhere(const Session &session, ServerConnection &server);
+void leave_standby(Session &session);
+void run_on_primary(Session &session, ServerConnection &server);
 
 } // namespace pgbalancer

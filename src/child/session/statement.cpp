@@ -1,15 +1,60 @@
-#include "child/console/pooler_commands.h"
-#include "child/pool/pool.h"
-#include "child/server/server_connection.h"
-#include "child/session/client_buffer.h"
-#include "child/session/serving_worker.h"
-#include "child/session/session.h"
+// statement.cpp: the way of a statement, from the client's bytes to the end of the lease, in ten steps.
+//
+// A message is either buffered whole and examined, or streamed. While the session must wait, it consumes nothing, and
+// it handles the same message again later. So each step must be safe to repeat.
+#include "child/session/statement.h"
 
-#include <algorithm>
+#include "child/console/pooler_commands.h"
+#include "child/session/serving_worker.h"
+#include "common/clock.h"
+#include "shm/shared_state.h"
+
 #include <numeric>
 #include <utility>
 
 namespace pgbalancer {
+
+namespace {
+
+// The most unprocessed input allowed before login: one login message plus one recv().
+constexpr size_t kMaxLoginBytes = 66000;
+
+// False for Sync, Flush and the messages of COPY, which only complete earlier work.
+bool starts_work(char type) { return type != 'S' && type != 'H' && type != 'd' && type != 'c' && type != 'f'; }
+
+// Whether the message must wait for the previous answer. While other sessions wait, a session runs one statement or
+// batch at a time. Otherwise a pipelining client could keep its server connection forever.
+bool must_give_way(const Session &session, char type) {
+    return session.server() != nullptr && session.worker.pools().waiting() > 0 && session.pins() == kNotPinned &&
+           starts_work(type) && session.server()->ends_by_itself() &&
+           session.worker.pools().is_wanted(*session.server());
+}
+
+// Handles a complete message. `data` begins with `message`, and includes what the client has sent after it.
+inline bool handle_whole(Session &session, std::string_view message, std::string_view data) {
+    switch (message[0]) {
+    case 'Q': return session.on_query(message);
+    case 'P': return on_parse(session, message, data);
+    case 'D': return on_describe(session, message, data);
+    case 'E': return on_execute(session, message);
+    case 'C': return on_close(session, message);
+    case 'S': return on_sync(session, message);
+    case 'H': return on_flush(session, message);
+    default: return on_copy_end(session, message); // CopyDone or CopyFail
+    }
+}
+
+// Handles a Query that names prepared statements, is about other clients, or resets settings amid other statements.
+[[gnu::cold]] Step on_rare_query(Session &session, const StatementRef &statement, uint32_t effects,
+                                 std::string_view text) {
+    if ((effects & kNamesPrepared) != 0 && awaits_answers(session)) {
+        return Step::wait;
+    }
+    const Step step = (effects & kAboutClients) != 0 ? intercept_query(session, text) : Step::next;
+    return step == Step::next ? check_reset_in_query(session, statement, effects, text) : step;
+}
+
+} // namespace
 
 void Intake::put_back(std::string_view bytes, size_t instead_of) {
     kept_.consume(instead_of);
@@ -19,28 +64,103 @@ void Intake::put_back(std::string_view bytes, size_t instead_of) {
     kept_.append(behind);
 }
 
-// PART
-// dispatching a client's messages, and handling those outside the extended protocol. A message is
-// either buffered whole and examined, or streamed. While the session must wait, it consumes nothing, and it handles the
-// same message again later.
+// -- 1. receive: the client's bytes reach its buffer.
 
-namespace {
+// Handles bytes that have just been read from the client. Bytes that cannot be handled yet stay in the buffer.
+void Session::receive(std::string_view fresh) {
+    bump(worker.counters().client_bytes_in, fresh.size());
+    activity_ms_ = worker.now_ms();
+    worker.catch_up();
+    const auto handler = [this](std::string_view bytes) {
+        const size_t taken = process(bytes);
+        worker.to_servers().flush();
+        return is_open() ? taken : Intake::kOver;
+    };
+    if (is_open() && buffer.take(fresh, handler)) {
+        process_buffered();
+    }
+}
 
-constexpr std::string_view kInvalidFormat = "invalid message format";
+void Session::process_buffered() {
+    buffer.work_off([this](std::string_view bytes) {
+        const size_t taken = process(bytes);
+        worker.to_servers().flush();
+        worker.to_clients().flush();
+        return is_open() ? taken : Intake::kOver;
+    });
+}
 
-} // namespace
+// Handles as many messages of `data` as possible. Returns the number of bytes consumed.
+size_t Session::process(std::string_view data) {
+    if (is_replication() && phase_ == Phase::ready && server_ != nullptr) {
+        server_->send(data);
+        worker.to_servers().flush();
+        if (server_->blocked()) {
+            buffer.await(Wait::server);
+        }
+        return data.size();
+    }
+    if (phase_ != Phase::ready) {
+        const size_t taken = login.process(*this, data);
+        if (phase_ != Phase::ready && data.size() - taken > kMaxLoginBytes) {
+            end({"08P01", "client sent too much data before authentication"});
+        }
+        return taken; // the bytes after the login are processed later, from the buffer
+    }
+    size_t pos = 0;
+    while (pos < data.size() && buffer.may_go_on() && phase_ == Phase::ready) {
+        if (buffer.rest() > 0) {
+            pos += continue_streaming(*this, data.substr(pos));
+            continue;
+        }
+        if (data.size() - pos < kHeaderBytes) {
+            break;
+        }
+        const size_t taken = next_message(read_header(data.data() + pos), data.substr(pos));
+        if (taken == 0) {
+            break;
+        }
+        pos += taken;
+        buffer.forget_classified(); // the Query that waited was skipped or refused
+        destination.handled(taken);
+        if (blocked()) {
+            buffer.await(Wait::client); // stop reading, so that pgbalancer's own answers do not pile up
+        }
+    }
+    // Flush before the session pauses: the output may point into `data`, so it must be sent or buffered now.
+    worker.to_servers().flush();
+    if (server_ != nullptr) {
+        if (server_->copies_input()) {
+            server_->copy_input(data.substr(0, pos));
+        }
+        if (server_->blocked()) {
+            buffer.await(Wait::server);
+        }
+    }
+    return pos;
+}
 
-size_t Session::handle(MessageHeader header, std::string_view data) {
+// -- 2. next_message: a header is read, and the message goes to its handler.
+
+// Handles the message at the start of `data`. Returns the number of bytes consumed, or 0 if the message must wait.
+size_t Session::next_message(MessageHeader header, std::string_view data) {
     if (const FrontendCheck check = check_frontend_header(header); check != FrontendCheck::ok) {
-        refuse_header(header, check);
+        end({"08P01",
+             check == FrontendCheck::bad_length
+                 ? "invalid message length"
+                 : "invalid frontend message type " + std::to_string(static_cast<unsigned char>(header.type))});
         return 0;
     }
     if (header.type == 'X') {
-        on_terminate();
+        if (must_finish_first()) {
+            buffer.await(Wait::ready); // answer the earlier requests before closing
+        } else {
+            on_client_gone();
+        }
         return 0;
     }
-    if (discarding_ || refused_ || virtual_.refuses()) {
-        if (const auto taken = handle_behind_error(header, data)) {
+    if (errors.any() || transaction.refuses()) {
+        if (const auto taken = errors.on_message(*this, header, data)) {
             return *taken;
         }
     }
@@ -48,287 +168,218 @@ size_t Session::handle(MessageHeader header, std::string_view data) {
         return 0;
     }
     switch (header.type) {
-    case 'B': return on_bind(header, data);
-    case 'd': return on_copy_data(header, data);
-    case 'F': return on_function_call(header, data);
+    case 'B': return on_bind(*this, header, data);
+    case 'd': return on_copy_data(*this, header, data);
+    case 'F': return on_function_call(*this, header, data);
     case 'Q':
     case 'P':
         if (header.total() > kMaxUnderstoodBytes) {
-            return on_large(header, data);
+            return on_large_message(*this, header, data);
         }
         break;
     default: break;
     }
-    if (header.type == 'P' && may_be_command_batch(data)) {
-        if (const auto taken = on_command_batch(data)) {
+    if (header.type == 'P' && may_be_command_batch(*this, data)) {
+        if (const auto taken = on_command_batch(*this, data)) {
             return *taken;
         }
     }
-    if (data.size() < header.total() || !handle_whole(data.substr(0, header.total()), data)) {
+    if (data.size() < header.total() || !handle_whole(*this, data.substr(0, header.total()), data)) {
         return 0;
     }
     if (server_ != nullptr && server_->queue_full()) {
-        intake_.await(Wait::queue);
+        buffer.await(Wait::queue);
     }
     return header.total();
 }
 
-// Handles a complete message. `data` begins with `message`, and includes what the client has sent after it.
-inline bool Session::handle_whole(std::string_view message, std::string_view data) {
-    switch (message[0]) {
-    case 'Q': return on_query(message);
-    case 'P': return on_parse(message, data);
-    case 'D': return on_describe(message, data);
-    case 'E': return on_execute(message);
-    case 'C': return on_close(message);
-    case 'S': return on_sync(message);
-    case 'H': return on_flush(message);
-    default: return on_copy_end(message); // CopyDone or CopyFail
-    }
-}
-
-void Session::on_terminate() {
-    if (must_finish_first()) {
-        intake_.await(Wait::ready); // answer the earlier requests before closing
-    } else {
-        gone();
-    }
-}
-
-// Handles a message that follows an error or a lost transaction. Returns nullopt if the message is handled as usual.
-std::optional<size_t> Session::handle_behind_error(MessageHeader header, std::string_view data) {
-    if (discarding_ && header.type != 'S') {
-        return refused_ && !look_at_refused(header, data) ? 0 : start_streaming(header, data, false);
-    }
-    const auto refused = std::move(refused_);
-    if (refused && refused->leaves_open() &&
-        !refuse_transaction(data.size() > header.total(),
-                            {"57P01", "terminating connection because a transaction could not begin",
-                             "The client had already sent more statements for that transaction.",
-                             "Reconnect and retry the transaction."})) {
-        return 0;
-    }
-    return virtual_.refuses() ? refuse_in_failed_transaction(header, data) : std::nullopt;
-}
-
-void Session::refuse_header(MessageHeader header, FrontendCheck check) {
-    if (check == FrontendCheck::bad_length) {
-        protocol_violation("invalid message length");
-        return;
-    }
-    protocol_violation("invalid frontend message type " +
-                       std::to_string(static_cast<int>(static_cast<unsigned char>(header.type))));
-}
-
-// Refuses a message in a failed transaction that no server has, unless the message ends the transaction. If possible,
-// the failed transaction is opened on a server instead. Returns nullopt if the message is handled as usual.
-std::optional<size_t> Session::refuse_in_failed_transaction(MessageHeader header, std::string_view data) {
-    switch (header.type) {
-    case 'P':
-    case 'B':
-        if (server_ != nullptr) {
-            break;
-        }
-        if (const auto taken = on_command_batch(data)) {
-            return taken;
-        }
-        break;
-    case 'Q':
-        if (header.total() <= kMaxUnderstoodBytes) {
-            return {}; // on_virtual_query() handles the Query
-        }
-        break;
-    case 'D':
-    case 'E':
-    case 'F': break;
-    default: return {};
-    }
-    if (virtual_.fails_on_server()) {
-        fail_on_server();
-        return 0;
-    }
-    std::string out;
-    append_loss(out, virtual_.refuse());
-    if (header.type == 'Q' || header.type == 'F') {
-        end_answer(out, virtual_.status());
-    } else {
-        discarding_ = true;
-    }
-    reply(out);
-    return start_streaming(header, data, false);
-}
-
+// Makes the next message wait for the previous answer, or for the end of a hold. Returns true if it must wait.
 bool Session::must_wait(char type) {
-    if (destination_.is_under_way() || must_give_way(type)) {
-        intake_.await(Wait::ready);
+    if (destination.is_under_way() || must_give_way(*this, type)) {
+        buffer.await(Wait::ready);
         return true;
     }
-    return must_be_held(type);
+    // During a hold, a pinned session keeps its server connection, but starts nothing new on it.
+    if (server_ != nullptr && worker.pools().bars(server_->node()) && !server_->busy() && !server_->mid_reply() &&
+        starts_work(type)) {
+        waiting_since_ms_ = worker.now_ms();
+        buffer.await(Wait::hold);
+        return true;
+    }
+    return false;
 }
 
-// Whether the message must wait for the previous answer. While other sessions wait, a session runs one statement or
-// batch at a time. Otherwise a pipelining client could keep its server connection forever.
-bool Session::must_give_way(char type) const {
-    return server_ != nullptr && worker_.pools().waiting() > 0 && pins_ == kNotPinned && type != 'd' && type != 'c' &&
-           type != 'f' && type != 'S' && type != 'H' && server_->ends_by_itself() &&
-           worker_.pools().is_wanted(*server_);
-}
-
-// Makes the message wait during a hold. A pinned session keeps its server connection, but starts nothing new on it.
-bool Session::must_be_held(char type) {
-    if (server_ == nullptr || !worker_.pools().bars(server_->node()) || server_->busy() || server_->mid_reply() ||
-        type == 'S' || type == 'H' || type == 'd' || type == 'c' || type == 'f') {
-        return false;
-    }
-    waiting_since_ms_ = worker_.now_ms();
-    intake_.await(Wait::hold);
-    return true;
-}
-
-// Forwards the message, or drops it, piece by piece as its bytes arrive.
-size_t Session::start_streaming(MessageHeader header, std::string_view data, bool forward, Intake::Then then) {
-    const size_t n = std::min(data.size(), header.total());
-    if (forward) {
-        server_->send(data.substr(0, n));
-    }
-    intake_.stream(header.total() - n, forward, then);
-    on_streamed();
-    return n;
-}
-
-// Runs the actions that had to wait for the end of a streamed message.
-void Session::on_streamed() {
-    if (intake_.rest() > 0 || server_ == nullptr) {
-        return;
-    }
-    if (lease_.unsettled) {
-        lease_.unsettled->large.reset();
-    }
-    switch (intake_.due()) {
-    case Intake::Then::nothing: break;
-    case Intake::Then::barrier_and_sync: server_->send_sync(); [[fallthrough]];
-    case Intake::Then::barrier: intake_.await(Wait::ready); break;
-    case Intake::Then::ready: {
-        worker_.to_servers().flush();
-        const char status = lease_.exchange.release();
-        if (conclude(status)) {
-            lease_.exchange.hold(status);
-            release_ready();
-        }
-        break;
-    }
-    }
-}
-
-void Session::barrier() {
-    if (lease_.barrier) {
-        lease_.barrier = false;
-        intake_.await(Wait::ready);
-    }
-}
-
-// Whether the statement may begin a transaction. Sequence values must then be discarded first: inside the transaction,
-// discarding them would take a snapshot, and a later SET TRANSACTION would fail.
-bool Session::begins_transaction(uint32_t effects) const {
-    return virtual_.deferred() || (effects & kTransactionControl) != 0;
-}
-
+// Takes a Query through steps 3 to 8. batch.cpp takes Parse and Bind through the same steps.
 bool Session::on_query(std::string_view message) {
     const std::string_view text = until_nul(message.substr(kHeaderBytes));
-    if (may_be_pooler_command(text) && !virtual_.failed() && may_answer_here() && on_local_command(text)) {
-        return true;
+    if (may_be_pooler_command(text) && !transaction.failed() && may_answer_here(*this) &&
+        answer_console_command(*this, text)) {
+        return true; // SHOW POOL_… and EXPLAIN ROUTE are not SQL, so they are not classified
     }
     if (server_ != nullptr && server_->skipping()) {
         server_->send(message); // the server ignores the Query until Sync, as on a direct connection
         return true;
     }
-    StatementRef statement = std::move(waiting_statement_);
-    if (!statement) {
-        statement = worker_.statements().classify(text, lex_rules());
-    }
-    Step step = answer_query(statement, text);
+    StatementRef statement = classify(text);
+    Step step = answer_here(statement, text);
     if (step == Step::next) {
-        const uint32_t effects = effects_of(statement);
-        note_question(effects);
-        step = reach_server_for_query(statement, effects, text, message);
-        if (step == Step::next) {
-            send_query(statement, effects, text, message);
-        }
+        step = run_on_server(statement, text, message);
     }
     if (step == Step::wait) {
-        waiting_statement_ = std::move(statement);
+        buffer.keep_classified(std::move(statement));
     }
     return step != Step::wait;
 }
 
-// Answers a Query without a server if possible. Returns Step::next if a server must run the Query.
-inline Session::Step Session::answer_query(const StatementRef &statement, std::string_view text) {
-    if (statement->what().pooler_setting && !virtual_.refuses() && concerns_own(*statement, text)) {
-        if (const Step step = on_own_query(text); step != Step::next) {
+[[gnu::always_inline]] inline Step Session::run_on_server(const StatementRef &statement, std::string_view text,
+                                                          std::string_view message) {
+    const uint32_t effects = effects_of(*this, statement);
+    sequences.note_reading(effects);
+    if ((effects & (kNamesPrepared | kAboutClients | kResetsInside)) != 0) {
+        if (const Step step = on_rare_query(*this, statement, effects, text); step != Step::next) {
             return step;
         }
     }
-    if ((server_ == nullptr && on_virtual_query(statement, text)) ||
-        (may_answer_here() && on_local_deallocate(statement))) {
+    if (server_ == nullptr) {
+        choose_node(statement, text, message.size());
+    }
+    if (!lease(message) || !prepare_server(statement, effects, text)) {
+        return Step::wait;
+    }
+    send(statement, effects, text, message);
+    return Step::done;
+}
+
+// -- 3. classify: text and catalog give the statement's effects.
+
+// Finds what the text does. effects_of() then adds what the catalog knows about functions, views and triggers.
+inline StatementRef Session::classify(std::string_view text) {
+    StatementRef statement = buffer.take_classified();
+    if (!statement) {
+        statement = worker.statements().classify(text, settings.lex_rules());
+    }
+    return statement;
+}
+
+// -- 4. answer_here: BEGIN, DEALLOCATE and the pgbalancer.* settings may need no server.
+
+// Answers a Query without a server if possible. Returns Step::next if a server must run the Query.
+inline Step Session::answer_here(const StatementRef &statement, std::string_view text) {
+    if (statement->what().pooler_setting && !transaction.refuses() && is_option_command(*statement, text)) {
+        if (const Step step = options.on_query(*this, text); step != Step::next) {
+            return step;
+        }
+    }
+    if ((server_ == nullptr && transaction.answer_query(*this, statement, text)) ||
+        (may_answer_here(*this) && answer_deallocate(*this, statement))) {
         return Step::done;
     }
-    if (virtual_.failed()) {
-        fail_on_server();
+    if (transaction.failed()) {
+        transaction.fail_on_server(*this);
         return Step::wait;
     }
     return Step::next;
 }
 
-// Gets a server connection that may run the Query, and that has the session's settings and sequence values.
-[[gnu::always_inline]] inline Session::Step Session::reach_server_for_query(const StatementRef &statement,
-                                                                            uint32_t effects, std::string_view text,
-                                                                            std::string_view message) {
-    if ((effects & (kNamesPrepared | kAboutClients)) != 0) {
-        if ((effects & kNamesPrepared) != 0 && awaits_answers()) {
-            return Step::wait;
-        }
-        if (const Step step = (effects & kAboutClients) != 0 ? intercept_query(text) : Step::next; step != Step::next) {
-            return step;
-        }
+// -- 5. choose_node: primary or standby.
+
+// Chooses the primary or a standby for a Query of `bytes` bytes (node_selection.cpp).
+inline void Session::choose_node(const StatementRef &statement, std::string_view text, size_t bytes) {
+    destination.reconsider();
+    if (worker.topology().any_standby()) {
+        route_query(*this, statement, text, bytes);
+    } else {
+        choose_only_node(*this);
     }
-    const Birth birth = birth_for(statement, effects, text);
-    if (birth == Birth::wrong) {
-        if (awaits_answers()) {
-            return Step::wait; // after an earlier error, the server must skip this Query; our Sync would end that
-        }
-        statements_.remove({});
-        refuse_reset();
-        server_->send_sync(); // the Sync supplies the ReadyForQuery for this Query
-        server_->expect(Reply::sync);
-        return Step::done;
-    }
-    if (birth == Birth::wait || !ensure_server_for_query(statement, text, message)) {
-        return Step::wait;
-    }
-    const uint32_t moves = hidden_moves(statement, effects) | (begins_transaction(effects) ? kOpaque : kNoEffect);
-    return own_sequences(moves, statement, text) == Sequences::wait ? Step::wait : Step::next;
 }
 
-[[gnu::always_inline]] inline void Session::send_query(const StatementRef &statement, uint32_t effects,
-                                                       std::string_view text, std::string_view message) {
+// -- 6. lease: the pool lends a server connection, or the session queues.
+
+// Leases a connection to the chosen node, unless the session has one. Keeps a copy of a request that may have to run
+// again elsewhere. `data` begins with the request. Returns false if the request must wait.
+bool Session::lease(std::string_view data) {
+    if (server_ == nullptr && !request_server()) {
+        return false;
+    }
+    if (destination.is_chosen()) {
+        server_->begin_read(data.substr(0, destination.left()));
+        destination.begin_read();
+        return true;
+    }
+    const size_t kept = destination.take_kept();
+    if (kept > 0) {
+        server_->keep_read(data.substr(0, kept));
+    }
+    if (server_->may_time_out() && !destination.is_read()) {
+        server_->begin_input_copy(data.data(), transaction, kept > 0);
+    }
+    return true;
+}
+
+// Asks the pool for a connection to wanted_node(). Returns false if the session waits in the queue or for its settings.
+bool Session::request_server() {
+    if (!std::exchange(asks_again_, false)) {
+        waiting_since_ms_ = worker.now_ms();
+    }
+    ServerConnection *server = worker.pools().lease(*this, wanted_node());
+    if (server == nullptr) {
+        buffer.await(Wait::lease);
+        return false;
+    }
+    attach(*server);
+    return buffer.may_go_on();
+}
+
+// -- 7. prepare_server: the settings are replayed once per lease; sequence values and BEGIN before the statement.
+
+// Begins a lease, at once or when the session has waited in the queue (on_lease()).
+void Session::attach(ServerConnection &server) {
+    server_ = &server;
+    server.lease_to(*this);
+    bump(worker.counters().active_connections);
+    worker.topology().lease_begins(server.node());
+    if (!is_replication()) {
+        replay_settings(*this);
+    }
+}
+
+// Gives the connection the session's sequence values and the deferred BEGIN. Returns false if the Query must wait.
+[[gnu::always_inline]] inline bool Session::prepare_server(const StatementRef &statement, uint32_t effects,
+                                                           std::string_view text) {
+    // If the statement may begin a transaction, another session's sequence values are discarded first. Inside the
+    // transaction, discarding them would take a snapshot, and a later SET TRANSACTION would fail.
+    const bool begins = transaction.deferred() || (effects & kTransactionControl) != 0;
+    const uint32_t moves = with_hidden_sequence_use(statement, effects) | (begins ? kOpaque : kNoEffect);
+    if (sequences.claim(*this, moves, statement, text) == SequenceClaim::wait) {
+        return false;
+    }
     // Send nothing after this Query yet: if the deferred BEGIN fails, the server skips everything up to a Sync.
-    lease_.barrier = lease_.barrier || (virtual_.deferred() && !destination_.is_read());
-    open_deferred_transaction();
+    this_lease.barrier = this_lease.barrier || (transaction.deferred() && !destination.is_read());
+    open_deferred_transaction(*this);
+    return true;
+}
+
+// -- 8. send: the effects and the expected reply are recorded, and the bytes leave.
+
+// Records what the Query may leave behind and which reply it gets, and sends it.
+[[gnu::always_inline]] inline void Session::send(const StatementRef &statement, uint32_t effects, std::string_view text,
+                                                 std::string_view message) {
     const bool first = server_->quiet() && server_->transaction_status() == 'I';
-    const std::string with_numbers = may_be_answered(effects) ? answered(statement, text) : std::string();
-    note_effects(statement, effects, text);
+    const std::string with_numbers =
+        sequences.can_substitute(effects) ? sequences.substitute(*this, statement, text) : std::string();
+    note_effects(*this, statement, effects, text);
     if (first && (effects & kTransactionControl) != 0 && !server_->quiet()) {
         // note_effects() has prepared statements under the client's names, which takes a snapshot. Send Sync, so that
         // the snapshot does not belong to the transaction that the Query begins.
         server_->send_sync();
         server_->expect(Reply::sync, Purpose::reading);
     }
-    note_tied();
-    count_statement_sent(statement, text);
+    keep_route(*this);
+    count_statement_sent(*this, statement, text);
     const Classification &what = statement->what();
-    lease_.footprint.note_query(what.kind == StatementKind::multiple ? std::reduce(what.verbs.begin(), what.verbs.end())
-                                                                     : uint16_t{1});
-    server_->expect(Reply::query, Purpose::client, preparing().drop_unnamed());
+    this_lease.footprint.note_query(
+        what.kind == StatementKind::multiple ? std::reduce(what.verbs.begin(), what.verbs.end()) : uint16_t{1});
+    server_->expect(Reply::query, Purpose::client, preparing(*this).drop_unnamed());
     if (with_numbers.empty()) {
         server_->send(message);
     } else {
@@ -336,143 +387,147 @@ inline Session::Step Session::answer_query(const StatementRef &statement, std::s
         append_query(other, with_numbers);
         server_->send_copy(other);
     }
-    barrier();
+    await_barrier(*this);
 }
 
-// Fails a message of the extended protocol with an error. The following messages are skipped up to Sync.
-void Session::refuse(std::string_view sqlstate, std::string_view message) {
-    if (server_ != nullptr) {
-        force_error(*server_, sqlstate, message);
+// Makes the next message wait for the answer to the current statement or batch, if the lease asks for that.
+void await_barrier(Session &session) {
+    if (session.this_lease.barrier) {
+        session.this_lease.barrier = false;
+        session.buffer.await(Wait::ready);
+    }
+}
+
+// -- 9. relay: rows pass without the session (ServerConnection). It sees only command tags, errors and ReadyForQuery.
+
+void Session::on_command_complete(std::string_view tag) {
+    if (tag == "PREPARE") {
+        statements.use_real_names();
+    } else if (this_lease.statements.deallocating && tag == "DEALLOCATE") {
+        statements.remove(*this_lease.statements.deallocating);
+        this_lease.statements.deallocating.reset();
+    }
+    if (tag == "DROP DATABASE" && this_lease.unsettled && !this_lease.unsettled->dropped_by_force.empty()) {
+        worker.terminate_clients(std::exchange(this_lease.unsettled->dropped_by_force, {}));
+    }
+    if (this_lease.footprint.complete(tag)) {
+        this_lease.changes.note_hidden_ddl(*this);
+    }
+    if (tag == "PREPARE TRANSACTION" && this_lease.footprint.ever_may(kDdl)) {
+        worker.shared().ddl_prepared().store(true, std::memory_order_relaxed);
+    }
+    if (tag == "COMMIT" && this_lease.changes.any() &&
+        worker.notes_changes()) { // a client may act before ReadyForQuery
+        raise_table_marks(*this, *server_, monotonic_now_us());
+    }
+    if (this_lease.footprint.may(kDeallocatesAll) && (tag == "DEALLOCATE ALL" || tag == "DISCARD ALL")) {
+        server_->forget_statements();
+        statements.remove_named();
+    }
+}
+
+void Session::on_error(const ServerReport &report) {
+    this_lease.footprint.note_error();
+    if (this_lease.unsettled) {
+        this_lease.unsettled->dropped_by_force.clear();
+    }
+    bump(worker.counters().errors);
+    bump(worker.shared().node_counters(worker.index(), server_->node()).errors);
+    if (report.sqlstate == "26000" && report.message.find(kServerStatementPrefix) != std::string_view::npos &&
+        report.message.find(kNoStatement) == std::string_view::npos) {
+        server_->mark_stale(); // pgbalancer's prepared statements were removed unnoticed
+    }
+    if (report.routine == "GetUserNameFromId") {
+        // "invalid role OID": the role was dropped, and perhaps created again. Pooled connections have the old OID.
+        worker.shared().renew(Renewal::role, SharedState::name_key(pool_->user()));
+    }
+}
+
+// Called for a server's ReadyForQuery. Returns true if it is forwarded now; otherwise the session sends it later.
+bool Session::on_ready(char status) {
+    options.note_node(*this);
+    return relay(status) && (options.report() == nullptr || options.report_before_ready(*this, status));
+}
+
+// Acts on a server's ReadyForQuery. Returns whether the message may be passed on to the client at once.
+bool Session::relay(char status) {
+    activity_ms_ = worker.now_ms(); // the client's idle time starts now
+    if (destination.is_read()) {
+        return end_read(*this);
+    }
+    if (this_lease.settings_ahead && !this_lease.footprint.may(kResets)) { // after a RESET, changes are reported later
+        this_lease.settings_ahead = false;
+        report_settings(*this);
+    }
+    this_lease.changes.on_ready(*this, status, server_->quiet());
+    if (!server_->quiet()) {
+        if (status == 'I') {
+            bump(worker.counters().transactions);
+        }
+        this_lease.footprint.end_batch();
+        on_ready_in_pipeline(*this);
+        return true; // more pipelined requests are in progress
+    }
+    if (buffer.forwards()) {
+        // CopyData of a failed COPY is still streaming. The server must get all of it before any internal query.
+        buffer.postpone(Intake::Then::ready);
+        this_lease.exchange.hold(status);
+        return false;
+    }
+    this_lease.footprint.note_ready(status == 'I');
+    const bool barred = buffer.statement_ended(); // the next message follows after the reply or the internal query
+    if (status == 'I') {
+        return settle();
+    }
+    this_lease.footprint.end_batch();
+    on_ready_in_block(*this, status);
+    this_lease.go_on_after_ready = barred && this_lease.exchange.held_ready() == 0;
+    return this_lease.exchange.held_ready() == 0;
+}
+
+// -- 10. settle: the transaction has left nothing, state to replay, or a pin. Then the connection goes back.
+
+// Called when no transaction is open any more. Most transactions leave nothing behind, so the lease simply ends.
+// Returns whether ReadyForQuery may be passed on at once.
+inline bool Session::settle() {
+    bump(worker.counters().transactions);
+    if (this_lease.footprint.effects() != 0 || pins_ != kNotPinned) {
+        return settle_traces(*this);
+    }
+    this_lease.footprint.end_batch();
+    this_lease.ends = true;
+    return true;
+}
+
+// Returns the server connection to the pool. The connection calls this once all replies are forwarded and Lease::ends
+// is set.
+void Session::finish_lease() {
+    ServerConnection *server = detach();
+    if (server == nullptr) {
         return;
     }
-    discarding_ = true;
-    bump(worker_.counters().errors);
-    std::string out;
-    append_error(out, "ERROR", sqlstate, message);
-    reply(out);
-    virtual_.note_failure();
-}
-
-bool Session::on_sync(std::string_view message) {
-    if (server_ == nullptr) {
-        if (message.size() != kHeaderBytes) {
-            refuse_message(kInvalidFormat); // a malformed Sync still ends the batch
-        }
-        if (own_ && virtual_.none()) {
-            end_own_transaction(!discarding_);
-        }
-        discarding_ = false;
-        std::string out;
-        if (virtual_.lost_batch()) {
-            append_loss(out, virtual_.refuse());
-        }
-        end_answer(out, virtual_.status());
-        reply(out);
-        return true;
-    }
-    server_->send(message);
-    if (!server_->copying_in()) {
-        if (News *news = this->news()) {
-            news->note_reason(route_reason());
-        }
-        server_->stop_skipping();
-        server_->expect(Reply::sync);
-        note_tied(); // the next batch stays on this connection
-        barrier();
-    }
-    return true;
-}
-
-bool Session::on_flush(std::string_view message) {
-    if (message.size() != kHeaderBytes && (server_ == nullptr || !(server_->skipping() || server_->copying_in()))) {
-        refuse_message(kInvalidFormat);
-        return true;
-    }
-    if (destination_.is_read()) {
-        flush_read();
-    } else if (server_ != nullptr) {
-        server_->send(message);
-        server_->deliver_local_replies();
-    }
-    return true;
-}
-
-size_t Session::on_copy_data(MessageHeader header, std::string_view data) {
-    // Outside of a COPY, CopyData is ignored, as in PostgreSQL.
-    return start_streaming(header, data, server_ != nullptr && !server_->quiet());
-}
-
-bool Session::on_copy_end(std::string_view message) {
-    if (server_ != nullptr && !server_->quiet()) {
-        server_->send(message);
-        server_->copy_in_ended();
-    }
-    return true;
-}
-
-size_t Session::on_function_call(MessageHeader header, std::string_view data) {
-    constexpr uint32_t kSetConfig = 2078; // the OID of set_config() in pg_proc.dat
-    if (data.size() < std::min(header.total(), kHeaderBytes + 4) || !ensure_server()) {
-        return 0;
-    }
-    Intake::Then then = Intake::Then::nothing;
-    if (!server_->skipping()) {
-        const uint32_t function = FieldReader(data.substr(kHeaderBytes, header.body())).u32();
-        const bool asks = function == kLastval || function == kCurrval;
-        if ((asks && data.size() < header.total()) ||
-            own_sequences(kPinSequence | (asks ? kReadsSequenceState : kNoEffect)) == Sequences::wait) {
-            return 0;
-        }
-        const std::string answer = asks ? answered_call(data.substr(kHeaderBytes, header.body())) : std::string();
-        then = virtual_.deferred() ? Intake::Then::barrier : Intake::Then::nothing; // as in send_query()
-        open_deferred_transaction();
-        note_unknown_statement(sent_kind(StatementKind::write)); // a FunctionCall neither begins nor ends a transaction
-        if (function == kSetConfig) {
-            lease_.footprint.add(kPinSession); // the arguments are not read, so the setting's name is unknown
-        }
-        note_tied();
-        count_unread_sent();
-        server_->expect(Reply::function_call);
-        if (!answer.empty()) {
-            server_->send_copy(answer);
-            return start_streaming(header, data, false, then);
-        }
-    }
-    return start_streaming(header, data, true, then);
-}
-
-// Handles a Query or Parse that is too large to be buffered.
-size_t Session::on_large(MessageHeader header, std::string_view data) {
-    if (data.size() == kHeaderBytes || !ensure_server()) {
-        return 0; // wait; the first byte of a Parse's body shows whether the statement is named
-    }
-    if (server_->skipping()) {
-        return start_streaming(header, data, true);
-    }
-    if (own_sequences(kPinSequence) == Sequences::wait) {
-        return 0; // the unread text may use sequences, like a FunctionCall
-    }
-    const bool is_barrier = header.type == 'Q' && virtual_.deferred(); // as in send_query()
-    open_deferred_transaction();
-    note_unknown_statement(sent_kind(StatementKind::unknown) | kSentHiddenEnd);
-    if (header.type == 'P') {
-        // Pin the session: no copy of the text is kept, so the statement cannot be prepared on another connection.
-        lease_.footprint.add(kPinSession);
-        uint32_t note = 0;
-        if (data[kHeaderBytes] == '\0') {
-            note = server_->change_unnamed(statements_.unnamed(), {.exists = true, .statement = {}});
-            statements_.remove({});
-            statements_.unnamed().materialised = true;
-        }
-        server_->expect(Reply::parse, Purpose::client, note);
+    if (destination.is_refused()) {
+        run_on_primary(*this, *server);
     } else {
-        note_tied();
-        count_unread_sent();
-        server_->expect(Reply::query, Purpose::client, preparing().drop_unnamed());
-        lease_.to_settle().large = std::make_unique<std::string>();
-        note_settings_in_large(data.substr(0, header.total()), data.size() < header.total());
+        destination.end();
+        this_lease.reset();
     }
-    return start_streaming(header, data, true, is_barrier ? Intake::Then::barrier : Intake::Then::nothing);
+    worker.pools().take_back(*server);
+    if (worker.draining() && phase_ == Phase::ready && at_boundary(*this)) {
+        end({"57P01", "terminating connection due to administrator command"});
+        return;
+    }
+    if (worker.wants_offers()) {
+        worker.offer(*this);
+    }
+    handle_input();
+}
+
+void end_transaction(Session &session, bool committed) {
+    note_transaction_end(session.destination.memory(), session.worker.routing().how());
+    if (session.options.in_use()) {
+        session.options.end_transaction(session, committed);
+    }
 }
 
 } // namespace pgbalancer

@@ -1,11 +1,9 @@
-// time_limits.cpp: time limits: how long a client may be silent, and how long a session may wait.
-#include "child/pool/pool.h"
-#include "child/server/server_connection.h"
+// time_limits.cpp: how long a client may be silent, and how long a session may wait.
 #include "child/session/serving_worker.h"
-#include "child/session/session.h"
-#include "common/log.h"
 
 #include <algorithm>
+#include <chrono>
+#include <fmt/core.h>
 #include <poll.h>
 
 namespace pgbalancer {
@@ -25,126 +23,175 @@ bool is_over(int64_t now_ms, int64_t since_ms, std::chrono::milliseconds limit) 
     return limit.count() > 0 && now_ms - since_ms >= limit.count();
 }
 
-} // namespace
-
-bool Session::at_boundary() const {
-    return phase_ != Phase::ready ||
-           (server_ == nullptr && virtual_.none() && intake_.empty() && intake_.may_go_on() && !blocked()) ||
-           (server_ != nullptr && pins_ != 0 && server_->quiet() && server_->transaction_status() == 'I' &&
-            intake_.empty() && intake_.may_go_on() && !is_replication());
-}
-
-bool Session::waits_in_vain() const {
-    return is_kept_waiting() && worker_.pools().stays_away(server_ != nullptr ? server_->node() : wanted_node());
-}
-
 // True if the client is silent within a message, within a COPY, or after all its requests were answered.
-bool Session::awaits_client() const {
-    if (!intake_.may_go_on()) {
+bool awaits_client(const Session &session) {
+    if (!session.buffer.may_go_on()) {
         return false;
     }
-    return server_ == nullptr || mid_message() || server_->expected().empty() || server_->copying_in();
+    return session.server() == nullptr || session.buffer.forwards() || session.server()->expected().empty() ||
+           session.server()->copying_in();
 }
 
-void Session::check_limits(int64_t now_ms) {
-    const Config &config = worker_.config();
-    switch (phase_) {
-    case Phase::proxied:
-    case Phase::startup:
-    case Phase::handshake:
-    case Phase::authenticating:
-        if (is_over(now_ms, login_->came_ms(), config.authentication_timeout)) {
-            log_at(LogLevel::info, "session {}: client {} did not authenticate in time", index_, client_address());
-            close(); // like PostgreSQL, without an error message
-        } else if (intake_.waits_for(Wait::exchange) && has_hung_up()) {
-            close(); // the client has disconnected, so the awaited answer is not needed
-        }
-        break;
-    case Phase::refused:
-        if (now_ms >= login_->refusal_due_ms()) {
-            tell_refusal();
-        }
-        break;
-    case Phase::login:
-        if (is_kept_waiting()) {
-            limit_waiting(now_ms);
-        } else if (server_ != nullptr && is_over(now_ms, waiting_since_ms_, config.query_wait_timeout)) {
-            end({"08006", "server did not respond during login",
-                 "The server did not apply the session's settings within query_wait_timeout.",
-                 "Check the server's load, and connect again."});
-        }
-        break;
-    case Phase::ready:
-        if (lease_.changes) {
-            mark_running_commit();
-            announce_new_code();
-        }
-        if (is_kept_waiting()) {
-            limit_waiting(now_ms);
-        } else if (!is_replication()) {
-            limit_silence(now_ms);
-        }
-        break;
-    case Phase::closing:
-        if (is_over(now_ms, activity_ms_, kLastMessageAwaited)) {
-            close();
-        }
-        break;
-    case Phase::closed: break;
-    }
-}
-
-bool Session::has_hung_up() const {
-    pollfd state{.fd = fd_.get(), .events = POLLRDHUP, .revents = 0};
+bool has_hung_up(const Session &session) {
+    pollfd state{.fd = session.descriptor(), .events = POLLRDHUP, .revents = 0};
     return poll(&state, 1, 0) > 0;
 }
 
 // Enforces the limits on waiting for a server connection, or for a hold on the session's own connection to end.
-void Session::limit_waiting(int64_t now_ms) {
-    if (server_ == nullptr && has_hung_up()) {
-        close(); // the client has disconnected, so free its place in the queue
+void limit_waiting(Session &session, int64_t now_ms) {
+    if (session.server() == nullptr && has_hung_up(session)) {
+        session.close(); // the client has disconnected, so free its place in the queue
         return;
     }
-    const Config &config = worker_.config();
-    const Pools &pools = worker_.pools();
-    const int64_t away = pools.away_since_ms(server_ != nullptr ? server_->node() : wanted_node());
-    const int64_t since_ms = std::max(waiting_since_ms_, away != 0 ? away : pools.back_since_ms());
+    const Config &config = session.worker.config();
+    const Pools &pools = session.worker.pools();
+    const int64_t away =
+        pools.away_since_ms(session.server() != nullptr ? session.server()->node() : session.wanted_node());
+    const int64_t since_ms = std::max(session.waiting_since_ms(), away != 0 ? away : pools.back_since_ms());
     const auto too_long = [&](std::chrono::milliseconds limit) {
-        return is_over(now_ms, since_ms, limit) || now_ms - since_ms >= wishes().most_wait_ms;
+        return is_over(now_ms, since_ms, limit) || now_ms - since_ms >= session.options.now().most_wait_ms;
     };
     const auto expired = [&](const char *limit) {
-        const bool own = now_ms - since_ms >= wishes().most_wait_ms;
-        return std::string("The session waited as long as ") + (own ? "pgbalancer.max_wait" : limit) + " allows.";
+        const bool own = now_ms - since_ms >= session.options.now().most_wait_ms;
+        return fmt::format("The session waited as long as {} allows.", own ? "pgbalancer.max_wait" : limit);
     };
     if (away != 0) {
         if (too_long(config.failover_hold_timeout)) {
-            give_up_waiting(pools.why_away(expired("failover_hold_timeout")));
+            session.give_up_waiting(pools.why_away(expired("failover_hold_timeout")));
         }
     } else if (too_long(config.query_wait_timeout)) {
-        give_up_waiting({"53300", "timed out waiting for a free server connection", expired("query_wait_timeout"),
-                         "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or "
-                         "raise max_pool."});
+        session.give_up_waiting(
+            {"53300", "timed out waiting for a free server connection", expired("query_wait_timeout"),
+             "Look for long transactions and pinned sessions with \"bctl -F json pool processes\", or "
+             "raise max_pool."});
     }
 }
 
+// Replies are outstanding that the server may keep back until a Sync comes.
+bool in_open_batch(const Session &session) {
+    return session.buffer.may_go_on() && session.server() != nullptr && !session.buffer.forwards() &&
+           !session.server()->expected().empty() && !session.server()->ends_by_itself() &&
+           !session.server()->copying_in();
+}
+
+// Sends Flush once. The replies show whether the server is still working on the batch, or waits for the client.
+void flush_open_batch(Session &session) {
+    if (!session.server()->asked_to_flush()) {
+        session.server()->note_flush();
+        (void)on_flush(session, {kFlush, sizeof kFlush});
+        session.worker.to_servers().flush();
+        session.worker.to_clients().flush();
+    }
+}
+
+// Whether complete messages are buffered because the first of them cannot be handled without the end of the batch.
+bool awaits_rest_of_batch(const Session &session) {
+    return session.buffer.may_go_on() && !session.buffer.is_cut() && session.buffer.rest() == 0 &&
+           session.buffer.size() >= kHeaderBytes &&
+           session.buffer.size() >= read_header(session.buffer.kept().data()).total();
+}
+
 // Acts on a session that has had no traffic with its client for some time.
-void Session::limit_silence(int64_t now_ms) {
-    const auto lasts = [&](std::chrono::milliseconds limit) { return is_over(now_ms, activity_ms_, limit); };
-    if (awaits_rest_of_batch() && lasts(kBatchIsCutAfter)) {
-        go_on_with_part();
-    } else if (awaits_client()) {
-        const bool in_transaction =
-            !virtual_.none() || (server_ != nullptr && (server_->transaction_status() != 'I' || !server_->quiet()));
-        if (in_transaction && lasts(worker_.config().idle_transaction_timeout)) {
-            end("25P03", "terminating connection due to idle-in-transaction timeout");
-        } else if (!in_transaction && lasts(worker_.config().client_idle_limit)) {
-            end("57P05", "terminating connection due to idle-session timeout");
+void limit_silence(Session &session, int64_t now_ms) {
+    const auto lasts = [&](std::chrono::milliseconds limit) { return is_over(now_ms, session.activity_ms(), limit); };
+    if (awaits_rest_of_batch(session) && lasts(kBatchIsCutAfter)) {
+        // Handle the incomplete batch without looking ahead. PostgreSQL sends an error, a notice or CopyInResponse
+        // without a Sync or Flush, and the client may be waiting for that.
+        session.buffer.cut();
+        session.process_buffered();
+        session.update_interest();
+    } else if (awaits_client(session)) {
+        const bool in_transaction = !session.transaction.none() ||
+                                    (session.server() != nullptr &&
+                                     (session.server()->transaction_status() != 'I' || !session.server()->quiet()));
+        if (in_transaction && lasts(session.worker.config().idle_transaction_timeout)) {
+            session.end({"25P03", "terminating connection due to idle-in-transaction timeout"});
+        } else if (!in_transaction && lasts(session.worker.config().client_idle_limit)) {
+            session.end({"57P05", "terminating connection due to idle-session timeout"});
         }
-    } else if (server_ != nullptr && lasts(kMissedAfter) && has_vanished()) {
-        log_at(LogLevel::info, "session {}: client disconnected while a statement was running", index_);
-        close();
-    } else if (in_open_batch() && lasts(kFlushAfter)) {
-        flush_open_batch();
+    } else if (session.server() != nullptr && lasts(kMissedAfter) && session.has_vanished()) {
+        log_at(LogLevel::info, "session {}: client disconnected while a statement was running", session.index());
+        session.close();
+    } else if (in_open_batch(session) && lasts(kFlushAfter)) {
+        flush_open_batch(session);
+    }
+}
+
+} // namespace
+
+// Whether the session had traffic since time `ms`, waits for a server connection, or has one.
+bool is_active_since(const Session &session, int64_t ms) {
+    return session.activity_ms() >= ms || session.waiting() || session.server() != nullptr;
+}
+
+// Whether the session waits for a server connection, or for a hold on its own connection to end.
+bool is_kept_waiting(const Session &session) { return session.waiting() || session.buffer.waits_for(Wait::hold); }
+
+// For shutdown: whether the session can end now without interrupting a transaction.
+bool at_boundary(const Session &session) {
+    return session.phase() != Phase::ready ||
+           (session.server() == nullptr && session.transaction.none() && session.buffer.empty() &&
+            session.buffer.may_go_on() && !session.blocked()) ||
+           (session.server() != nullptr && session.pins() != 0 && session.server()->quiet() &&
+            session.server()->transaction_status() == 'I' && session.buffer.empty() && session.buffer.may_go_on() &&
+            !session.is_replication());
+}
+
+// For shutdown: whether the session waits for a pause to end, or for a node that no running operation brings back.
+bool waits_in_vain(const Session &session) {
+    return is_kept_waiting(session) &&
+           session.worker.pools().stays_away(session.server() != nullptr ? session.server()->node()
+                                                                         : session.wanted_node());
+}
+
+// Enforces the time limits. The worker calls this at every tick.
+void check_limits(Session &session, int64_t now_ms) {
+    const Config &config = session.worker.config();
+    switch (session.phase()) {
+    case Phase::proxied:
+    case Phase::startup:
+    case Phase::handshake:
+    case Phase::authenticating:
+        if (is_over(now_ms, session.login.came_ms(), config.authentication_timeout)) {
+            log_at(LogLevel::info, "session {}: client {} did not authenticate in time", session.index(),
+                   session.client_address());
+            session.close(); // like PostgreSQL, without an error message
+        } else if (session.buffer.waits_for(Wait::exchange) && has_hung_up(session)) {
+            session.close(); // the client has disconnected, so the awaited answer is not needed
+        }
+        break;
+    case Phase::refused:
+        if (now_ms >= session.login.refusal_due_ms()) {
+            session.login.send_refusal(session);
+        }
+        break;
+    case Phase::login:
+        if (is_kept_waiting(session)) {
+            limit_waiting(session, now_ms);
+        } else if (session.server() != nullptr &&
+                   is_over(now_ms, session.waiting_since_ms(), config.query_wait_timeout)) {
+            session.end({"08006", "server did not respond during login",
+                         "The server did not apply the session's settings within query_wait_timeout.",
+                         "Check the server's load, and connect again."});
+        }
+        break;
+    case Phase::ready:
+        if (session.this_lease.changes.any()) {
+            session.this_lease.changes.mark_running_commit(session);
+            announce_new_code(session);
+        }
+        if (is_kept_waiting(session)) {
+            limit_waiting(session, now_ms);
+        } else if (!session.is_replication()) {
+            limit_silence(session, now_ms);
+        }
+        break;
+    case Phase::closing:
+        if (is_over(now_ms, session.activity_ms(), kLastMessageAwaited)) {
+            session.close();
+        }
+        break;
+    case Phase::closed: break;
     }
 }
 

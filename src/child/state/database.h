@@ -1,14 +1,5 @@
-// database.h: which session state the functions of one database can leave, and when to check the functions again.
-//
-// PostgreSQL lists custom settings nowhere, so the probe (probe.h) must ask for each by name. The names come from the
-// texts of the database's functions. A *function check* asks a server for a digest of its functions, triggers, views
-// and policies, and for the details (FunctionAnswer) if the digest is new. It runs
-//   - before the first server connection of the database is lent,
-//   - before the next lease and with the next probe, after DDL for a function has passed through any worker,
-//   - every five seconds on each node with a connection, because DDL may bypass pgbalancer. One worker's check counts
-//     for the others if it finds the digest that they know.
-//
-// One object per database and worker. No I/O: Pools and Session send the questions. Times are monotonic milliseconds.
+// database.h: what a worker knows about one database: its catalog facts, its functions and its sequences. The pools of
+// all users share it.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -68,6 +59,17 @@ struct FunctionAnswer {
 // Adds one row to `answer`. Returns false if the row does not belong to a function check.
 bool read_function_row(std::string_view kind, std::string_view name, std::string_view value, FunctionAnswer &answer);
 
+// Knows which session state the functions of one database can leave, and when to check the functions again.
+//
+// PostgreSQL lists custom settings nowhere, so the probe (probe.h) must ask for each by name. The names come from the
+// texts of the database's functions. A *function check* asks a server for a digest of its functions, triggers, views
+// and policies, and for the details (FunctionAnswer) if the digest is new. It runs
+//   - before the first server connection of the database is lent,
+//   - before the next lease and with the next probe, after DDL for a function has passed through any worker,
+//   - every five seconds on each node with a connection, because DDL may bypass pgbalancer. One worker's check counts
+//     for the others if it finds the digest that they know.
+//
+// One object per database and worker. No I/O: Pools and Session send the questions. Times are monotonic milliseconds.
 class FunctionWatch {
   public:
     static constexpr int64_t kIntervalMs = 5000;
@@ -123,9 +125,6 @@ class FunctionWatch {
     uint64_t asked_ = 0;        // the last FunctionQuestion::number that was assigned
     uint64_t answered_ = 0;
 };
-
-// PART
-// what a worker knows about one database. The pools of all users share it.
 
 struct Database {
     Database(uint32_t number, std::string_view name, CatalogVersionShm &shared_version)

@@ -360,7 +360,7 @@ void ClientStatements::described(const Note &note, uint64_t shape) {
 
 void StatementsHere::mean_something_else() {
     const uint64_t number = random_u64();
-    own_meaning_ = std::make_unique<std::string>(1, '\0'); // no setting's name begins with a NUL
+    own_meaning_ = std::make_unique<std::string>(1, kPrivateMark);
     own_meaning_->append(reinterpret_cast<const char *>(&number), sizeof number);
 }
 

@@ -227,8 +227,7 @@ class ShapeHash {
     uint64_t hash_ = 0x9e3779b97f4a7c15;
 };
 
-// PART
-// what is needed to undo messages about prepared statements, as long as the server may still
+// -- Undoing messages about prepared statements needs the following data, as long as the server may still
 // fail or skip these messages.
 //
 // An expected reply (expectation.h) refers to a Note by number. Or it has the number kUnnamedNote or kBoundNote, and
@@ -304,13 +303,11 @@ class BoundNames {
     size_t first_ = 0;
 };
 
-// PART
-// one client's prepared statements under the client's own names, which servers normally never see.
+// One client's prepared statements under the client's own names, which servers normally never see.
 //
 // A Parse or Close takes effect here when it is sent, and is undone if the server fails or skips it. Until the reply,
 // the name is *undecided*, and a later batch that uses the name must wait. Many more messages change the unnamed
-// statement, so the server connection keeps its earlier states (UnnamedChanges). Single-threaded, no I/O.
-
+// statement, so the server connection keeps its earlier states (UnnamedChanges).
 class ClientStatements {
   public:
     // Returns null if the client has no statement of this name. An empty name gives the unnamed statement's entry,
@@ -321,6 +318,8 @@ class ClientStatements {
     ClientStatement &unnamed() { return unnamed_; }
     std::vector<NamedStatement> &named() { return named_; } // sorted
     const std::vector<NamedStatement> &named() const { return named_; }
+    // The last Parse that was seen while a batch was scanned ahead. It is compared first when that Parse is handled.
+    PreparedStatementRef &last_scanned() { return last_scanned_; }
 
     void define(NamedStatement statement);
     void remove(std::string_view name);
@@ -345,13 +344,12 @@ class ClientStatements {
   private:
     std::vector<NamedStatement> named_;
     ClientStatement unnamed_; // if `materialised` is set, the text is not known because it was too large to keep
+    PreparedStatementRef last_scanned_;
     bool real_names_ = false;
 };
 
-// PART
-// how a client's prepared statements relate to its leased server connection: what a text means
+// How a client's prepared statements relate to its leased server connection: what a text means
 // there, and what must be sent before a statement can be used. Discarded when the lease ends.
-
 class StatementsHere {
   public:
     // Returns the key under which texts are parsed now: the session's private key, or else ParameterSet::meaning().
@@ -370,8 +368,9 @@ class StatementsHere {
     // for a statement that no other session can share.
     uint64_t other_meaning(const PreparedStatement &statement, const ParameterSet &settings) const {
         const std::string &now = meaning(settings);
-        const bool is_private = !statement.settings().empty() && statement.settings().front() == '\0';
-        return now == statement.settings() || is_private ? 0 : std::hash<std::string>()(now) | 1;
+        return now == statement.settings() || statement.settings().starts_with(kPrivateMark)
+                   ? 0
+                   : std::hash<std::string>()(now) | 1;
     }
 
     // What the session must do before a Bind or Describe of a statement.
@@ -388,7 +387,7 @@ class StatementsHere {
         uint64_t shape = 0; // ShapeHash if the statement was described on this connection, else 0
     };
     Need need_of(const ClientStatement &known, There there);
-    // Notes that the statement waits for its comparison. The next need_of() then accepts any version of it.
+    // Notes that the statement waits for its comparison. The next need_of_prepared() then accepts any version of it.
     void note_compared(const PreparedStatement &statement) { compared_ = &statement; }
 
     // The statement name in the DEALLOCATE in progress, or null if there is none.
@@ -396,16 +395,15 @@ class StatementsHere {
     bool begin_portal = false; // the unnamed portal may still be that of a BEGIN which the client sent as a Query
 
   private:
+    static constexpr char kPrivateMark = '\0'; // begins a private key; no setting's name begins with a NUL
+
     std::unique_ptr<std::string> own_meaning_; // the private key, a random string; null if there is none
     const PreparedStatement *compared_ = nullptr;
 };
 
-// PART
-// the statements that earlier Parse messages of a batch define, collected while the batch is scanned.
+// The statements that earlier Parse messages of a batch define, collected while the batch is scanned.
 //
 // The names point into the batch, which is scanned before any of its messages is handled (batch_reader.h).
-// Single-threaded, no I/O.
-
 class ParsedAhead {
   public:
     // Adds or replaces a statement. Returns false if there is no room for another name.

@@ -37,8 +37,7 @@ std::string_view pin_reason_text(uint16_t reasons) {
 }
 
 std::string probe_cause(const Classification &what, uint32_t effects, const CatalogFacts &facts) {
-    const bool only_transient = !what.transient.empty() && !what.lasting_temporary;
-    effects &= only_transient ? kProbedEffects & ~kPinTempObject : kProbedEffects;
+    effects &= makes_only_transient_tables(what) ? kProbedEffects & ~kPinTempObject : kProbedEffects;
     if (effects == 0) {
         return {};
     }

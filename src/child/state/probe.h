@@ -1,4 +1,5 @@
-// probe.h: the probe, a query that asks the server which state a session has left on its server connection.
+// probe.h: the state that a transaction leaves on its server connection: the reasons to pin a session, when to probe,
+// and the *probe*, a query that asks the server for that state.
 //
 // Statement texts do not show all state: a function may LISTEN, create a temporary table, take an advisory lock or call
 // set_config. So the probe follows a transaction with an opaque statement. Pure: builds the query and reads its rows
@@ -44,6 +45,11 @@ std::string_view pin_reason_text(uint16_t reasons);
 // The statement effects whose results a probe can find.
 inline constexpr uint32_t kProbedEffects = kOpaque | kPinListen | kPinTempObject | kPinHoldCursor | kPinAdvisoryLock |
                                            kPinPrepare | kPinSetting | kSetsSetting | kResets;
+
+// Whether all temporary objects that the statement creates are ON COMMIT DROP tables, which need no probe.
+inline bool makes_only_transient_tables(const Classification &what) {
+    return !what.transient.empty() && !what.lasting_temporary;
+}
 
 // Returns a readable reason why a probe follows a statement with these effects: "function public.f", "DO", "setting".
 // Returns an empty string if no probe follows.
@@ -95,8 +101,7 @@ std::string probe_query(const ProbeQuestion &question);
 // Adds one DataRow body to `result`. Returns false if it is not a row of the probe.
 bool read_probe_row(std::string_view data_row, ProbeResult &result);
 
-// PART
-// what a session must do after a transaction has ended, before it sends ReadyForQuery. Pure.
+// -- What a session must do after a transaction has ended, before it sends ReadyForQuery. Pure.
 //
 // Statements may have left state on the server connection. The session then stays pinned to the connection, probes the
 // server for that state, or restores settings.
@@ -106,7 +111,7 @@ struct BoundaryView {
     uint32_t effects = 0;       // of the statements since the last boundary
     bool failed = false;        // the last statement or batch has failed
     bool loaded = false;        // LOAD succeeded
-    bool sequences_tie = false; // using a sequence pins the session; see Session::sequences_tie()
+    bool sequences_tie = false; // using a sequence pins the session; see sequences_pin_session()
     bool hidden_reset = false;  // a setting may have been reset although no statement text shows it
     bool restores = false;      // on this connection, RESET restores the client's startup values
     bool began_with_role = false;

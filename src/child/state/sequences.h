@@ -1,4 +1,5 @@
-// sequences.h: queries that save a server process's currval() and lastval() values before they are discarded.
+// sequences.h: which sequences a session may have used, and the queries that save a server process's currval() and
+// lastval() values before they are discarded. ../session/sequence_values.h uses these.
 //
 // PostgreSQL cannot pass these values to another server process, raises an error for a value that does not exist, and
 // does not list the sequences that a process has used. Pure; runs in a worker.
@@ -23,7 +24,7 @@ namespace pgbalancer {
 // The first two functions each return one Query that yields one row and then runs DISCARD SEQUENCES. The Query waits
 // only briefly for locks, and leaves an open transaction as it was.
 
-// Searches the catalog for the sequences that `sources` (sequence_sources.h) may have used through defaults, triggers,
+// Searches the catalog for the sequences that `sources` (see below) may have used through defaults, triggers,
 // rules and function texts, and finds out whether these call currval() or lastval(). Takes a few milliseconds. If the
 // search is incomplete or `sources` is empty, the query tries every sequence (up to 1000). In an open transaction, this
 // fallback tries only the sequences that the transaction has locked.
@@ -49,11 +50,10 @@ std::optional<SavedNumbers> read_saved_numbers(std::string_view text);
 // Parses the answer to sure_numbers_query().
 std::optional<SavedNumbers> read_sure_numbers(std::string_view text, const std::vector<uint32_t> &sequences);
 
-// PART
-// which sequences a statement may have used, judged by its *sources*: the objects that it names.
+// -- Which sequences a statement may have used, judged by its *sources*: the objects that it names.
 //
 // PostgreSQL reports a value only for a sequence that is named. So the worker searches the catalog once for the
-// sequences behind a table's defaults, its triggers or a function (saved_numbers.h). It caches the result for each
+// sequences behind a table's defaults, its triggers or a function. It caches the result for each
 // combination of sources until the catalog may have changed. Pure; one object per database and worker.
 
 enum class SourceKind : char {
@@ -114,12 +114,10 @@ class SequenceSources {
     std::unordered_set<std::string> doubted_;
 };
 
-// PART
-// the applications that a worker has seen calling currval() or lastval(). Their sessions keep the
+// The applications that a worker has seen calling currval() or lastval(). Their sessions keep the
 // server connection on which they used a sequence, until another session needs it.
 //
-// Sessions with the same startup settings count as one application. Pure; runs in a worker.
-
+// Sessions with the same startup settings count as one application.
 class SequenceAskers {
   public:
     bool has_asked(const ParameterSetRef &startup) const;

@@ -1,5 +1,5 @@
-// statement_text.h: small scans of SQL text that complement the classifier. They recognize transaction commands and
-// find the names of custom settings. Pure.
+// statement_text.h: small scans of SQL text that complement the classifier. They recognize transaction commands, find
+// the names of custom settings, and judge a SET or SHOW. Pure.
 #pragma once
 
 #include "child/state/parameter_set.h"
@@ -72,9 +72,7 @@ bool calls_set_config_for_others(std::string_view text);
 // Whether the text calls set_config with a name that is not a plain literal.
 bool sets_unknown_custom_setting(std::string_view text);
 
-// PART
-// a SET or RESET in progress. The session applies it to its settings when it has succeeded. Pure.
-
+// A SET or RESET in progress. The session applies it to its settings when it has succeeded.
 struct PendingSetting {
     bool alone;                      // the statement is the whole Query, outside a transaction, so no probe is needed
     std::string name;                // the setting's name, if `alone`
@@ -87,12 +85,11 @@ struct PendingSetting {
 [[nodiscard]] bool tells_what_it_sets(const Classification &what, uint32_t effects, std::string_view text,
                                       bool has_role);
 
-// PART
-// whether all nodes give the same answer to a SHOW or current_setting().
+// -- Whether all nodes give the same answer to a SHOW or current_setting().
 //
 // A setting is the same on all nodes if it depends only on the session, the catalog or the server's build. So is one
 // that the session has set, because each server connection gets the session's settings. Every other setting comes from
-// the node's own postgresql.conf, or describes the node. Pure.
+// the node's own postgresql.conf, or describes the node.
 
 // For a statement whose only node-specific part is that it shows settings. Returns false if a current_setting() in
 // `text` has a name that is not a plain literal. `settings` is null if the session's settings are not known.

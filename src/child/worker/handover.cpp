@@ -164,7 +164,8 @@ void Handover::send_offered() {
     for (const ServingWorker::Offer &offer : worker_.take_offers()) {
         Session *session = worker_.session(offer.index);
         // Check the session again: since the offer, its client may have sent more or disconnected.
-        if (wanted() && session != nullptr && session->identity() == offer.identity && session->may_leave() &&
+        if (wanted() && session != nullptr && session->identity() == offer.identity &&
+            SessionTransfer::may_leave(*session) &&
             accounts_.can_serve(*session, outboxes_[static_cast<size_t>(plan_.to)]) && !send(*session)) {
             follow({}); // the target's inbox is full, or the target has stopped; plan again at the next tick
         }
@@ -175,7 +176,7 @@ bool Handover::send(Session &session) {
     if (!serves(plan_.to)) {
         return false;
     }
-    const std::string state = session.state_to_take(ControlChannel::kMaxBodyBytes);
+    const std::string state = SessionTransfer::serialize(session, ControlChannel::kMaxBodyBytes);
     if (state.empty()) {
         return true; // the state is too large, so this session stays
     }
@@ -188,7 +189,7 @@ bool Handover::send(Session &session) {
     }
     follow({.to = plan_.to, .clients = plan_.clients - 1, .relief = plan_.relief});
     bump(worker_.counters().handovers);
-    close_later(session.leave());
+    close_later(SessionTransfer::leave(session));
     return true;
 }
 
@@ -218,7 +219,7 @@ void Handover::place_tls_clients() {
             to = worker_.index();
         }
         if (to == worker_.index()) {
-            session->begin_tls();
+            session->login.begin_tls(*session);
         }
         clients[static_cast<size_t>(to)]++;
     }
@@ -261,7 +262,7 @@ bool Handover::pass_on(const UniqueFd &client) {
 
 bool Handover::send_unencrypted(Session &session, int to) {
     const PeerSocket *proxied = worker_.proxied().find(session.index());
-    const TlsClientBody body{.has_asked = session.has_asked_for_tls(),
+    const TlsClientBody body{.has_asked = session.login.has_asked_for_tls(),
                              .proxied = proxied != nullptr,
                              .client = proxied != nullptr ? *proxied : PeerSocket()};
     if (!outboxes_[static_cast<size_t>(to)].send(ControlType::tls_client, std::as_bytes(std::span(&body, 1)),
@@ -269,7 +270,7 @@ bool Handover::send_unencrypted(Session &session, int to) {
         return false;
     }
     bump(worker_.counters().handovers);
-    close_later(session.leave_unencrypted());
+    close_later(SessionTransfer::leave_unencrypted(session));
     return true;
 }
 

@@ -122,11 +122,11 @@ void WorkerProcess::on_tick() {
     pools().tick(now_ms());
     uint32_t active = 0;
     for_each_session([this, &active](Session &session) {
-        if (session.is_active_since(last_tick_ms_)) {
+        if (is_active_since(session, last_tick_ms_)) {
             active++;
             shared().client(index(), session.index()).note_activity(session.activity_ms() * 1000);
         }
-        session.check_limits(now_ms());
+        check_limits(session, now_ms());
     });
     last_tick_ms_ = now_ms();
     if (index() == 0) {
@@ -228,7 +228,7 @@ void WorkerProcess::on_shut_down(ShutDownMode mode) {
         drain();
         return;
     }
-    for_each_session([](Session &session) { session.end("57P01", kOrdered); });
+    for_each_session([](Session &session) { session.end({"57P01", kOrdered}); });
     pools().close_all();
     leaves_by_ms_ = now_ms() + (mode == ShutDownMode::fast ? kCancelTimeMs : 0);
 }
@@ -237,8 +237,8 @@ void WorkerProcess::on_shut_down(ShutDownMode mode) {
 void WorkerProcess::drain() {
     handover_.receive();
     for_each_session([](Session &session) {
-        if (session.at_boundary() || session.waits_in_vain()) {
-            session.end("57P01", kOrdered);
+        if (at_boundary(session) || waits_in_vain(session)) {
+            session.end({"57P01", kOrdered});
         }
     });
     if (session_count() == 0) {

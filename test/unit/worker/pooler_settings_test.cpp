@@ -31,12 +31,12 @@ bool hand_over(ServingWorker &worker) {
     for (uint32_t i = 0; i < worker.session_slots(); i++) {
         session = worker.session(i) != nullptr ? worker.session(i) : session;
     }
-    if (session == nullptr || !session->may_leave()) {
+    if (session == nullptr || !SessionTransfer::may_leave(*session)) {
         return false;
     }
-    const std::string state = session->state_to_take(100'000);
+    const std::string state = SessionTransfer::serialize(*session, 100'000);
     session->registration.hide();
-    UniqueFd fd = session->leave();
+    UniqueFd fd = SessionTransfer::leave(*session);
     return !state.empty() && worker.take_over(std::move(fd), state);
 }
 

@@ -1,0 +1,71 @@
+// statement.h: what the steps of a statement (statement.cpp) call for the other messages and for the choice of a node.
+//
+// A message handler that returns `bool` returns false if the message must wait, and then consumes nothing. A handler
+// that returns `size_t` returns the number of bytes consumed. `data` begins with the message, and includes what the
+// client has sent after it.
+#pragma once
+
+#include "child/protocol/wire.h"
+#include "child/server/preparing.h"
+#include "child/session/client_buffer.h"
+#include "child/state/prepared_statement.h"
+#include "shm/layout.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+namespace pgbalancer {
+
+class Session;
+struct Asker;
+
+// A Query or Parse up to this size is buffered and classified. A larger one is streamed and assumed to do anything.
+inline constexpr size_t kMaxUnderstoodBytes = size_t{256} * 1024;
+
+// The result of one step in handling a message.
+enum class Step : uint8_t {
+    next, // the message still needs the next step
+    done,
+    wait, // the session must wait; the message is handled again later
+};
+
+void await_barrier(Session &session);
+// Called when the client's transaction has ended, on a server or not.
+void end_transaction(Session &session, bool committed);
+
+// -- The extended protocol (batch.cpp).
+bool on_parse(Session &session, std::string_view message, std::string_view data);
+size_t on_bind(Session &session, MessageHeader header, std::string_view data);
+bool on_describe(Session &session, std::string_view message, std::string_view data);
+bool on_execute(Session &session, std::string_view message);
+bool on_close(Session &session, std::string_view message);
+bool on_sync(Session &session, std::string_view message);
+bool on_flush(Session &session, std::string_view message);
+Preparing preparing(Session &session); // call only during a lease
+PreparedStatementRef intern_statement(Session &session, std::string_view text, std::string_view types);
+void prepare_by_client_names(Session &session, const Classification &what);
+
+// -- Messages that are not buffered (streamed_messages.cpp).
+size_t start_streaming(Session &session, MessageHeader header, std::string_view data, bool forward,
+                       Intake::Then then = Intake::Then::nothing);
+size_t continue_streaming(Session &session, std::string_view data);
+void on_streamed(Session &session);
+size_t on_copy_data(Session &session, MessageHeader header, std::string_view data);
+bool on_copy_end(Session &session, std::string_view message);
+size_t on_function_call(Session &session, MessageHeader header, std::string_view data);
+size_t on_large_message(Session &session, MessageHeader header, std::string_view data);
+
+// -- Choosing the node (node_selection.cpp).
+bool ensure_server(Session &session);
+bool ensure_server_for_batch(Session &session, std::string_view data);
+void route_query(Session &session, const StatementRef &statement, std::string_view text, size_t bytes);
+void choose_only_node(Session &session);
+void keep_route(Session &session);
+Asker console_view(Session &session);
+NodeCountersShm &count_route(Session &session);
+void count_statement_sent(Session &session, const StatementRef &statement, std::string_view text);
+std::string route_reason(const Session &session);
+
+} // namespace pgbalancer

@@ -1,0 +1,143 @@
+// streamed_messages.cpp: messages that pass through as their bytes arrive: COPY data, the values of a Bind, a
+// FunctionCall, and a Query or Parse that is too large to examine.
+#include "child/session/serving_worker.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+// Forwards the message, or drops it, piece by piece as its bytes arrive.
+size_t start_streaming(Session &session, MessageHeader header, std::string_view data, bool forward, Intake::Then then) {
+    const size_t n = std::min(data.size(), header.total());
+    if (forward) {
+        session.server()->send(data.substr(0, n));
+    }
+    session.buffer.stream(header.total() - n, forward, then);
+    on_streamed(session);
+    return n;
+}
+
+// Forwards or drops the next bytes of the streamed message. Returns how many bytes of `data` belong to it.
+size_t continue_streaming(Session &session, std::string_view data) {
+    const size_t n = std::min(session.buffer.rest(), data.size());
+    if (session.buffer.forwards() && session.server() != nullptr) {
+        if (session.this_lease.unsettled && session.this_lease.unsettled->large) {
+            note_settings_in_large(session, data.substr(0, n), n < session.buffer.rest());
+        }
+        session.server()->send(data.substr(0, n));
+        if (session.server()->blocked()) {
+            session.buffer.await(Wait::server);
+        }
+    }
+    session.buffer.pass(n);
+    on_streamed(session);
+    return n;
+}
+
+// Runs the actions that had to wait for the end of a streamed message.
+void on_streamed(Session &session) {
+    if (session.buffer.rest() > 0 || session.server() == nullptr) {
+        return;
+    }
+    if (session.this_lease.unsettled) {
+        session.this_lease.unsettled->large.reset();
+    }
+    switch (session.buffer.due()) {
+    case Intake::Then::nothing: break;
+    case Intake::Then::barrier_and_sync: session.server()->send_sync(); [[fallthrough]];
+    case Intake::Then::barrier: session.buffer.await(Wait::ready); break;
+    case Intake::Then::ready: {
+        session.worker.to_servers().flush();
+        const char status = session.this_lease.exchange.release();
+        if (session.relay(status)) {
+            session.this_lease.exchange.hold(status);
+            release_ready(session);
+        }
+        break;
+    }
+    }
+}
+
+size_t on_copy_data(Session &session, MessageHeader header, std::string_view data) {
+    // Outside of a COPY, CopyData is ignored, as in PostgreSQL.
+    return start_streaming(session, header, data, session.server() != nullptr && !session.server()->quiet());
+}
+
+bool on_copy_end(Session &session, std::string_view message) {
+    if (session.server() != nullptr && !session.server()->quiet()) {
+        session.server()->send(message);
+        session.server()->copy_in_ended();
+    }
+    return true;
+}
+
+size_t on_function_call(Session &session, MessageHeader header, std::string_view data) {
+    constexpr uint32_t kSetConfig = 2078; // the OID of set_config() in pg_proc.dat
+    if (data.size() < std::min(header.total(), kHeaderBytes + 4) || !ensure_server(session)) {
+        return 0;
+    }
+    Intake::Then then = Intake::Then::nothing;
+    if (!session.server()->skipping()) {
+        const uint32_t function = FieldReader(data.substr(kHeaderBytes, header.body())).u32();
+        const bool asks = function == kLastval || function == kCurrval;
+        if ((asks && data.size() < header.total()) ||
+            session.sequences.claim(session, kPinSequence | (asks ? kReadsSequenceState : kNoEffect)) ==
+                SequenceClaim::wait) {
+            return 0;
+        }
+        const std::string answer =
+            asks ? session.sequences.substitute_call(data.substr(kHeaderBytes, header.body())) : std::string();
+        then = session.transaction.deferred() ? Intake::Then::barrier : Intake::Then::nothing; // as in send()
+        open_deferred_transaction(session);
+        note_unknown_statement(session,
+                               sent_kind(StatementKind::write)); // a FunctionCall neither begins nor ends a transaction
+        if (function == kSetConfig) {
+            session.this_lease.footprint.add(
+                kPinSession); // the arguments are not read, so the setting's name is unknown
+        }
+        keep_route(session);
+        bump(count_route(session).others);
+        session.server()->expect(Reply::function_call);
+        if (!answer.empty()) {
+            session.server()->send_copy(answer);
+            return start_streaming(session, header, data, false, then);
+        }
+    }
+    return start_streaming(session, header, data, true, then);
+}
+
+// Handles a Query or Parse that is too large to be buffered.
+size_t on_large_message(Session &session, MessageHeader header, std::string_view data) {
+    if (data.size() == kHeaderBytes || !ensure_server(session)) {
+        return 0; // wait; the first byte of a Parse's body shows whether the statement is named
+    }
+    if (session.server()->skipping()) {
+        return start_streaming(session, header, data, true);
+    }
+    if (session.sequences.claim(session, kPinSequence) == SequenceClaim::wait) {
+        return 0; // the unread text may use sequences, like a FunctionCall
+    }
+    const bool is_barrier = header.type == 'Q' && session.transaction.deferred(); // as in send()
+    open_deferred_transaction(session);
+    note_unknown_statement(session, sent_kind(StatementKind::unknown) | kSentHiddenEnd);
+    if (header.type == 'P') {
+        // Pin the session: no copy of the text is kept, so the statement cannot be prepared on another connection.
+        session.this_lease.footprint.add(kPinSession);
+        uint32_t note = 0;
+        if (data[kHeaderBytes] == '\0') {
+            note = session.server()->change_unnamed(session.statements.unnamed(), {.exists = true, .statement = {}});
+            session.statements.remove({});
+            session.statements.unnamed().materialised = true;
+        }
+        session.server()->expect(Reply::parse, Purpose::client, note);
+    } else {
+        keep_route(session);
+        bump(count_route(session).others);
+        session.server()->expect(Reply::query, Purpose::client, preparing(session).drop_unnamed());
+        session.this_lease.to_settle().large = std::make_unique<std::string>();
+        note_settings_in_large(session, data.substr(0, header.total()), data.size() < header.total());
+    }
+    return start_streaming(session, header, data, true, is_barrier ? Intake::Then::barrier : Intake::Then::nothing);
+}
+
+} // namespace pgbalancer
