@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <arpa/inet.h>
+#include <fmt/format.h>
 #include <iterator>
 
 namespace pgbalancer {
@@ -36,11 +37,7 @@ std::string text_of(const ResolvedAddress &resolved) {
 // Joins the addresses with commas, `first` in front. The rest are sorted, because name servers vary the order.
 std::string list_of(std::vector<std::string> addresses, const std::string &first) {
     std::ranges::sort(addresses, {}, [&first](const std::string &one) { return std::pair(one != first, one); });
-    std::string list;
-    for (const std::string &address : addresses) {
-        list += (list.empty() ? "" : ",") + address;
-    }
-    return list;
+    return fmt::format("{}", fmt::join(addresses, ","));
 }
 
 } // namespace
@@ -87,7 +84,7 @@ void AddressBook::prefer(int node, const std::string &address) {
         log_at(LogLevel::warning, "host name {}: the server answers at {}, which is tried first from now on",
                entry.host, address);
         entry.addresses = std::move(list);
-        owner_.on_addresses_changed(node);
+        on_change_(node);
     }
 }
 
@@ -138,21 +135,16 @@ void AddressBook::take(Entry &entry, std::vector<std::string> found) {
             log_at(LogLevel::notice, "host name {} now resolves to {}", entry.host, addresses);
         }
         entry.addresses = addresses;
-        owner_.on_addresses_changed(entry.node);
+        on_change_(entry.node);
     }
 }
 
 NodeTarget AddressBook::target(int node, const BackendConfig &backend, const ServerLogin &login) const {
-    return {.host = backend.hostname,
-            .port = backend.port,
-            .user = login.user,
-            .password = login.password,
-            .database = login.database,
-            .tls = tls_to(backend),
-            .lookup = lookup(node),
-            .addresses = addresses(node),
-            .password_socket = login.password_socket,
-            .password_patience = {backend.health_check_timeout / 2}};
+    NodeTarget target = node_target(backend, login);
+    target.lookup = lookup(node);
+    target.addresses = addresses(node);
+    target.password_patience = {backend.health_check_timeout / 2};
+    return target;
 }
 
 } // namespace pgbalancer

@@ -10,6 +10,7 @@
 #include "pgclient/logins.h"
 #include "pgclient/node_connection.h"
 
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -18,16 +19,9 @@ namespace pgbalancer {
 
 class AddressBook {
   public:
-    class Owner {
-      public:
-        // Called when the node's addresses have changed, and when its first lookup has succeeded or failed.
-        virtual void on_addresses_changed(int node) = 0;
-
-      protected:
-        ~Owner() = default;
-    };
-
-    AddressBook(EventLoop &loop, Owner &owner) : loop_(loop), owner_(owner), names_(loop) {}
+    // `on_change` is called when a node's addresses have changed, and when its first lookup has succeeded or failed.
+    AddressBook(EventLoop &loop, std::function<void(int node)> on_change)
+        : loop_(loop), on_change_(std::move(on_change)), names_(loop) {}
 
     // Takes the host names from `config.backends`, whose indexes identify the nodes. Starts lookups for new names.
     void configure(const Config &config);
@@ -67,7 +61,7 @@ class AddressBook {
     void on_answer(Entry &entry, const std::string &host, const DnsClient::Addresses &answer);
 
     EventLoop &loop_;
-    Owner &owner_;
+    std::function<void(int node)> on_change_;
     std::vector<std::unique_ptr<Entry>> entries_; // heap-allocated, because pending lookups point to the entries
     DnsClient names_; // declared after entries_, so pending lookups are dropped before the entries are destroyed
     TimerEvent period_;

@@ -5,7 +5,10 @@
 #include "config/discovery_source.h"
 
 #include <algorithm>
-#include <cstring>
+#include <cstdlib>
+#include <curl/curl.h>
+#include <map>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -33,7 +36,186 @@ MembersBody body_of(const PatroniAnswer &answer) {
     return body;
 }
 
+// Size limit for a response. One cluster member takes a few hundred bytes.
+constexpr size_t kMaxResponseBytes = 256 * 1024;
+
 } // namespace
+
+// ---- HTTP ----
+
+// One GET request. Follows no redirects and uses no proxy, so that the password reaches only the configured address.
+struct CurlRequest {
+    CurlRequest(size_t url_index, const std::string &url, const HttpAccess &access, std::chrono::milliseconds timeout)
+        : server(url_index), easy(curl_easy_init()) {
+        if (easy == nullptr) {
+            abort();
+        }
+        set(CURLOPT_URL, url.c_str());
+        set(CURLOPT_PRIVATE, this);
+        set(CURLOPT_PROXY, "");
+        set(CURLOPT_NOSIGNAL, 1L);
+#if LIBCURL_VERSION_NUM >= 0x075700
+        set(CURLOPT_QUICK_EXIT, 1L); // otherwise canceling a request waits for a hanging name server
+#endif
+        set(CURLOPT_TIMEOUT_MS, static_cast<long>(timeout.count()));
+        set(CURLOPT_ERRORBUFFER, error);
+        set(CURLOPT_WRITEFUNCTION, &CurlRequest::on_body);
+        set(CURLOPT_WRITEDATA, this);
+        if (!access.ca_file.empty()) {
+            set(CURLOPT_CAINFO, access.ca_file.c_str());
+        }
+        if (!access.user.empty()) {
+            set(CURLOPT_HTTPAUTH, CURLAUTH_BASIC);
+            set(CURLOPT_USERNAME, access.user.c_str());
+            set(CURLOPT_PASSWORD, access.password.c_str());
+        }
+    }
+    ~CurlRequest() { curl_easy_cleanup(easy); }
+    CurlRequest(const CurlRequest &) = delete;
+    CurlRequest &operator=(const CurlRequest &) = delete;
+
+    template <class Value> void set(CURLoption option, Value value) { curl_easy_setopt(easy, option, value); }
+
+    static size_t on_body(const char *data, size_t, size_t length, void *self) noexcept {
+        std::string &body = static_cast<CurlRequest *>(self)->body;
+        if (body.size() + length > kMaxResponseBytes) {
+            return 0;
+        }
+        body.append(data, length);
+        return length;
+    }
+
+    Result<std::string> result(CURLcode code) {
+        long status = 0;
+        curl_easy_getinfo(easy, CURLINFO_RESPONSE_CODE, &status);
+        if (code == CURLE_WRITE_ERROR) {
+            return Error{"the answer is too long"};
+        }
+        if (code != CURLE_OK) {
+            return Error{error[0] != '\0' ? error : curl_easy_strerror(code)};
+        }
+        return status == 200 ? Result<std::string>(std::move(body))
+                             : make_error("the answer has HTTP status {}", status);
+    }
+
+    size_t server;
+    CURL *easy;
+    char error[CURL_ERROR_SIZE] = {};
+    std::string body;
+};
+
+// Sends the same HTTP GET request to several servers in parallel, with libcurl on the event loop.
+class ParallelHttp {
+  public:
+    // Receives the body of a 200 response, or an error. `server` indexes the URL list. May call start() or stop().
+    using OnResponse = std::function<void(size_t server, const Result<std::string> &body)>;
+
+    ParallelHttp(EventLoop &loop, OnResponse on_response) : loop_(loop), on_response_(std::move(on_response)) {
+        if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK || (multi_ = curl_multi_init()) == nullptr) {
+            abort();
+        }
+        curl_multi_setopt(multi_, CURLMOPT_SOCKETFUNCTION, &ParallelHttp::on_socket);
+        curl_multi_setopt(multi_, CURLMOPT_SOCKETDATA, this);
+        curl_multi_setopt(multi_, CURLMOPT_TIMERFUNCTION, &ParallelHttp::on_timer);
+        curl_multi_setopt(multi_, CURLMOPT_TIMERDATA, this);
+    }
+    ~ParallelHttp() {
+        stop();
+        curl_multi_cleanup(multi_);
+    }
+    ParallelHttp(const ParallelHttp &) = delete;
+    ParallelHttp &operator=(const ParallelHttp &) = delete;
+
+    // Cancels pending requests and starts new ones. Each URL yields a response or an error within `timeout`.
+    void start(const std::vector<std::string> &urls, const HttpAccess &access, std::chrono::milliseconds timeout) {
+        stop();
+        for (const std::string &url : urls) {
+            requests_.push_back(std::make_unique<CurlRequest>(requests_.size(), url, access, timeout));
+            curl_multi_add_handle(multi_, requests_.back()->easy);
+        }
+    }
+
+    void stop() {
+        generation_++;
+        for (const auto &request : requests_) {
+            curl_multi_remove_handle(multi_, request->easy);
+        }
+        requests_.clear();
+    }
+
+  private:
+    // One of libcurl's descriptors. The entry is kept after the descriptor is closed, because its callback may still be
+    // running. A later descriptor with the same number reuses the entry.
+    struct Watched {
+        void on_ready(short what) {
+            const int flags =
+                ((what & EV_READ) != 0 ? CURL_CSELECT_IN : 0) | ((what & EV_WRITE) != 0 ? CURL_CSELECT_OUT : 0);
+            http->advance(fd, flags);
+        }
+        ParallelHttp *http = nullptr;
+        int fd = -1;
+        IoEvent event;
+    };
+
+    static int on_socket(CURL *, curl_socket_t fd, int what, void *self, void *) noexcept {
+        auto &http = *static_cast<ParallelHttp *>(self);
+        Watched &watched = http.sockets_[fd];
+        watched.http = &http;
+        watched.fd = fd;
+        watched.event.disarm();
+        const int interest = ((what & CURL_POLL_IN) != 0 ? EV_READ : 0) | ((what & CURL_POLL_OUT) != 0 ? EV_WRITE : 0);
+        if (what != CURL_POLL_REMOVE && interest != 0) {
+            watched.event.arm<&Watched::on_ready>(http.loop_, fd, static_cast<short>(interest), &watched);
+        }
+        return 0;
+    }
+
+    static int on_timer(CURLM *, long timeout_ms, void *self) noexcept {
+        auto &http = *static_cast<ParallelHttp *>(self);
+        http.timer_.disarm();
+        if (timeout_ms >= 0) {
+            http.timer_.arm<&ParallelHttp::on_timeout>(http.loop_, std::chrono::milliseconds(timeout_ms), &http);
+        }
+        return 0;
+    }
+    void on_timeout() { advance(CURL_SOCKET_TIMEOUT, 0); }
+
+    void advance(curl_socket_t fd, int flags) {
+        int running = 0;
+        curl_multi_socket_action(multi_, fd, flags, &running);
+        std::vector<std::pair<size_t, Result<std::string>>> responses;
+        int left = 0;
+        while (const CURLMsg *message = curl_multi_info_read(multi_, &left)) {
+            const auto request =
+                std::ranges::find(requests_, message->easy_handle, [](const auto &q) { return q->easy; });
+            if (message->msg == CURLMSG_DONE && request != requests_.end()) {
+                responses.emplace_back((*request)->server, (*request)->result(message->data.result));
+                curl_multi_remove_handle(multi_, (*request)->easy); // this invalidates `message`
+                requests_.erase(request);
+            }
+        }
+        const uint64_t generation = generation_;
+        for (const auto &[server, response] : responses) {
+            if (generation == generation_) { // skip the response if a callback has called start() or stop()
+                on_response_(server, response);
+            }
+        }
+    }
+
+    EventLoop &loop_;
+    OnResponse on_response_;
+    CURLM *multi_ = nullptr;
+    std::map<int, Watched> sockets_;
+    TimerEvent timer_;
+    std::vector<std::unique_ptr<CurlRequest>> requests_;
+    uint64_t generation_ = 0; // counts the calls of stop()
+};
+
+// ---- Discovery ----
+
+Discovery::Discovery(EventLoop &loop, const SharedState &shared, SendMembers send_members)
+    : loop_(loop), shared_(shared), send_members_(std::move(send_members)) {}
+Discovery::~Discovery() = default;
 
 void Discovery::configure(const Config &config) {
     const auto parsed = discovery_urls(config.backend_discovery);
@@ -44,10 +226,8 @@ void Discovery::configure(const Config &config) {
     const HttpAccess access{.user = config.backend_discovery_user,
                             .password = config.backend_discovery_password,
                             .ca_file = config.backend_discovery_ca_file};
-    const bool same = urls == urls_ && access.user == access_.user && access.password == access_.password &&
-                      access.ca_file == access_.ca_file;
     period_ = config.backend_discovery_period;
-    if (same) {
+    if (urls == urls_ && access == access_) {
         return;
     }
     urls_ = std::move(urls);
@@ -63,7 +243,8 @@ void Discovery::configure(const Config &config) {
         return;
     }
     if (!questions_) {
-        questions_.emplace(loop_, static_cast<HttpQuestions::Owner &>(*this));
+        questions_ = std::make_unique<ParallelHttp>(
+            loop_, [this](size_t server, const Result<std::string> &body) { on_http_answer(server, body); });
     }
     ask();
 }
@@ -83,15 +264,15 @@ void Discovery::ask() {
     refused_ = 0;
     best_.reset();
     complaint_.clear();
-    questions_->ask(urls_, access_, kTimeout);
+    questions_->start(urls_, access_, kTimeout);
 }
 
-void Discovery::on_http_answer(size_t server, Result<std::string> body) {
+void Discovery::on_http_answer(size_t server, const Result<std::string> &body) {
     unheard_--;
     auto answer = body ? read_patroni_answer(*body) : Result<PatroniAnswer>(body.error());
     if (!answer) {
         refused_++;
-        complaint_ = urls_[server] + ": " + answer.error().message;
+        complaint_ = fmt::format("{}: {}", urls_[server], answer.error().message);
     } else if (!best_ || (answer->complete && !best_->complete) ||
                (answer->complete == best_->complete && answer->timeline > best_->timeline)) {
         best_ = std::move(*answer);
@@ -137,7 +318,7 @@ void Discovery::on_silence(const std::string &why) {
 
 void Discovery::tell(const MembersBody &members) {
     std::string bytes(reinterpret_cast<const char *>(&members), sizeof members);
-    if (bytes != told_ && owner_.on_members(members)) {
+    if (bytes != told_ && send_members_(members)) {
         told_ = std::move(bytes);
     }
 }

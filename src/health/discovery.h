@@ -6,31 +6,35 @@
 
 #include "common/event_loop.h"
 #include "config/config.h"
-#include "health/http_questions.h"
 #include "health/patroni_answer.h"
 #include "ipc/control_message.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
+#include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
 namespace pgbalancer {
 
-class Discovery final : private HttpQuestions::Owner {
+struct HttpAccess {
+    std::string user;
+    std::string password;
+    std::string ca_file; // if empty, the system's CA certificates are used
+    bool operator==(const HttpAccess &) const = default;
+};
+class ParallelHttp;
+
+class Discovery {
   public:
-    class Owner {
-      public:
-        // Returns false if the members could not be sent to the supervisor. They are then offered again.
-        virtual bool on_members(const MembersBody &members) = 0;
+    // Returns false if the members could not be sent to the supervisor. They are then offered again.
+    using SendMembers = std::function<bool(const MembersBody &)>;
 
-      protected:
-        ~Owner() = default;
-    };
-
-    // All arguments must outlive this object.
-    Discovery(EventLoop &loop, const SharedState &shared, Owner &owner) : loop_(loop), shared_(shared), owner_(owner) {}
+    // `loop` and `shared` must outlive this object.
+    Discovery(EventLoop &loop, const SharedState &shared, SendMembers send_members);
+    ~Discovery();
 
     // Applies the discovery settings. Starts a round at once if the URLs, the credentials or the CA file have changed.
     void configure(const Config &config);
@@ -39,7 +43,7 @@ class Discovery final : private HttpQuestions::Owner {
 
   private:
     void ask();
-    void on_http_answer(size_t server, Result<std::string> body) override;
+    void on_http_answer(size_t server, const Result<std::string> &body);
     void conclude();
     void on_silence(const std::string &why);
     void tell(const MembersBody &members);
@@ -47,13 +51,13 @@ class Discovery final : private HttpQuestions::Owner {
 
     EventLoop &loop_;
     const SharedState &shared_;
-    Owner &owner_;
+    SendMembers send_members_;
     std::vector<std::string> urls_;
     HttpAccess access_;
     std::chrono::milliseconds period_{0};
-    std::optional<HttpQuestions> questions_; // set while discovery URLs are configured
-    TimerEvent next_;                        // starts the next round
-    TimerEvent patience_;                    // ends the round without the URLs that have not answered yet
+    std::unique_ptr<ParallelHttp> questions_; // set while discovery URLs are configured
+    TimerEvent next_;                         // starts the next round
+    TimerEvent patience_;                     // ends the round without the URLs that have not answered yet
     bool asking_ = false;
     bool again_ = false; // a node changed during this round, so its answers may be outdated
     bool soon_ = false;  // the next round is already scheduled early

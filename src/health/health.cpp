@@ -17,6 +17,7 @@
 #include "pgclient/connection.h"
 
 #include <algorithm>
+#include <map>
 #include <memory>
 #include <optional>
 #include <vector>
@@ -34,11 +35,21 @@ constexpr auto kReloadLogins = 2000ms;
 constexpr auto kReloadLook = 5ms;
 constexpr size_t kMostReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
 
-class Health final : public NodeChecker::Owner,
-                     private ControlLoop,
-                     private AddressBook::Owner,
-                     private PositionSampler::Owner,
-                     private Discovery::Owner {
+// Everything that examines one node. PositionSampler, DefaultsWatch and Discovery serve all nodes together.
+struct NodeMonitors {
+    NodeMonitors(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
+                 NodeChecker::Owner &owner)
+        : logins(loop, shared, addresses, config, index), conditions(loop, shared, addresses, config, index),
+          checker(loop, shared, addresses, config, index, owner),
+          history(loop, shared, addresses, config, index, checker) {}
+
+    LoginChecker logins;
+    ConditionWatch conditions;
+    NodeChecker checker;
+    HistoryChecker history;
+};
+
+class Health final : public NodeChecker::Owner, private ControlLoop {
   public:
     explicit Health(HealthContext context)
         : ControlLoop(context.config.source_path), config_(std::move(context.config)), shared_(*context.shared),
@@ -61,16 +72,14 @@ class Health final : public NodeChecker::Owner,
             addresses_.look_again(node);
         }
         discovery_.hurry();
-        for (const auto &history : histories_) {
-            if (history) {
-                history->hurry();
-            }
+        for (const auto &[index, monitors] : nodes_) {
+            monitors->history.hurry();
         }
         return control_.send_body(ControlType::node_report, NodeBody{.node = node});
     }
 
     void on_check_concluded() override {
-        if (std::ranges::all_of(checkers_, [](const auto &checker) { return !checker || checker->concluded(); })) {
+        if (std::ranges::all_of(nodes_, [](const auto &node) { return node.second->checker.concluded(); })) {
             say_ready();
         }
     }
@@ -89,59 +98,44 @@ class Health final : public NodeChecker::Owner,
             return false;
         }
         // Ignore a node without a checker. It was removed, or it is new and gets checked after this process reloads.
-        const auto node = static_cast<size_t>(body->node);
-        if (node < checkers_.size() && checkers_[node]) {
-            checkers_[node]->suspect();
+        if (nodes_.contains(body->node)) {
+            nodes_.at(body->node)->checker.suspect();
         }
         return true;
     }
 
     void sample_positions() {
-        positions_.emplace(loop_, shared_, addresses_, config_, static_cast<PositionSampler::Owner &>(*this));
+        // If the send fails, the supervisor saves the synchronous standbys with the next change.
+        positions_.emplace(loop_, shared_, addresses_, config_,
+                           [this] { (void)control_.send(ControlType::sync_report); });
     }
-
-    // If the send fails, the supervisor saves the synchronous standbys with the next change.
-    void on_synchronous_changed() override { (void)control_.send(ControlType::sync_report); }
-
-    bool on_members(const MembersBody &members) override { return control_.send_body(ControlType::members, members); }
 
     // Creates, reconfigures or removes each node's checkers to match the configuration.
     void check_nodes() {
         addresses_.configure(config_);
-        checkers_.resize(config_.backends.size());
-        logins_.resize(config_.backends.size());
-        conditions_.resize(config_.backends.size());
-        histories_.resize(config_.backends.size());
-        for (size_t i = 0; i < checkers_.size(); i++) {
-            if (config_.backends[i].removed) {
-                histories_[i].reset();
-                checkers_[i].reset();
-                logins_[i].reset();
-                conditions_[i].reset();
-            } else if (checkers_[i]) {
-                checkers_[i]->configure(config_);
-                histories_[i]->configure();
-                logins_[i]->configure(config_);
-                conditions_[i]->ask_again();
+        for (int index = 0; index < static_cast<int>(config_.backends.size()); index++) {
+            if (config_.backends[static_cast<size_t>(index)].removed) {
+                nodes_.erase(index);
+            } else if (nodes_.contains(index)) {
+                NodeMonitors &monitors = *nodes_.at(index);
+                monitors.checker.configure(config_);
+                monitors.history.configure();
+                monitors.logins.configure(config_);
+                monitors.conditions.ask_again();
             } else {
-                logins_[i] = std::make_unique<LoginChecker>(loop_, shared_, addresses_, config_, static_cast<int>(i));
-                conditions_[i] =
-                    std::make_unique<ConditionWatch>(loop_, shared_, addresses_, config_, static_cast<int>(i));
-                checkers_[i] =
-                    std::make_unique<NodeChecker>(loop_, shared_, addresses_, config_, static_cast<int>(i), *this);
-                histories_[i] = std::make_unique<HistoryChecker>(loop_, shared_, addresses_, config_,
-                                                                 static_cast<int>(i), *checkers_[i]);
+                nodes_.emplace(index,
+                               std::make_unique<NodeMonitors>(loop_, shared_, addresses_, config_, index, *this));
             }
         }
     }
 
-    void on_addresses_changed(int node) override {
-        const auto place = static_cast<size_t>(node);
-        if (place < checkers_.size() && checkers_[place]) {
-            checkers_[place]->configure(config_);
-            checkers_[place]->suspect();
-            logins_[place]->configure(config_);
-            conditions_[place]->ask_again();
+    void on_addresses_changed(int index) {
+        if (nodes_.contains(index)) {
+            NodeMonitors &monitors = *nodes_.at(index);
+            monitors.checker.configure(config_);
+            monitors.checker.suspect();
+            monitors.logins.configure(config_);
+            monitors.conditions.ask_again();
         }
         if (positions_) {
             positions_->configure(config_);
@@ -154,10 +148,8 @@ class Health final : public NodeChecker::Owner,
         reconfigure_log(config_);
         discovery_.configure(config_);
         check_nodes();
-        for (const auto &checker : checkers_) {
-            if (checker) {
-                checker->try_new_settings();
-            }
+        for (const auto &[index, monitors] : nodes_) {
+            monitors->checker.try_new_settings();
         }
         if (places == places_of(config_)) {
             positions_->configure(config_);
@@ -170,8 +162,8 @@ class Health final : public NodeChecker::Owner,
     }
 
     void answer_reloads() {
-        const auto tries = [](const auto &checker) { return checker && checker->tries_new_settings(); };
-        if (std::ranges::any_of(checkers_, tries) && monotonic_now() - reloaded_at_ < kReloadLogins) {
+        const auto tries = [](const auto &node) { return node.second->checker.tries_new_settings(); };
+        if (std::ranges::any_of(nodes_, tries) && monotonic_now() - reloaded_at_ < kReloadLogins) {
             reload_look_.arm<&Health::answer_reloads>(loop_, kReloadLook, this);
             return;
         }
@@ -189,15 +181,16 @@ class Health final : public NodeChecker::Owner,
     std::string login_problems() const {
         std::string nodes;
         std::string reason;
-        for (size_t i = 0; i < checkers_.size(); i++) {
-            if (const std::string problem = checkers_[i] ? checkers_[i]->login_problem() : ""; !problem.empty()) {
-                nodes += (nodes.empty() ? "node " : ", node ") + std::to_string(config_.backends[i].id);
+        for (const auto &[index, monitors] : nodes_) {
+            if (const std::string problem = monitors->checker.login_problem(); !problem.empty()) {
+                nodes += fmt::format("{}node {}", nodes.empty() ? "" : ", ",
+                                     config_.backends[static_cast<size_t>(index)].id);
                 reason = reason.empty() ? problem : reason;
             }
         }
         return nodes.empty()
                    ? nodes
-                   : std::string(shortened("pgbalancer cannot log in to " + nodes + ": " + reason, kMostReloadBytes));
+                   : shortened(fmt::format("pgbalancer cannot log in to {}: {}", nodes, reason), kMostReloadBytes);
     }
 
     Config config_;
@@ -205,14 +198,13 @@ class Health final : public NodeChecker::Owner,
     EventLoop loop_;
     ControlChannel control_;
     TimerEvent first_look_;
-    AddressBook addresses_{loop_, *this};
-    std::vector<std::unique_ptr<NodeChecker>> checkers_;      // by node index; null for a removed node
-    std::vector<std::unique_ptr<LoginChecker>> logins_;       // indexed like checkers_
-    std::vector<std::unique_ptr<ConditionWatch>> conditions_; // indexed like checkers_
-    std::vector<std::unique_ptr<HistoryChecker>> histories_;  // indexed like checkers_
+    AddressBook addresses_{loop_, [this](int index) { on_addresses_changed(index); }};
+    std::map<int, std::unique_ptr<NodeMonitors>> nodes_; // by index in config_.backends; lacks removed nodes
     std::optional<PositionSampler> positions_;
     std::optional<DefaultsWatch> defaults_;
-    Discovery discovery_{loop_, shared_, *this};
+    Discovery discovery_{loop_, shared_, [this](const MembersBody &members) {
+                             return control_.send_body(ControlType::members, members);
+                         }};
     int reloads_ = 0; // number of reload requests not yet answered
     std::chrono::nanoseconds reloaded_at_{0};
     TimerEvent reload_look_;

@@ -43,9 +43,10 @@ std::optional<NodeTarget> target_of_questions(const Config &config, const Addres
 }
 
 PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const AddressBook &addresses,
-                                 const Config &config, Owner &owner)
-    : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), table_(application_names(config)),
-      synchronous_(synchronous_members(shared)), settings_(shared, config), published_(table_.positions()) {
+                                 const Config &config, std::function<void()> on_synchronous_change)
+    : loop_(loop), shared_(shared), addresses_(addresses), on_synchronous_change_(std::move(on_synchronous_change)),
+      table_(application_names(config)), synchronous_(synchronous_members(shared)), settings_(shared, config),
+      published_(table_.positions()) {
     for (int i = 0; i < static_cast<int>(config.backends.size()); i++) {
         shared_.publish_position(i, published_[static_cast<size_t>(i)]);
         shared_.publish_details(i, {});
@@ -113,7 +114,7 @@ void PositionSampler::note_synchronous(PositionSample sample) {
             shared_.note_synchronous(static_cast<int>(i), nodes[i]);
         }
         shared_.note_num_sync(num_sync);
-        owner_.on_synchronous_changed();
+        on_synchronous_change_();
     }
     const SynchronousDoubt doubt = synchronous_.doubt();
     shared_.note_synchronous_doubt(doubt);

@@ -14,6 +14,7 @@
 #include "health/synchronous_set.h"
 #include "shm/shared_state.h"
 
+#include <functional>
 #include <memory>
 #include <optional>
 #include <vector>
@@ -25,18 +26,10 @@ std::optional<NodeTarget> target_of_questions(const Config &config, const Addres
 
 class PositionSampler final : private PositionLink::Owner {
   public:
-    class Owner {
-      public:
-        // Called when the set of synchronous standbys in shared memory has changed.
-        virtual void on_synchronous_changed() = 0;
-
-      protected:
-        ~Owner() = default;
-    };
-
     // Starts sampling at once. Clears what an earlier sampler has published, except the set of synchronous standbys.
+    // `on_synchronous_change` is called when that set has changed in shared memory.
     PositionSampler(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
-                    Owner &owner);
+                    std::function<void()> on_synchronous_change);
 
     // Call this after the configuration or a node's addresses have changed.
     void configure(const Config &config);
@@ -54,7 +47,7 @@ class PositionSampler final : private PositionLink::Owner {
     EventLoop &loop_;
     SharedState &shared_;
     const AddressBook &addresses_;
-    Owner &owner_;
+    std::function<void()> on_synchronous_change_;
     uint64_t nodes_generation_ = 0;
     PositionTable table_;
     SynchronousSet synchronous_;

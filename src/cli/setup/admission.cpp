@@ -17,9 +17,9 @@ std::optional<std::string> missing_admission(const ServerAddress &server, const 
     const std::string address = own_address_towards(server.host, server.port);
     const std::string network =
         address.empty() ? "ADDRESS/32" : address + (address.find(':') == std::string::npos ? "/32" : "/128");
-    return "add this line at the top of the server's pg_hba.conf (it also admits pgbalancer's clients), then run "
-           "SELECT pg_reload_conf():\n      host all all " +
-           network + " scram-sha-256";
+    return fmt::format("add this line at the top of the server's pg_hba.conf (it also admits pgbalancer's clients), "
+                       "then run SELECT pg_reload_conf():\n      host all all {} scram-sha-256",
+                       network);
 }
 
 } // namespace pgbalancer

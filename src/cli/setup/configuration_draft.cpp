@@ -30,7 +30,12 @@ const ServerPortrait *member_elsewhere(const std::vector<ServerPortrait> &member
 // Writes numbers, on and off without quotes, which is easier to read. Otherwise returns `quoted`.
 std::string plain_line(const std::string &name, const std::string &value, const std::string &quoted) {
     const bool is_plain = value == "on" || value == "off" || parse_number<uint32_t>(value);
-    return is_plain ? name + " = " + value + "\n" : quoted;
+    return is_plain ? fmt::format("{} = {}\n", name, value) : quoted;
+}
+
+// Whether exactly one member has this application_name. A shared name cannot identify a standby.
+bool is_unique_name(const std::vector<ServerPortrait> &members, const std::string &name) {
+    return !name.empty() && std::ranges::count(members, name, &ServerPortrait::application_name) == 1;
 }
 
 bool has_node(const Config &config, const ServerAddress &address) {
@@ -44,7 +49,7 @@ void add_missing_directories(const Config &config, std::span<const ServerPortrai
         const ServerAddress address{.host = backend.hostname, .port = backend.port};
         const auto server = std::ranges::find(servers, address, &ServerPortrait::address);
         if (server != servers.end() && !server->data_directory.empty()) {
-            part.settings.emplace_back("backend_data_directory" + std::to_string(backend.id), server->data_directory);
+            part.settings.emplace_back(fmt::format("backend_data_directory{}", backend.id), server->data_directory);
         }
     }
 }
@@ -54,33 +59,25 @@ void add_missing_directories(const Config &config, std::span<const ServerPortrai
 // A file without nodes is accepted here, because `pgbalancer init` will add them.
 Result<PresentConfiguration> understand_configuration(const std::string &path, std::string text) {
     ConfigLoad load = load_config_text(text, path);
-    if (load.config) {
-        return PresentConfiguration{.path = path,
-                                    .text = std::move(text),
-                                    .config = std::move(*load.config),
-                                    .sources = std::move(load.sources)};
+    if (!load.config) {
+        ConfigLoad with_node = load_config_text(text + "\nbackend_hostname0 = localhost\n", path);
+        if (!with_node.config) {
+            return Error{errors_in(load)};
+        }
+        with_node.config->backends.clear();
+        with_node.sources.erase("backend_hostname0");
+        load = std::move(with_node);
     }
-    ConfigLoad with_node = load_config_text(text + "\nbackend_hostname0 = localhost\n", path);
-    if (!with_node.config) {
-        return Error{errors_in(load)};
-    }
-    with_node.config->backends.clear();
-    with_node.sources.erase("backend_hostname0");
-    return PresentConfiguration{.path = path,
-                                .text = std::move(text),
-                                .config = std::move(*with_node.config),
-                                .sources = std::move(with_node.sources)};
-}
-
-bool is_name_of_one(const std::vector<ServerPortrait> &members, const std::string &name) {
-    return !name.empty() && std::ranges::count(members, name, &ServerPortrait::application_name) == 1;
+    return PresentConfiguration{
+        .path = path, .text = std::move(text), .config = std::move(*load.config), .sources = std::move(load.sources)};
 }
 
 DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft) {
     DraftPart part{.comment = "The servers of the cluster.", .settings = {}};
     if (!draft.manager.empty()) {
-        part.comment += "\nThe primary is chosen by " + draft.manager +
-                        ". pgbalancer follows that choice and never promotes a standby (DISALLOW_TO_FAILOVER).";
+        part.comment += fmt::format("\nThe primary is chosen by {}. pgbalancer follows that choice and never promotes "
+                                    "a standby (DISALLOW_TO_FAILOVER).",
+                                    draft.manager);
     }
     const bool manages = manages_servers(present, draft.manager);
     if (manages) {
@@ -92,7 +89,7 @@ DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draf
         if (has_node(present.config, member.address)) {
             continue;
         }
-        while (present.says("backend_hostname" + std::to_string(number))) {
+        while (present.says(fmt::format("backend_hostname{}", number))) {
             number++;
         }
         const std::string n = std::to_string(number++);
@@ -109,7 +106,7 @@ DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draf
             set("backend_replication_hostname", other->source.host);
             set("backend_replication_port", std::to_string(other->source.port));
         }
-        if (is_name_of_one(draft.members, member.application_name)) {
+        if (is_unique_name(draft.members, member.application_name)) {
             set("backend_application_name", member.application_name);
         }
         if (!draft.manager.empty()) {
@@ -153,7 +150,7 @@ Result<std::string> with_parts(const PresentConfiguration &present, const std::v
         }
         std::string comment;
         for (std::string_view rest = part.comment; !rest.empty();) {
-            comment += "# " + std::string(take_until(rest, '\n')) + "\n";
+            comment += fmt::format("# {}\n", take_until(rest, '\n'));
         }
         text += lines.empty() ? "" : (text.empty() ? "" : "\n") + comment + lines;
     }

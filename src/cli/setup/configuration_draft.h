@@ -45,9 +45,7 @@ DraftPart draft_commands(const PresentConfiguration &present, const std::string 
 // Whether pgbalancer should manage the servers. False if another manager was detected or is configured.
 bool manages_servers(const PresentConfiguration &present, const std::string &manager);
 
-// Whether exactly one member has this application_name. A shared name cannot identify a standby.
-bool is_name_of_one(const std::vector<ServerPortrait> &members, const std::string &name);
-
+// Returns the file's text with the settings of `parts` that it lacks, or the errors that this text would have.
 Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts);
 
 } // namespace pgbalancer

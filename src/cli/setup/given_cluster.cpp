@@ -22,8 +22,6 @@ std::string name_of_server(const ServerAddress &server) {
     return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
 }
 
-Error no_cluster(std::string why) { return {.message = std::move(why)}; }
-
 // Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
 void look_at_passwords(GivenCluster &cluster) {
     const auto kinds = cluster.primary.ask(
@@ -50,12 +48,12 @@ class ClusterSearch {
             auto link = login_.open(places[i]);
             auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
             if (!portrait) {
-                problems_ += "\n  " + name_of_server(places[i]) + ": " + portrait.error().message;
+                problems_ += fmt::format("\n  {}: {}", name_of_server(places[i]), portrait.error().message);
                 note_silence(places[i], portrait.error());
                 continue;
             }
             if (!seen_.empty() && seen_.front().portrait.cluster != portrait->cluster) {
-                return no_cluster(name_of_server(places[i]) + " belongs to a different cluster than " +
+                return make_error("{} belongs to a different cluster than {}", name_of_server(places[i]),
                                   name_of_server(seen_.front().portrait.address));
             }
             const ServerAddress source = portrait->source;
@@ -92,7 +90,7 @@ class ClusterSearch {
     Result<GivenCluster> finish() {
         const auto present = primary();
         if (present == seen_.end()) {
-            return no_cluster("could not reach a primary:" + problems_);
+            return make_error("could not reach a primary:{}", problems_);
         }
         if (const Status clear = check_choice(*present); !clear) {
             return clear.error();
@@ -176,14 +174,13 @@ class ClusterSearch {
                 continue;
             }
             if (other.timeline == present.portrait.timeline && i < named_) {
-                return no_cluster("both " + name_of_server(present.portrait.address) + " and " +
-                                  name_of_server(other.address) + " are primaries");
+                return make_error("both {} and {} are primaries", name_of_server(present.portrait.address),
+                                  name_of_server(other.address));
             }
             if (other.asked_by_superuser && !present.portrait.asked_by_superuser) {
-                return no_cluster(name_of_server(present.portrait.address) + " has replaced " +
-                                  name_of_server(other.address) +
-                                  " as the primary, but does not accept this login as a superuser; give the new "
-                                  "primary in the connection string");
+                return make_error("{} has replaced {} as the primary, but does not accept this login as a superuser; "
+                                  "give the new primary in the connection string",
+                                  name_of_server(present.portrait.address), name_of_server(other.address));
             }
         }
         return Ok{};
@@ -225,7 +222,7 @@ ServerAddress address_for_roles(const ServerPortrait &server) {
 }
 
 ServerAddress quickest_way(const ServerPortrait &server) {
-    const std::string name = "/.s.PGSQL." + std::to_string(server.address.port);
+    const std::string name = fmt::format("/.s.PGSQL.{}", server.address.port);
     const auto there = std::ranges::find_if(server.socket_directories, [&](const std::string &directory) {
         return directory.starts_with('/') && access((directory + name).c_str(), F_OK) == 0;
     });

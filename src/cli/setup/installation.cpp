@@ -10,6 +10,7 @@
 #include <algorithm>
 #include <array>
 #include <filesystem>
+#include <fmt/format.h>
 #include <pg_config_manual.h>
 #include <pwd.h>
 #include <sys/stat.h>
@@ -69,13 +70,10 @@ bool may_write(const ServiceOwner &owner, const std::string &directory) {
 DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner) {
     DraftPart part{.comment = "The last directory is where psql looks for sockets on this machine.", .settings = {}};
     const std::string usual = DEFAULT_PGSOCKET_DIR;
-    const std::vector<std::string> &known = present.config.unix_socket_directories;
-    if (std::ranges::find(known, usual) == known.end() && may_write(owner, usual)) {
-        std::string all;
-        for (const std::string &directory : known) {
-            all += directory + ", ";
-        }
-        part.settings.emplace_back("unix_socket_directories", all + usual);
+    std::vector<std::string> directories = present.config.unix_socket_directories;
+    if (std::ranges::find(directories, usual) == directories.end() && may_write(owner, usual)) {
+        directories.push_back(usual);
+        part.settings.emplace_back("unix_socket_directories", fmt::format("{}", fmt::join(directories, ", ")));
     }
     return part;
 }
@@ -95,7 +93,7 @@ Status provide_parent(const std::string &file) {
     if (!error && access(directory.c_str(), W_OK) == 0) {
         return Ok{};
     }
-    return Error{"\"" + directory.string() + "\" is not writable: run this command as root, or with --directory=DIR"};
+    return make_error("\"{}\" is not writable: run this command as root, or with --directory=DIR", directory.string());
 }
 
 Status provide_directory(const std::string &path, const ServiceOwner &owner) {
@@ -116,7 +114,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
     struct stat before {};
     const bool keeps = stat(path.c_str(), &before) == 0 && (before.st_mode & S_IRWXO) == 0;
     if (const Status written = replace_edited_file(path, text); !written) {
-        return Error{"could not write \"" + path + "\": " + written.error().message};
+        return make_error("could not write \"{}\": {}", path, written.error().message);
     }
     if (keeps) {
         return Ok{};
@@ -130,12 +128,7 @@ Status write_for_service(const std::string &name, std::string_view text, const S
 std::string new_password() {
     std::array<unsigned char, 16> bytes{};
     random_bytes(bytes);
-    std::string text;
-    for (const unsigned char byte : bytes) {
-        text += "0123456789abcdef"[byte >> 4];
-        text += "0123456789abcdef"[byte & 15];
-    }
-    return text;
+    return fmt::format("{:02x}", fmt::join(bytes, ""));
 }
 
 } // namespace pgbalancer

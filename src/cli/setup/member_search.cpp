@@ -48,7 +48,7 @@ Result<ServerPortrait> look_there(const ServerAddress &place, const std::string 
     const auto link = open(place);
     auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
     if (portrait && portrait->cluster != cluster) {
-        return Error{"a server of another cluster answers on port " + std::to_string(place.port)};
+        return make_error("a server of another cluster answers on port {}", place.port);
     }
     return portrait;
 }

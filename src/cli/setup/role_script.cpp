@@ -2,14 +2,16 @@
 
 #include "pgclient/server_text.h"
 
+#include <fmt/core.h>
+
 namespace pgbalancer {
 
 namespace {
 
 std::string login_role(const std::string &name, const std::string &attributes, const std::string &verifier) {
-    const std::string role = sql_name(name);
-    return "DO $do$ BEGIN CREATE ROLE " + role + "; EXCEPTION WHEN duplicate_object THEN NULL; END $do$;\n" +
-           "ALTER ROLE " + role + " " + attributes + " PASSWORD " + sql_literal(verifier) + ";\n";
+    return fmt::format("DO $do$ BEGIN CREATE ROLE {0}; EXCEPTION WHEN duplicate_object THEN NULL; END $do$;\n"
+                       "ALTER ROLE {0} {1} PASSWORD {2};\n",
+                       sql_name(name), attributes, sql_literal(verifier));
 }
 
 // The function that auth_query calls, as in doc/SECURITY.md. It returns one user's password and cannot list users.
@@ -29,16 +31,18 @@ std::string role_script(const RoleNeeds &needs) {
     if (!needs.user.empty()) {
         script += login_role(needs.user, "LOGIN", needs.user_verifier);
         // pg_monitor shows more about replication. Ignore a failure: a non-superuser may not be allowed to grant it.
-        script += "DO $do$ BEGIN GRANT pg_monitor TO " + sql_name(needs.user) +
-                  "; EXCEPTION WHEN insufficient_privilege THEN NULL; END $do$;\n";
+        script += fmt::format("DO $do$ BEGIN GRANT pg_monitor TO {}; "
+                              "EXCEPTION WHEN insufficient_privilege THEN NULL; END $do$;\n",
+                              sql_name(needs.user));
     }
     if (!needs.admin.empty()) {
         script += login_role(needs.admin, "LOGIN SUPERUSER", needs.admin_verifier);
     }
     if (needs.asks_passwords) {
         script += kPasswordFunction;
-        script += "GRANT USAGE ON SCHEMA pgbalancer TO " + sql_name(needs.user) + ";\n";
-        script += "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO " + sql_name(needs.user) + ";\n";
+        script += fmt::format("GRANT USAGE ON SCHEMA pgbalancer TO {0};\n"
+                              "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO {0};\n",
+                              sql_name(needs.user));
     }
     return script + "COMMIT;\n";
 }

@@ -62,9 +62,9 @@ Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Password
     if (passwords == Passwords::made_now) {
         const auto others = primary.ask(kUsersQuestion, {needs.user, needs.admin});
         if (others && !others->empty()) {
-            return Error{"another pgbalancer, at " + others->front().front() + ", uses the role \"" + needs.user +
-                         "\", whose password is not known here. Copy that pgbalancer.conf to this machine, "
-                         "or create separate roles with --role=NAME"};
+            return make_error("another pgbalancer, at {}, uses the role \"{}\", whose password is not known here. "
+                              "Copy that pgbalancer.conf to this machine, or create separate roles with --role=NAME",
+                              others->front().front(), needs.user);
         }
     }
     Status done = primary.run(role_script(needs));

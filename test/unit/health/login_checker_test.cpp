@@ -15,13 +15,13 @@ std::string standing(const char *may_promote = "t") {
     return answer(std::vector<std::string>{"t", "1000", "3", "t", "7", "f", "900", may_promote});
 }
 
-struct LoginFixture : AddressBook::Owner {
+struct LoginFixture {
     EventLoop loop;
     ScriptedServer server{loop};
     SharedState shared =
         std::move(*SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 1}));
     Config config;
-    AddressBook addresses{loop, *this};
+    AddressBook addresses{loop, [](int) {}};
     std::unique_ptr<LoginChecker> checker;
     TimerEvent tick;
     TimerEvent end;
@@ -38,7 +38,6 @@ struct LoginFixture : AddressBook::Owner {
         addresses.configure(config);
         checker = std::make_unique<LoginChecker>(loop, shared, addresses, config, 0);
     }
-    void on_addresses_changed(int) override {}
     void on_tick() { over = over || server.script.empty(); }
     void on_end() { over = true; }
 

@@ -11,13 +11,13 @@ using namespace pgbalancer;
 using namespace pgbalancer::test;
 using namespace std::chrono_literals;
 
-struct Fixture : NodeChecker::Owner, AddressBook::Owner {
+struct Fixture : NodeChecker::Owner {
     EventLoop loop;
     ScriptedServer server{loop};
     SharedState shared =
         std::move(*SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 1}));
     Config config;
-    AddressBook addresses{loop, *this};
+    AddressBook addresses{loop, [](int) {}};
     std::unique_ptr<NodeChecker> checker;
     int reports = 0;
     int concluded = 0;
@@ -45,7 +45,6 @@ struct Fixture : NodeChecker::Owner, AddressBook::Owner {
         return !channel_full;
     }
     void on_check_concluded() override { concluded++; }
-    void on_addresses_changed(int) override { checker->configure(config); }
 
     // The observation after that many checks, and nothing if the loop came to rest before.
     NodeObservation after(int checks) {
