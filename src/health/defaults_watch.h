@@ -1,25 +1,88 @@
-// defaults_watch.h: notifies workers when a change made directly on the server has outdated their pooled connections:
+// defaults_watch.h: queries for the session defaults of roles and databases (ALTER ROLE|DATABASE … SET), for their
+// names and OIDs, and for the time of the last configuration reload; and the parsers of the results. The queries also
+// detect that role memberships have changed. The members themselves come from role_members_question.h.
+//
+// There are two steps, because the check runs constantly and there may be thousands of roles. The first step detects a
+// change, and reads no role unless a transaction has changed something on the server. The second step fetches the rows.
+// The queries need no privilege other than CONNECT.
+#pragma once
+
+#include "common/event_loop.h"
+#include "config/config.h"
+#include "health/address_book.h"
+#include "pgclient/node_connection.h"
+#include "shm/role_members.h"
+#include "shm/shared_state.h"
+
+#include <chrono>
+#include <cstdint>
+#include <libpq-fe.h>
+#include <optional>
+#include <string>
+#include <unordered_map>
+#include <vector>
+
+namespace pgbalancer {
+
+struct Defaults {
+    uint32_t role = 0;           // OID of the role with this name; 0 if there is none
+    uint64_t digest = 0;         // hash of the defaults that sessions start with; 0 for a database without settings
+    uint32_t database = 0;       // OID of the database with this name; 0 if there is none
+    uint64_t memberships = 0;    // only in the entry with the empty name: hash of all role memberships
+    bool role_is_closed = false; // CONNECTION LIMIT 0
+    bool database_is_closed = false;
+    bool operator==(const Defaults &) const = default;
+};
+// Keyed by role or database name; a role and a database of one name share an entry. The key "" is for all sessions.
+using DefaultsByName = std::unordered_map<std::string, Defaults>;
+
+struct DefaultsLook {
+    std::string snapshot;      // the query's transaction snapshot, as text
+    std::string configuration; // the time at which the server last read its configuration
+    std::string digest;        // hash of all rows; empty if no transaction has ended since the given snapshot
+    uint64_t rows = 0;         // number of rows read for the digest
+};
+
+std::string prepare_defaults_look();
+// Returns the statement of the first step. `snapshot` comes from the previous answer, and is empty if there is none.
+std::string defaults_look(const std::string &snapshot);
+std::string defaults_rows();
+
+// These parse a result whose status is PGRES_TUPLES_OK. They return nullopt if the result is malformed.
+std::optional<DefaultsLook> read_defaults_look(const PGresult &answer);
+std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer);
+
+// PART
+// finds the roles and databases whose default settings differ between two answers of the primary,
+// and limits how often the primary is queried. Pure; health process.
+
+struct ChangedDefaults {
+    std::string name;        // a role or database name; empty if the change applies to all sessions
+    bool other_role = false; // the name belonged to a different role before
+    bool is_new = false;     // no role or database had this name before
+    bool operator==(const ChangedDefaults &) const = default;
+};
+
+std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, const DefaultsByName &now);
+// Returns true if any role membership has been granted or revoked.
+bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName &now);
+
+// Returns a hash of all defaults, which is never 0. Hashes are comparable only within one build of pgbalancer.
+uint64_t digest_of(const DefaultsByName &defaults);
+
+// Returns the pause after a query over `rows` rows. A row takes 1 to 2 µs, so the server uses at most 2 % of a CPU.
+constexpr std::chrono::microseconds pause_after(uint64_t rows) {
+    return std::chrono::microseconds(rows < 100'000'000 ? rows * 100 : uint64_t{10'000'000'000});
+}
+
+// PART
+// notifies workers when a change made directly on the server has outdated their pooled connections:
 // ALTER ROLE or DATABASE … SET, a recreated or renamed role or database, a granted or revoked role, or a configuration
 // reload. Also publishes the role memberships.
 //
 // Queries the primary twice a second, or less often if there are very many roles (defaults_policy.h). It has its own
 // connection, so it never delays position samples. Changes made while no server answered, or before this health process
 // started, are found at the next comparison. Health process only.
-#pragma once
-
-#include "common/event_loop.h"
-#include "config/config.h"
-#include "health/address_book.h"
-#include "health/defaults_question.h"
-#include "pgclient/node_connection.h"
-#include "shm/role_members.h"
-#include "shm/shared_state.h"
-
-#include <chrono>
-#include <optional>
-#include <string>
-
-namespace pgbalancer {
 
 class DefaultsWatch {
   public:

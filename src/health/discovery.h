@@ -1,23 +1,41 @@
-// discovery.h: asks Patroni (backend_discovery) for the cluster's members and its leader.
+// discovery.h: parses the response to Patroni's GET /cluster. Pure.
 //
-// All URLs are queried in parallel, because some may hang, be down, or be isolated and give outdated answers. The best
-// answer of each round is sent to the supervisor if it differs from the previous one. Health process only.
+// Everything is validated: the response may come from a Patroni that has lost its state store, or from another program.
 #pragma once
 
 #include "common/event_loop.h"
+#include "common/result.h"
 #include "config/config.h"
-#include "health/patroni_answer.h"
 #include "ipc/control_message.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
+#include <cstdint>
 #include <functional>
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 namespace pgbalancer {
+
+struct PatroniAnswer {
+    std::vector<DiscoveredNode> members; // without node numbers; a member without a host has no server yet
+    int leader = -1;                     // index in `members` of the member that takes writes; -1 if none does
+    int64_t timeline = 0;                // the leader's timeline; 0 if unknown
+    // All members are valid and exactly one is the leader. Only then does a missing member count as removed.
+    bool complete = false;
+};
+
+// Returns an error if `body` is not JSON with a list of members.
+Result<PatroniAnswer> read_patroni_answer(std::string_view body);
+
+// PART
+// asks Patroni (backend_discovery) for the cluster's members and its leader.
+//
+// All URLs are queried in parallel, because some may hang, be down, or be isolated and give outdated answers. The best
+// answer of each round is sent to the supervisor if it differs from the previous one. Health process only.
 
 struct HttpAccess {
     std::string user;

@@ -1,21 +1,103 @@
-// history_checker.h: finds out whether a standby is on the primary's history, and why it receives nothing.
+// history_checker.h: the two statements that compare a standby's WAL with the primary's, and what their answers mean.
 //
-// Collects the input for history_evidence.h. Checks and positions are read from shared memory. With cluster_admin_user,
-// the WAL of the two servers is also compared, over new connections: when the standby comes back, when the primary
-// changes, and every 10 s while the standby has not caught up with the primary. Health process only; one per node.
+// The number of a timeline does not identify it: two servers that are promoted unknown to each other choose the same
+// number. So the standby is asked for the last bytes that it has replayed and for the position of its last checkpoint,
+// and the primary is asked what it has at these positions. The checkpoint is needed because a standby that streams a
+// timeline of the same number overwrites its own WAL file with the primary's. Both statements need a superuser. Pure.
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "health/history_evidence.h"
 #include "health/node_checker.h"
 #include "pgclient/node_connection.h"
+#include "shm/node_layout.h"
 #include "shm/shared_state.h"
 
+#include <cstdint>
 #include <functional>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
 
 namespace pgbalancer {
+
+// The statements use unqualified function names, so the connection sets search_path.
+inline constexpr const char *kWalComparisonOptions = "-c search_path=pg_catalog";
+
+struct StandbyWal {
+    uint64_t replayed_lsn = 0;
+    uint64_t received_lsn = 0; // 0 if the standby has not requested WAL from any server since its start
+    uint64_t checkpoint_lsn = 0;
+    uint32_t timeline = 0; // the timeline of the standby's newest WAL file
+    // The bytes before replayed_lsn in hexadecimal, from each timeline's file of that segment. Empty: none were read.
+    std::string last_bytes = {};
+    std::string conninfo = {};
+    std::string slot = {};
+    bool has_archive = false;  // restore_command is set
+    bool replay_waits = false; // replay is paused or delayed, and the standby has WAL left to replay
+};
+std::string standby_wal_question();
+// Parses the result of standby_wal_question(). Returns nullopt if `row` is malformed or the server is not a standby.
+std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row);
+
+struct WalComparison {
+    bool differs = false;  // the standby has replayed WAL that the primary has not written
+    bool level = false;    // the standby has replayed exactly what the primary has flushed
+    bool wal_gone = false; // the primary has removed the segment that the standby needs next
+    bool slot_missing = false;
+};
+// Returns the query for the primary. Its parameters come from primary_wal_values().
+std::string primary_wal_question();
+std::vector<std::string> primary_wal_values(const StandbyWal &standby);
+// Compares the standby's WAL with the result of primary_wal_question(). Returns nullopt if `row` is malformed.
+std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row);
+
+// PART
+// decides from all observations whether a standby is on the primary's WAL history. Pure.
+//
+// Any role may read the positions of both servers. A standby that is ahead of the primary has diverged. A standby that
+// is exactly at the primary's position, and was never ahead, follows it. Any role may also read the timeline in the
+// control file, but that file may name the former timeline until the next restartpoint. A superuser may compare the WAL
+// itself (wal_comparison.h). The evidence is valid until the standby restarts or the primary's timeline changes.
+
+class HistoryEvidence {
+  public:
+    // Positions that were sampled before `now_us` (monotonic) are ignored. `timeline` is the primary's.
+    HistoryEvidence(uint32_t timeline, int64_t now_us) : timeline_(timeline), began_us_(now_us) {}
+
+    void take_checks(const NodeObservation &standby, const NodeObservation &primary);
+    void take_positions(const NodePosition &standby, const NodePosition &primary, int64_t now_us);
+    void take_comparison(const StandbyWal &standby, const WalComparison &comparison, int64_t now_us);
+
+    HistoryVerdict verdict() const;
+    int64_t began_us() const { return began_us_; }
+    // Returns when the standby was last seen at the primary's position, or 0 if it never was.
+    int64_t level_us() const { return level_us_; }
+
+  private:
+    void take_replay(uint64_t replayed_lsn, uint64_t received_lsn);
+
+    uint32_t timeline_;
+    int64_t began_us_;
+    uint32_t checked_timeline_ = 0; // the standby's timeline from the health check; the real one may be newer
+    uint32_t file_timeline_ = 0;    // the timeline of the standby's newest WAL file; 0 if unknown
+    int64_t newer_since_us_ = 0;    // wall-clock time since which the standby has had a newer timeline than the primary
+    uint64_t marked_lsn_ = 0;       // the standby had replayed this much at marked_us_
+    int64_t marked_us_ = 0;
+    uint64_t first_lsn_ = 0; // the standby's replay position when it first had a receive position
+    int64_t level_us_ = 0;
+    bool moves_ = false; // the standby has replayed beyond first_lsn_
+    bool diverged_ = false;
+};
+
+// PART
+// finds out whether a standby is on the primary's history, and why it receives nothing.
+//
+// Collects the input for history_evidence.h. Checks and positions are read from shared memory. With cluster_admin_user,
+// the WAL of the two servers is also compared, over new connections: when the standby comes back, when the primary
+// changes, and every 10 s while the standby has not caught up with the primary. Health process only; one per node.
 
 class HistoryChecker {
   public:

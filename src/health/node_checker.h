@@ -1,21 +1,126 @@
-// node_checker.h: schedules one node's health checks and their retries, and evaluates the results.
-//
-// Publishes each check's outcome and the node's statistics in shared memory. Health process only; one per node.
+// node_checker.h: decides when a node is checked next, and when a result is final. Pure.
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "health/address_search.h"
-#include "health/check_policy.h"
-#include "health/node_probe.h"
+#include "pgclient/node_connection.h"
+#include "shm/layout.h"
 #include "shm/shared_state.h"
 
 #include <chrono>
 #include <optional>
+#include <string>
 #include <vector>
 
 namespace pgbalancer {
+
+struct CheckSettings {
+    std::chrono::milliseconds period{2000};
+    int max_retries = 0;
+    std::chrono::milliseconds retry_delay{1000};
+};
+
+struct CheckPlan {
+    bool concluded = false; // the outcome is final; if false, the next probe is a retry of the same check
+    std::chrono::milliseconds next_in{0};
+};
+
+// `retries` counts the attempts of this check after the first. `missed` is true if the node is the primary or there is
+// no primary, so that clients may be unable to write until the node answers.
+CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool missed, const CheckSettings &settings);
+
+// Returns how soon to check a node after a connection to it has failed elsewhere. The delay merges a burst of such
+// reports into one check.
+std::chrono::milliseconds delay_of_suspicion(std::chrono::nanoseconds since_last_check);
+
+// The results of test logins over new connections, made while the persistent connection still works.
+struct LoginRecord {
+    int failures = 0;                       // consecutive failed test logins
+    std::chrono::nanoseconds since_last{0}; // time since the last test login
+};
+// Returns true if the next check must also try a new login. `suspected` means that another login may have failed.
+bool login_is_due(const LoginRecord &record, bool suspected);
+// Returns true if the server counts as refusing new connections: more than `max_retries` test logins have failed.
+bool refuses_logins(const LoginRecord &record, int max_retries);
+
+// Classifies an unanswered login when the check has no open connection. If the server still answers on other
+// connections (`answers_others`), it is alive and only accepts no new ones.
+ProbeOutcome outcome_of_silence(bool answers_others);
+
+// PART
+// asks one server whether it is in recovery, and for its system identifier and timeline. Uses libpq
+// without blocking.
+//
+// The connection is kept and watched between probes, so a server that exits is noticed when its connections close. A
+// dead kept connection proves nothing about the server, so the same probe continues with a new connection. Health
+// process only; one per node.
+
+struct NodeProbeResult {
+    ProbeOutcome outcome = ProbeOutcome::none;
+    bool in_recovery = false; // valid if the outcome is `answered`
+    int server_version = 0;   // PQserverVersion(); 0 = not known
+    std::string address;      // valid if the outcome is `answered`; see NodeObservation
+    // The next two are set if the outcome is `answered` and the user may read them. See NodeObservation.
+    uint64_t system_identifier = 0;
+    uint32_t timeline = 0;
+    int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
+    std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
+    std::string error;                  // set for every outcome except `answered`
+    bool new_connection = false;        // the probe used, or failed to open, a new connection
+    bool login_unanswered = false;      // with `failed`: the login timed out, or was closed without a server's error
+    bool admits_nobody = false;         // with `alive`: the login failed for a reason that holds for every user
+    bool is_full = false;               // with `alive`: too many connections
+};
+
+class NodeProbe {
+  public:
+    class Owner {
+      public:
+        // Called when a probe ends. The callback may start a new probe.
+        virtual void on_probe_result(const NodeProbeResult &result) = 0;
+        // Called when the kept connection is lost between probes.
+        virtual void on_probe_connection_lost() = 0;
+
+      protected:
+        ~Owner() = default;
+    };
+
+    NodeProbe(EventLoop &loop, Owner &owner)
+        : loop_(loop), owner_(owner),
+          connection_(loop, "pgbalancer health", [this](const auto &failure) { on_failure(failure); }) {}
+
+    bool running() const { return running_; }
+    // Returns true if a connection from an earlier probe is still open.
+    bool keeps_connection() const { return !connection_.is_closed(); }
+    // Starts a probe; no other may be running. The result comes through the event loop, never before start() returns.
+    void start(const NodeTarget &target, std::chrono::milliseconds timeout);
+
+  private:
+    void connect();
+    void ask();
+    void on_first_turn();
+    void on_result(const PGresult &answer);
+    void on_failure(const NodeConnection::Failure &failure);
+    // Closes an unusable connection. Reconnects if it was a kept connection; otherwise ends the probe with `result`.
+    void give_up_connection(const NodeProbeResult &result);
+    void finish(NodeProbeResult result);
+
+    EventLoop &loop_;
+    Owner &owner_;
+    NodeTarget target_;
+    bool running_ = false;
+    bool kept_ = false;  // the connection was made by an earlier probe
+    bool plain_ = false; // the user lacks the privileges for the full query, so only the role is queried
+    NodeConnection connection_;
+    NodeConnection::Deadline deadline_{0};
+    TimerEvent first_turn_;
+};
+
+// PART
+// schedules one node's health checks and their retries, and evaluates the results.
+//
+// Publishes each check's outcome and the node's statistics in shared memory. Health process only; one per node.
 
 class NodeChecker final : private NodeProbe::Owner {
   public:

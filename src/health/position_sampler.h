@@ -1,25 +1,111 @@
-// position_sampler.h: samples every node's WAL position once per sr_check_period, and publishes the positions in shared
-// memory.
-//
-// All servers are queried at the same moment, each over its own connection. Each answer is published when it arrives.
-// position_table.h interprets the answers. Health process only.
+// position_sampler.h: the query for the server details that monitoring shows, and the parser of its result.
 #pragma once
 
 #include "common/event_loop.h"
 #include "config/config.h"
 #include "health/address_book.h"
-#include "health/position_link.h"
 #include "health/position_table.h"
 #include "health/settings_comparison.h"
-#include "health/synchronous_set.h"
+#include "pgclient/node_connection.h"
+#include "shm/node_layout.h"
 #include "shm/shared_state.h"
 
+#include <chrono>
 #include <functional>
+#include <libpq-fe.h>
 #include <memory>
 #include <optional>
+#include <string>
 #include <vector>
 
 namespace pgbalancer {
+
+// This query needs only CONNECT. Members of pg_monitor see more about the server's WAL receivers.
+extern const char *const kDetailsQuestion;
+
+// Parses the result, whose status must be PGRES_TUPLES_OK. Returns empty details if the result is malformed.
+NodeDetails read_details_answer(const PGresult &answer);
+
+// PART
+// the query for a server's WAL position, and the parser of its result.
+
+// One query serves primaries and standbys. It needs only CONNECT, but only members of pg_monitor see a standby's
+// received timeline and the details in pg_stat_replication.
+// Planning the query costs several times as much as running it, so it is prepared once per connection.
+extern const char *const kPreparePositionQuestion;
+inline constexpr const char *kPositionQuestion = "EXECUTE pgbalancer_positions";
+
+// Parses a PGRES_TUPLES_OK result into all fields except asked_us. Returns nullopt if the result is malformed.
+std::optional<PositionSample> read_position_answer(const PGresult &answer);
+
+// PART
+// PositionLink is the connection that repeatedly queries one server's WAL position.
+//
+// At most one query is pending, so a server that does not answer loses only its own samples. A lost connection is
+// reopened at most once a second. If the server keeps refusing the login or the query, the interval is ten seconds,
+// because the server logs each refusal. Details for monitoring are queried right after a position. The server's
+// settings are queried before the first position, and then every second.
+//
+// The connection has the server's search_path, so its statements must give the schema of each name and operator.
+// Health process only; one per node.
+
+class PositionLink {
+  public:
+    class Owner {
+      public:
+        virtual void on_position(int node, const PositionSample &sample) = 0;
+        // Called when the connection is lost. Earlier samples may be invalid when the server is back.
+        virtual void on_position_lost(int node) = 0;
+        virtual void on_details(int node, const NodeDetails &details) = 0;
+        virtual void on_settings(int node, ServerSettings settings, int64_t asked_us) = 0;
+
+      protected:
+        ~Owner() = default;
+    };
+
+    // `node` is the node's index in shared memory. `id` is its number in messages.
+    PositionLink(EventLoop &loop, int node, int id, Owner &owner)
+        : node_(node), id_(id), owner_(owner),
+          connection_(loop, "pgbalancer positions", [this](const auto &failure) { on_failure(failure); }) {
+        connection_.keep_search_path();
+    }
+
+    // Sets the server to query. With nullopt, no server is queried.
+    void configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout);
+    // Sends the query unless one is pending, and connects first if necessary. The answer arrives in on_position().
+    void ask();
+
+  private:
+    void on_failure(const NodeConnection::Failure &failure);
+    void prepare();
+    void question();
+    void on_position_answer(const PGresult &answer);
+    void ask_details();
+    void on_settings_answer(const PGresult &answer);
+    void close();
+    void complain(std::string why);
+
+    int node_;
+    int id_;
+    Owner &owner_;
+    std::optional<NodeTarget> target_;
+    std::chrono::milliseconds timeout_{0};
+    std::chrono::nanoseconds began_{0};      // when the current or last login or query began
+    std::chrono::nanoseconds opened_{0};     // time of the last connection attempt
+    std::chrono::nanoseconds not_before_{0}; // earliest time for the next attempt after repeated refusals
+    int64_t asked_us_ = 0;
+    std::chrono::nanoseconds details_due_{0};
+    std::chrono::nanoseconds settings_due_{0};
+    std::string complaint_; // the last logged error, which is not logged again
+    NodeConnection connection_;
+};
+
+// PART
+// samples every node's WAL position once per sr_check_period, and publishes the positions in shared
+// memory.
+//
+// All servers are queried at the same moment, each over its own connection. Each answer is published when it arrives.
+// position_table.h interprets the answers. Health process only.
 
 // Returns the address and login for monitoring queries. nullopt if the node is removed, unresolved or has no such user.
 std::optional<NodeTarget> target_of_questions(const Config &config, const AddressBook &addresses, int node);

@@ -5,6 +5,41 @@
 
 namespace pgbalancer {
 
+void PositionHistory::add(uint64_t lsn, int64_t time_us) {
+    if (!samples_.empty() && lsn < samples_.back().lsn) {
+        samples_.clear();
+    }
+    if (!samples_.empty() && lsn == samples_.back().lsn) {
+        samples_.back().time_us = time_us;
+        return;
+    }
+    samples_.push_back({.lsn = lsn, .time_us = time_us});
+    if (samples_.size() > kMaxSamples) {
+        thin_out();
+    }
+}
+
+int64_t PositionHistory::time_of(uint64_t lsn) const {
+    const auto beyond = std::ranges::upper_bound(samples_, lsn, {}, &Sample::lsn);
+    return beyond == samples_.begin() ? 0 : std::prev(beyond)->time_us;
+}
+
+// Removes the sample whose removal leaves the smallest time gap relative to its age.
+void PositionHistory::thin_out() {
+    size_t least = 1;
+    double least_gap = 0;
+    for (size_t i = 1; i + 1 < samples_.size(); i++) {
+        const int64_t gap = samples_[i + 1].time_us - samples_[i - 1].time_us;
+        const int64_t age = samples_.back().time_us - samples_[i - 1].time_us;
+        const double relative = static_cast<double>(gap) / static_cast<double>(age);
+        if (i == 1 || relative < least_gap) {
+            least = i;
+            least_gap = relative;
+        }
+    }
+    samples_.erase(samples_.begin() + static_cast<ptrdiff_t>(least));
+}
+
 namespace {
 
 // The largest lag that is attributed to a partly flushed record. Enough for a record with three full-page images.
@@ -158,6 +193,52 @@ int64_t PositionTable::delay_of(const NodePosition &standby, const Standby &more
         delay_us = delay_us < 0 ? bound_us : std::min(delay_us, bound_us);
     }
     return delay_us;
+}
+
+void SynchronousSet::take(int primary, const PositionSample &sample,
+                          const std::vector<std::string> &application_names) {
+    const size_t count = application_names.size();
+    Present now{.primary = primary,
+                .timeline = sample.timeline,
+                .members = {.nodes = std::vector<bool>(count), .num_sync = sample.num_sync}};
+    if (sample.num_sync == 0) { // replication is asynchronous
+        members_ = now.members;
+        present_ = now;
+        doubt_ = SynchronousDoubt::none;
+        return;
+    }
+    std::vector<uint64_t> flushed(count);
+    uint32_t strangers = 0; // synchronous standbys that are not nodes: they confirm commits, but cannot be queried
+    for (const WalSenderRow &sender : sample.senders) {
+        if (sender.sync_state != "sync" && sender.sync_state != "quorum") {
+            continue;
+        }
+        bool known = false;
+        for (size_t node = 0; node < count; node++) {
+            if (sender.is_from(application_names[node])) {
+                now.members.nodes[node] = known = true;
+                flushed[node] = std::max(flushed[node], sender.flushed_lsn);
+            }
+        }
+        strangers += known ? 0 : 1;
+    }
+    doubt_ = strangers >= sample.num_sync ? SynchronousDoubt::strangers : SynchronousDoubt::none;
+    now.members.num_sync = strangers < sample.num_sync ? sample.num_sync - strangers : 1;
+
+    if (now != present_) {
+        present_ = now;
+        changed_lsn_ = sample.flushed_lsn;
+    }
+    const auto level = std::ranges::count_if(flushed, [this](uint64_t lsn) { return lsn != 0 && lsn >= changed_lsn_; });
+    if (static_cast<uint64_t>(level) >= now.members.num_sync) {
+        members_ = now.members;
+        return;
+    }
+    members_.nodes.resize(count);
+    for (size_t node = 0; node < count; node++) {
+        members_.nodes[node] = members_.nodes[node] || now.members.nodes[node];
+    }
+    members_.num_sync = std::min(members_.num_sync, now.members.num_sync);
 }
 
 } // namespace pgbalancer

@@ -1,4 +1,85 @@
-// position_table.h: computes each node's lag and freshness relative to the primary from the servers' samples. Pure.
+// position_table.h: one server's answer to the query for its WAL position. A plain value.
+#pragma once
+
+#include "common/words.h"
+#include "shm/layout.h"
+
+#include <cstddef>
+#include <cstdint>
+#include <string>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+// A row of pg_stat_replication.
+struct WalSenderRow {
+    std::string application_name;
+    std::string state;
+    std::string sync_state;
+    uint64_t flushed_lsn = 0; // the position that the standby has flushed; 0 if unknown
+
+    // Compares names without case, as synchronous_standby_names does. A removed node's empty name never matches.
+    bool is_from(const std::string &node_name) const {
+        return !node_name.empty() && same_word(application_name, node_name);
+    }
+};
+
+struct PositionSample {
+    int64_t asked_us = 0; // monotonic time just before the query was sent
+    bool in_recovery = false;
+    // On a primary, the end of all written WAL, flushed or not. On a standby, the replay position. 0 if unknown.
+    uint64_t lsn = 0;
+    // The timeline that a primary writes, or that a standby receives. 0 if unknown.
+    uint32_t timeline = 0;
+
+    // Set only for a standby:
+    uint64_t received_lsn = 0;
+    int32_t receiver_pid = 0; // process ID of the working WAL receiver; 0 if there is none
+    // Age of the last replayed commit: the standby's clock minus the primary's commit time. -1 if there is none.
+    int64_t replay_age_us = -1;
+
+    // Set only for a primary:
+    std::vector<WalSenderRow> senders;
+    // A user without pg_monitor sees only the senders' names. These are the ones that synchronous_standby_names lists.
+    std::vector<std::string> hidden_candidates;
+    uint32_t num_sync = 0;    // number of synchronous standbys that a commit waits for
+    uint64_t flushed_lsn = 0; // no commit beyond this position was acknowledged, except with synchronous_commit = off
+    // The WAL writer has flushed whole pages and not the rest, so flushed_lsn may lie within a record.
+    bool flushed_pages_only = false;
+};
+
+// PART
+// records the primary's WAL position over time. Pure.
+//
+// The size is bounded: older samples are thinned out more. So the error for a standby that lags far behind is a small
+// fraction of its lag.
+
+class PositionHistory {
+  public:
+    // Records that all WAL written by `time_us` ends at or before `lsn`. Times must increase. A lower position than the
+    // previous one means that the server has lost unflushed WAL, and clears the history.
+    void add(uint64_t lsn, int64_t time_us);
+    void clear() { samples_.clear(); }
+
+    // Returns the latest time at which no WAL was written beyond `lsn`, or 0 if that is unknown.
+    int64_t time_of(uint64_t lsn) const;
+
+    static constexpr size_t kMaxSamples = 256;
+    size_t size() const { return samples_.size(); }
+
+  private:
+    struct Sample {
+        uint64_t lsn;
+        int64_t time_us;
+    };
+    void thin_out();
+
+    std::vector<Sample> samples_; // in ascending order of both lsn and time_us
+};
+
+// PART
+// computes each node's lag and freshness relative to the primary from the servers' samples. Pure.
 //
 // The table is valid for one primary and one epoch of it. Reads are routed by these values, so a standby's values must
 // stay true whatever happens next:
@@ -9,16 +90,6 @@
 //
 // Freshness is measured by all that the primary has written, since a commit with synchronous_commit = off is not
 // flushed yet. Lag is measured by what the primary has flushed, since no standby can receive more.
-#pragma once
-
-#include "health/position_history.h"
-#include "health/position_sample.h"
-#include "shm/layout.h"
-
-#include <string>
-#include <vector>
-
-namespace pgbalancer {
 
 class PositionTable {
   public:
@@ -63,6 +134,47 @@ class PositionTable {
     PositionHistory history_;
     PositionHistory flushes_;
     uint64_t flushed_record_lsn_ = 0; // the last flush position that was seen at the end of a record
+};
+
+// PART
+// tracks which standbys hold the commits that a synchronously replicating primary acknowledged.
+// Pure.
+//
+// A commit is acknowledged when `num_sync` standbys have received it. A lost standby may be the only one with the last
+// commits, however long ago it was lost. So it stays in the set until enough other standbys have all WAL that the
+// primary had written by then. The same applies to any other change of the synchronous standbys, and to a new primary.
+
+class SynchronousSet {
+  public:
+    struct Members {
+        std::vector<bool> nodes; // by node index: whether the node is in the set
+        uint32_t num_sync = 0;   // every acknowledged commit is on at least this many members; 0 if unknown
+        bool operator==(const Members &) const = default;
+    };
+
+    // `before` is the set that the previous sampler left in shared memory.
+    explicit SynchronousSet(Members before) : members_(std::move(before)) {}
+
+    // Updates the set from a sample of the primary. `application_names` holds the nodes' names, by node index.
+    void take(int primary, const PositionSample &sample, const std::vector<std::string> &application_names);
+
+    const Members &members() const { return members_; }
+    SynchronousDoubt doubt() const { return doubt_; }
+
+  private:
+    // The standbys that commits wait for now.
+    struct Present {
+        int primary = -1;
+        uint32_t timeline = 0;
+        Members members;
+        bool operator==(const Present &) const = default;
+    };
+
+    Members members_;
+    Present present_;
+    // The primary's flush position when present_ last changed. Commits acknowledged before that end at or below it.
+    uint64_t changed_lsn_ = 0;
+    SynchronousDoubt doubt_ = SynchronousDoubt::none;
 };
 
 } // namespace pgbalancer

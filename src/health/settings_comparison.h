@@ -1,19 +1,42 @@
-// settings_comparison.h: compares each standby's settings (settings_question.h) with the primary's.
-//
-// Workers get a digest for each node, and send no reads to a standby whose digest differs from the primary's. Operators
-// see a remark on that standby, and a log line when the difference begins and when it ends. Health process only.
+// settings_comparison.h: the query for the server settings that change the result of a read, and the parser of its
+// result. These settings come from each server's own files, so they are not replicated.
 #pragma once
 
 #include "config/config.h"
-#include "health/settings_question.h"
 #include "shm/shared_state.h"
 
 #include <cstdint>
+#include <functional>
+#include <libpq-fe.h>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
 
 namespace pgbalancer {
+
+struct ServerSettings {
+    // Values by setting name. A setting is missing if the server lacks it, or the querying role or database overrides
+    // it.
+    std::map<std::string, std::string, std::less<>> values;
+    // Settings that the querying role or database overrides. Clients may still get their unknown value from the files.
+    std::vector<std::string> hidden;
+    std::string refusal; // the server's error; empty if it has answered
+
+    bool operator==(const ServerSettings &) const = default;
+};
+
+// By default any role may run this query. The connection must not set any of these settings, not even search_path.
+extern const char *const kSettingsQuestion;
+
+// Parses the result. If the result is an error, its text is returned in `refusal`.
+ServerSettings read_settings_answer(const PGresult &answer);
+
+// PART
+// compares each standby's settings (settings_question.h) with the primary's.
+//
+// Workers get a digest for each node, and send no reads to a standby whose digest differs from the primary's. Operators
+// see a remark on that standby, and a log line when the difference begins and when it ends. Health process only.
 
 // A node is given by its index in Config::backends.
 class SettingsComparison {

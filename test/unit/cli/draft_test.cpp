@@ -1,7 +1,7 @@
 // What `pgbalancer init` writes, and where it looks for standbys.
-#include "cli/setup/configuration_draft.h"
-#include "cli/setup/member_search.h"
-#include "cli/setup/role_script.h"
+#include "cli/setup/config_files.h"
+#include "cli/setup/cluster_search.h"
+#include "cli/setup/roles.h"
 #include "pgclient/server_text.h"
 
 #include "unit/test.h"

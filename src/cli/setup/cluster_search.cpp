@@ -1,0 +1,374 @@
+#include "cli/setup/cluster_search.h"
+
+#include "cli/setup/server_info.h"
+#include "common/host_port.h"
+#include "common/number_text.h"
+#include "common/own_machine.h"
+#include "common/words.h"
+#include "pgclient/connection.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <curl/curl.h>
+#include <filesystem>
+#include <memory>
+#include <set>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kServerPatience = 5s;
+
+std::string name_of_server(const ServerAddress &server) {
+    return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
+}
+
+// Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
+void look_at_passwords(GivenCluster &cluster) {
+    const auto kinds = cluster.primary.ask(
+        "SELECT coalesce(bool_or(rolpassword LIKE 'md5%'), false) FROM pg_catalog.pg_authid WHERE rolcanlogin");
+    if (!kinds || !cluster.members.front().asked_by_superuser) {
+        return;
+    }
+    cluster.passwords =
+        kinds->front().front() == "t" ? ClientPasswords::from_servers_with_md5 : ClientPasswords::from_servers;
+    const auto without = cluster.primary.ask("SELECT rolname FROM pg_catalog.pg_authid "
+                                             "WHERE rolcanlogin AND rolpassword IS NULL ORDER BY 1 LIMIT 10");
+    for (const std::vector<std::string> &row : without ? *without : Rows()) {
+        cluster.without_password.push_back(row.front());
+    }
+}
+
+class ClusterSearch {
+  public:
+    ClusterSearch(GivenLogin &login, const Config &present) : login_(login), present_(present) {}
+
+    Status ask_named() {
+        std::vector<ServerAddress> places = login_.servers();
+        for (size_t i = 0; i < places.size(); i++) {
+            auto link = login_.open(places[i]);
+            auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            if (!portrait) {
+                problems_ += fmt::format("\n  {}: {}", name_of_server(places[i]), portrait.error().message);
+                note_silence(places[i], portrait.error());
+                continue;
+            }
+            if (!seen_.empty() && seen_.front().portrait.cluster != portrait->cluster) {
+                return make_error("{} belongs to a different cluster than {}", name_of_server(places[i]),
+                                  name_of_server(seen_.front().portrait.address));
+            }
+            const ServerAddress source = portrait->source;
+            add(std::move(*link), std::move(*portrait));
+            if (i + 1 == places.size() && !source.host.empty() && primary() == seen_.end()) {
+                places.push_back(source);
+            }
+        }
+        named_ = seen_.size();
+        return Ok{};
+    }
+
+    // Examines the configured nodes. If no named server could be examined, does so only if every named server is silent
+    // and is a configured node, because the other nodes then belong to its cluster.
+    void ask_configured() {
+        const auto is_silent = [&](const ServerAddress &named) {
+            return std::ranges::find(silent_, named, &SilentServer::address) != silent_.end();
+        };
+        if (seen_.empty() && !std::ranges::all_of(login_.servers(), [&](const ServerAddress &named) {
+                return is_silent(named) && is_configured(named);
+            })) {
+            return;
+        }
+        for (const BackendConfig &backend : present_.backends) {
+            const ServerAddress address{.host = backend.hostname, .port = backend.port};
+            auto link = is_silent(address) ? Result<ServerLink>(Error{}) : open(backend);
+            auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            if (portrait && (seen_.empty() || seen_.front().portrait.cluster == portrait->cluster)) {
+                add(std::move(*link), std::move(*portrait));
+            }
+        }
+    }
+
+    Result<GivenCluster> finish() {
+        const auto present = primary();
+        if (present == seen_.end()) {
+            return make_error("could not reach a primary:{}", problems_);
+        }
+        if (const Status clear = check_choice(*present); !clear) {
+            return clear.error();
+        }
+        GivenCluster cluster;
+        cluster.members.push_back(present->portrait);
+        cluster.primary = std::move(present->link);
+        for (Seen &one : seen_) {
+            const bool is_former = !one.portrait.in_recovery && one.portrait.timeline < present->portrait.timeline;
+            if (one.portrait.in_recovery || is_former) {
+                (is_former ? cluster.former : cluster.members).push_back(std::move(one.portrait));
+            }
+        }
+        cluster.silent = std::move(silent_);
+        cluster.manager = cluster_manager_at(cluster.primary);
+        look_at_passwords(cluster);
+        return cluster;
+    }
+
+  private:
+    struct Seen {
+        ServerPortrait portrait;
+        ServerLink link;
+    };
+
+    void add(ServerLink link, ServerPortrait portrait) {
+        const bool is_known =
+            std::ranges::any_of(seen_, [&](const Seen &one) { return one.portrait.instance == portrait.instance; });
+        if (!is_known) {
+            seen_.push_back({.portrait = std::move(portrait), .link = std::move(link)});
+        }
+    }
+
+    void note_silence(const ServerAddress &server, const Error &error) {
+        if (classify_refusal(error.sqlstate) != ProbeOutcome::alive) {
+            silent_.push_back({.address = server, .reason = error.message});
+        }
+    }
+
+    bool is_configured(const ServerAddress &named) const {
+        return std::ranges::any_of(present_.backends, [&](const BackendConfig &backend) {
+            return lead_to_one_server(named, {.host = backend.hostname, .port = backend.port});
+        });
+    }
+
+    // Tries the given login first, and then pgbalancer's configured logins.
+    Result<ServerLink> open(const BackendConfig &backend) {
+        const ServerAddress address{.host = backend.hostname, .port = backend.port};
+        auto link = login_.open_unasked(address);
+        for (const LoginPurpose purpose : {LoginPurpose::operations, LoginPurpose::health}) {
+            if (link || classify_refusal(link.error().sqlstate) != ProbeOutcome::alive) {
+                break;
+            }
+            LoginAttempt attempt = log_in(backend, login_for(purpose, present_, backend), kServerPatience);
+            if (attempt.problem.empty()) {
+                link = ServerLink(std::move(attempt.connection), address);
+            }
+        }
+        if (!link) {
+            note_silence(address, link.error());
+        }
+        return link;
+    }
+
+    // Returns the primary with the highest timeline; the first one if several have that timeline.
+    std::vector<Seen>::iterator primary() {
+        auto found = seen_.end();
+        for (auto one = seen_.begin(); one != seen_.end(); ++one) {
+            if (!one->portrait.in_recovery &&
+                (found == seen_.end() || one->portrait.timeline > found->portrait.timeline)) {
+                found = one;
+            }
+        }
+        return found;
+    }
+
+    Status check_choice(const Seen &present) const {
+        for (size_t i = 0; i < seen_.size(); i++) {
+            const ServerPortrait &other = seen_[i].portrait;
+            if (other.in_recovery || &seen_[i] == &present) {
+                continue;
+            }
+            if (other.timeline == present.portrait.timeline && i < named_) {
+                return make_error("both {} and {} are primaries", name_of_server(present.portrait.address),
+                                  name_of_server(other.address));
+            }
+            if (other.asked_by_superuser && !present.portrait.asked_by_superuser) {
+                return make_error("{} has replaced {} as the primary, but does not accept this login as a superuser; "
+                                  "give the new primary in the connection string",
+                                  name_of_server(present.portrait.address), name_of_server(other.address));
+            }
+        }
+        return Ok{};
+    }
+
+    GivenLogin &login_;
+    const Config &present_;
+    std::vector<Seen> seen_; // one entry per server
+    size_t named_ = 0;       // the first named_ entries of seen_ come from ask_named()
+    std::vector<SilentServer> silent_;
+    std::string problems_;
+};
+
+} // namespace
+
+Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present) {
+    ClusterSearch search(login, present);
+    if (Status named = search.ask_named(); !named) {
+        return named.error();
+    }
+    search.ask_configured();
+    return search.finish();
+}
+
+ServerAddress address_for_roles(const ServerPortrait &server) {
+    if (!server.address.host.starts_with('/')) {
+        return server.address;
+    }
+    std::string first;
+    for (std::string_view rest = server.listen_addresses; !rest.empty();) {
+        const std::string address(trimmed(take_until(rest, ',')));
+        if (address == "*" || address == "0.0.0.0" || address == "::" || address == "127.0.0.1" ||
+            address == "localhost") {
+            return {.host = "localhost", .port = server.address.port};
+        }
+        first = first.empty() ? address : first;
+    }
+    return {.host = first.empty() ? server.address.host : first, .port = server.address.port};
+}
+
+ServerAddress quickest_way(const ServerPortrait &server) {
+    const std::string name = fmt::format("/.s.PGSQL.{}", server.address.port);
+    const auto there = std::ranges::find_if(server.socket_directories, [&](const std::string &directory) {
+        return directory.starts_with('/') && access((directory + name).c_str(), F_OK) == 0;
+    });
+    const bool is_quicker = server.sockets_for_all && there != server.socket_directories.end();
+    return is_quicker ? ServerAddress{.host = *there, .port = server.address.port} : server.address;
+}
+
+namespace {
+
+constexpr uint16_t kPostgresPort = 5432;
+
+// Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
+std::set<uint16_t> ports_beside(const ServerPortrait &server) {
+    constexpr std::string_view kSocket = ".s.PGSQL.";
+    std::set<uint16_t> ports;
+    for (const std::string &directory : server.socket_directories) {
+        std::error_code error;
+        for (const auto &entry : std::filesystem::directory_iterator(directory, error)) {
+            const std::string name = entry.path().filename();
+            const auto port =
+                name.starts_with(kSocket) ? parse_number<uint16_t>(name.substr(kSocket.size())) : std::nullopt;
+            if (port && *port != server.address.port) {
+                ports.insert(*port);
+            }
+        }
+    }
+    return ports;
+}
+
+bool has_instance(const std::vector<ServerPortrait> &members, const ServerPortrait &server) {
+    return std::ranges::find(members, server.instance, &ServerPortrait::instance) != members.end();
+}
+
+// Whether a known standby has this application_name. Its address may differ from the one that the primary reports.
+bool is_known_by_name(const std::vector<ServerPortrait> &members, const ReplicaSign &replica) {
+    return std::ranges::any_of(members, [&](const ServerPortrait &member) {
+        return member.in_recovery && member.application_name == replica.name;
+    });
+}
+
+// Returns the server at `place`, or an error if it is unreachable or belongs to another cluster.
+Result<ServerPortrait> look_there(const ServerAddress &place, const std::string &cluster, const OpenServer &open) {
+    const auto link = open(place);
+    auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
+    if (portrait && portrait->cluster != cluster) {
+        return make_error("a server of another cluster answers on port {}", place.port);
+    }
+    return portrait;
+}
+
+} // namespace
+
+std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, const ReplicaSign &replica) {
+    const bool beside =
+        replica.host.empty() || names_own_machine(replica.host) || replica.host == reporter.address.host;
+    std::vector<ServerAddress> places;
+    if (beside) { // the standby runs on the reporter's machine, so use the reporter's address, not a loopback one
+        for (const uint16_t port : reporter.is_here ? ports_beside(reporter) : std::set<uint16_t>()) {
+            places.push_back({.host = reporter.address.host, .port = port});
+        }
+        return places;
+    }
+    places.push_back({.host = replica.host, .port = reporter.address.port});
+    if (reporter.address.port != kPostgresPort) {
+        places.push_back({.host = replica.host, .port = kPostgresPort});
+    }
+    return places;
+}
+
+Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open) {
+    Membership found{.members = std::move(known), .hidden = {}};
+    // Standbys may have standbys of their own, so the list grows during the loop.
+    for (size_t i = 0; i < found.members.size(); i++) {
+        const ServerPortrait reporter = found.members[i];
+        for (const ReplicaSign &replica : reporter.replicas) {
+            bool reached = false;
+            HiddenMember hidden{.place = {.host = replica.host.empty() ? reporter.address.host : replica.host},
+                                .name = replica.name,
+                                .reason = "the standby's port is unknown"};
+            if (replica.host.empty() && replica.name.empty()) {
+                hidden.reason = "this login is not allowed to see the standby's address";
+                found.hidden.push_back(std::move(hidden));
+                continue;
+            }
+            for (const ServerAddress &place : places_of_replica(reporter, replica)) {
+                auto member = look_there(place, reporter.cluster, open);
+                if (!member) {
+                    // Keep an earlier refusal: a server that refuses is more likely the standby than a silent port is.
+                    const bool refuses = !find_sqlstate(hidden.reason).empty();
+                    hidden.place = refuses ? hidden.place : place;
+                    hidden.reason = refuses ? hidden.reason : member.error().message;
+                } else if (!has_instance(found.members, *member)) {
+                    found.members.push_back(std::move(*member));
+                    reached = true;
+                } else {
+                    reached = reached || member->in_recovery;
+                }
+            }
+            if (!reached && !is_known_by_name(found.members, replica)) {
+                found.hidden.push_back(std::move(hidden));
+            }
+        }
+    }
+    return found;
+}
+
+namespace {
+
+constexpr unsigned kPatroniPort = 8008;
+constexpr long kPatience = 2;
+
+struct ReleaseCurl {
+    void operator()(CURL *curl) const { curl_easy_cleanup(curl); }
+};
+
+size_t ignore_body(const char *, size_t size, size_t count, void *) noexcept { return size * count; }
+
+// Whether Patroni answers at `url`. Only Patroni has the path /patroni, and it returns 200 in any server state.
+bool answers(const std::string &url) {
+    const std::unique_ptr<CURL, ReleaseCurl> curl(curl_easy_init());
+    curl_easy_setopt(curl.get(), CURLOPT_URL, (url + "/patroni").c_str());
+    curl_easy_setopt(curl.get(), CURLOPT_PROXY, "");
+    curl_easy_setopt(curl.get(), CURLOPT_TIMEOUT, kPatience);
+    curl_easy_setopt(curl.get(), CURLOPT_WRITEFUNCTION, ignore_body);
+    long status = 0;
+    return curl_easy_perform(curl.get()) == CURLE_OK &&
+           curl_easy_getinfo(curl.get(), CURLINFO_RESPONSE_CODE, &status) == CURLE_OK && status == 200;
+}
+
+} // namespace
+
+std::string find_patroni(const std::vector<std::string> &hosts) {
+    std::string urls;
+    for (const std::string &host : std::set(hosts.begin(), hosts.end())) {
+        const std::string url = "http://" + host_and_port(host, kPatroniPort);
+        if (!host.starts_with('/') && answers(url)) {
+            urls += (urls.empty() ? "patroni:" : ",") + url;
+        }
+    }
+    return urls;
+}
+
+} // namespace pgbalancer

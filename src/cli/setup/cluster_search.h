@@ -1,0 +1,72 @@
+// cluster_search.h: what `pgbalancer init` learns about a cluster with the user's login, before it has its own. Blocks.
+#pragma once
+
+#include "cli/setup/config_files.h"
+#include "cli/setup/server_info.h"
+#include "config/config.h"
+
+#include <functional>
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+// A server that did not answer, or was not accepting connections.
+struct SilentServer {
+    ServerAddress address;
+    std::string reason;
+};
+
+struct GivenCluster {
+    ServerLink primary;
+    std::vector<ServerPortrait> members; // the primary first, then the named and configured standbys
+    std::vector<ServerPortrait> former;  // former primaries that the current primary has replaced
+    std::vector<SilentServer> silent;
+    std::string manager; // the other tool that chooses the primary; empty if none was detected
+    ClientPasswords passwords = ClientPasswords::in_pool_passwd;
+    std::vector<std::string> without_password; // up to ten roles that may log in but have no password
+};
+
+// Finds the primary and the known members. A named standby leads to its primary. So does a former primary, running or
+// not, if the configured servers show a later failover.
+Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present);
+
+// Returns an address for roles other than the user's login. A socket is replaced by TCP if the server listens on
+// TCP, because pg_hba.conf has other rules for sockets.
+ServerAddress address_for_roles(const ServerPortrait &server);
+// Returns the server's Unix-domain socket, which is fastest, if all users may log in there; otherwise its address.
+ServerAddress quickest_way(const ServerPortrait &server);
+
+// PART
+// finds the servers of a cluster, starting from its primary.
+//
+// A primary knows a standby's address, but not the port it listens on. So the search tries likely ports. A server that
+// answers is a member only if it has the cluster's system identifier.
+
+// A standby that receives WAL, but that the search could not reach.
+struct HiddenMember {
+    ServerAddress place; // the address that `reason` refers to
+    std::string name;
+    std::string reason;
+};
+
+struct Membership {
+    std::vector<ServerPortrait> members;
+    std::vector<HiddenMember> hidden;
+};
+
+using OpenServer = std::function<Result<ServerLink>(const ServerAddress &)>;
+
+// `known` lists the members that are known already, with the primary first.
+Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open);
+
+// Returns the addresses at which a standby of `reporter` may listen. Reads socket directories on this machine.
+std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, const ReplicaSign &replica);
+
+// PART
+// looks for Patroni's REST API on the machines of a cluster that Patroni manages. Blocks.
+
+// Returns a value for backend_discovery, or an empty string if no host answers on Patroni's default port.
+std::string find_patroni(const std::vector<std::string> &hosts);
+
+} // namespace pgbalancer

@@ -1,0 +1,362 @@
+#include "cli/setup/config_files.h"
+
+#include "cli/setup/roles.h"
+#include "cli/setup/server_info.h"
+#include "common/edited_file.h"
+#include "common/number_text.h"
+#include "common/own_machine.h"
+#include "common/random.h"
+#include "common/system_error.h"
+#include "common/tcp_listener.h"
+#include "common/words.h"
+#include "common/writable_directory.h"
+#include "failover/server_commands.h"
+
+#include <algorithm>
+#include <array>
+#include <filesystem>
+#include <fmt/format.h>
+#include <pg_config_manual.h>
+#include <pwd.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+namespace {
+
+std::string errors_in(const ConfigLoad &load) {
+    std::string text;
+    for (const ConfigProblem &problem : load.problems) {
+        text += problem.severity == ConfigSeverity::error ? (text.empty() ? "" : "\n") + to_string(problem) : "";
+    }
+    return text;
+}
+
+// If `member` has a loopback or socket address, returns a standby on another machine, which cannot use that address.
+const ServerPortrait *member_elsewhere(const std::vector<ServerPortrait> &members, const ServerPortrait &member) {
+    const auto found = std::ranges::find_if(members, [&](const ServerPortrait &other) {
+        return names_own_machine(member.address.host) && !other.is_here && !other.source.host.empty();
+    });
+    return found == members.end() ? nullptr : &*found;
+}
+
+// Writes numbers, on and off without quotes, which is easier to read. Otherwise returns `quoted`.
+std::string plain_line(const std::string &name, const std::string &value, const std::string &quoted) {
+    const bool is_plain = value == "on" || value == "off" || parse_number<uint32_t>(value);
+    return is_plain ? fmt::format("{} = {}\n", name, value) : quoted;
+}
+
+// Whether exactly one member has this application_name. A shared name cannot identify a standby.
+bool is_unique_name(const std::vector<ServerPortrait> &members, const std::string &name) {
+    return !name.empty() && std::ranges::count(members, name, &ServerPortrait::application_name) == 1;
+}
+
+bool has_node(const Config &config, const ServerAddress &address) {
+    return std::ranges::any_of(config.backends, [&](const BackendConfig &backend) {
+        return backend.hostname == address.host && backend.port == address.port;
+    });
+}
+
+void add_missing_directories(const Config &config, std::span<const ServerPortrait> servers, DraftPart &part) {
+    for (const BackendConfig &backend : config.backends) {
+        const ServerAddress address{.host = backend.hostname, .port = backend.port};
+        const auto server = std::ranges::find(servers, address, &ServerPortrait::address);
+        if (server != servers.end() && !server->data_directory.empty()) {
+            part.settings.emplace_back(fmt::format("backend_data_directory{}", backend.id), server->data_directory);
+        }
+    }
+}
+
+} // namespace
+
+// A file without nodes is accepted here, because `pgbalancer init` will add them.
+Result<PresentConfiguration> understand_configuration(const std::string &path, std::string text) {
+    ConfigLoad load = load_config_text(text, path);
+    if (!load.config) {
+        ConfigLoad with_node = load_config_text(text + "\nbackend_hostname0 = localhost\n", path);
+        if (!with_node.config) {
+            return Error{errors_in(load)};
+        }
+        with_node.config->backends.clear();
+        with_node.sources.erase("backend_hostname0");
+        load = std::move(with_node);
+    }
+    return PresentConfiguration{
+        .path = path, .text = std::move(text), .config = std::move(*load.config), .sources = std::move(load.sources)};
+}
+
+DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft) {
+    DraftPart part{.comment = "The servers of the cluster.", .settings = {}};
+    if (!draft.manager.empty()) {
+        part.comment += fmt::format("\nThe primary is chosen by {}. pgbalancer follows that choice and never promotes "
+                                    "a standby (DISALLOW_TO_FAILOVER).",
+                                    draft.manager);
+    }
+    const bool manages = manages_servers(present, draft.manager);
+    if (manages) {
+        add_missing_directories(present.config, draft.members, part);
+        add_missing_directories(present.config, draft.former, part);
+    }
+    int number = 0;
+    for (const ServerPortrait &member : draft.members) {
+        if (has_node(present.config, member.address)) {
+            continue;
+        }
+        while (present.says(fmt::format("backend_hostname{}", number))) {
+            number++;
+        }
+        const std::string n = std::to_string(number++);
+        const auto set = [&](const char *name, std::string value) {
+            part.settings.emplace_back(name + n, std::move(value));
+        };
+        set("backend_hostname", member.address.host);
+        set("backend_port", std::to_string(member.address.port));
+        if (manages && !member.data_directory.empty()) {
+            set("backend_data_directory", member.data_directory);
+        }
+        if (const ServerPortrait *other = member_elsewhere(draft.members, member);
+            other != nullptr && !member.in_recovery) {
+            set("backend_replication_hostname", other->source.host);
+            set("backend_replication_port", std::to_string(other->source.port));
+        }
+        if (is_unique_name(draft.members, member.application_name)) {
+            set("backend_application_name", member.application_name);
+        }
+        if (!draft.manager.empty()) {
+            set("backend_flag", "DISALLOW_TO_FAILOVER");
+        }
+    }
+    return part;
+}
+
+DraftPart draft_commands(const PresentConfiguration &present, const std::string &program) {
+    DraftPart part{.comment = "The commands that recover, demote and restart a server; see pgbalancer-server(8).\nWith "
+                              "auto_recovery = on, an old primary that comes back is recovered without a request.",
+                   .settings = {{"recovery_command", server_command(program, "recover")},
+                                {"restart_command", server_command(program, "restart")}}};
+    if (!present.config.switchover_via_sql) {
+        part.settings.emplace_back("demote_command", server_command(program, "%a"));
+    }
+    return part;
+}
+
+bool manages_servers(const PresentConfiguration &present, const std::string &manager) {
+    const std::vector<BackendConfig> &nodes = present.config.backends;
+    return manager.empty() && present.config.backend_discovery.empty() &&
+           (nodes.empty() || std::ranges::any_of(nodes, &BackendConfig::allow_to_failover));
+}
+
+Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts) {
+    std::string text = present.text;
+    text += text.empty() || text.ends_with('\n') ? "" : "\n";
+    for (const DraftPart &part : parts) {
+        std::string lines;
+        for (const auto &[name, value] : part.settings) {
+            if (present.says(name)) {
+                continue;
+            }
+            const auto line = configuration_line(name, value);
+            if (!line) {
+                return line.error();
+            }
+            lines += plain_line(name, value, *line);
+        }
+        std::string comment;
+        for (std::string_view rest = part.comment; !rest.empty();) {
+            comment += fmt::format("# {}\n", take_until(rest, '\n'));
+        }
+        text += lines.empty() ? "" : (text.empty() ? "" : "\n") + comment + lines;
+    }
+    const ConfigLoad load = load_config_text(text, present.path);
+    return load.config ? Result<std::string>(std::move(text)) : Error{errors_in(load)};
+}
+
+DraftPart draft_logins(const PresentConfiguration &present, const OwnRoles &own, bool operates) {
+    DraftPart part{.comment = "How pgbalancer itself logs in to the servers.", .settings = {}};
+    if (!present.says("health_check_user")) {
+        part.settings = {{"health_check_user", own.user}, {"health_check_password", own.user_password}};
+    }
+    if (!present.says("cluster_admin_user") && operates) {
+        part.settings.emplace_back("cluster_admin_user", own.admin());
+        part.settings.emplace_back("cluster_admin_password", own.admin_password);
+    }
+    if (own.database != "postgres") { // the database postgres has been dropped
+        for (const char *name :
+             {"health_check_database", "sr_check_database", "cluster_admin_database", "auth_database"}) {
+            part.settings.emplace_back(name, own.database);
+        }
+    }
+    return part;
+}
+
+DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
+    constexpr std::array<std::pair<std::string_view, const char *>, 5> kNames{{{"sslmode", "backend_sslmode"},
+                                                                               {"sslrootcert", "backend_ssl_ca_cert"},
+                                                                               {"sslcrl", "backend_ssl_crl_file"},
+                                                                               {"sslcert", "backend_ssl_cert"},
+                                                                               {"sslkey", "backend_ssl_key"}}};
+    DraftPart part{.comment = "TLS to the servers, copied from the connection that \"pgbalancer init\" used.",
+                   .settings = {}};
+    for (const ConninfoOption &option : options) {
+        for (const auto &[keyword, parameter] : kNames) {
+            if (option.keyword == keyword) {
+                part.settings.emplace_back(parameter, option.value);
+            }
+        }
+    }
+    return part;
+}
+
+// Drafts client authentication. Adds nothing if the configuration already sets pool_passwd, auth_user or pool_hba_file.
+DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own, ClientPasswords passwords) {
+    DraftPart part{.comment = {}, .settings = {}};
+    if (present.says("pool_passwd") || present.says("auth_user") || present.says("pool_hba_file")) {
+        return part;
+    }
+    const bool is_own = !present.says("health_check_user") || present.config.health_check_user == own.user;
+    part.settings.emplace_back("pool_passwd", "pool_passwd");
+    if (passwords == ClientPasswords::in_pool_passwd || !is_own) {
+        part.comment = "Only users listed in this file can log in. To add one: pgbalancer passwd --plain USER";
+        return part;
+    }
+    part.comment =
+        "Clients log in with their PostgreSQL passwords, which auth_query fetches. pool_passwd lists exceptions.";
+    const bool knows = present.says("health_check_password");
+    part.settings.emplace_back("auth_user", own.user);
+    part.settings.emplace_back("auth_password", knows ? present.config.health_check_password : own.user_password);
+    part.settings.emplace_back("auth_query", kPasswordFunctionQuery);
+    if (passwords == ClientPasswords::from_servers_with_md5) {
+        part.settings.emplace_back("client_auth_method", "md5"); // users with a SCRAM verifier still use SCRAM
+    }
+    return part;
+}
+
+DraftPart draft_api(const PresentConfiguration &present, const std::string &work_dir, const std::string &secret) {
+    DraftPart part{
+        .comment =
+            "The REST API, which bctl and the dashboard use. Run \"bctl login admin\" before other bctl commands.",
+        .settings = {}};
+    if (!present.says("rest_api_auth") && !present.says("rest_api_users_file")) {
+        part.settings = {{"rest_api_auth", "on"},
+                         {"rest_api_secret_key", secret},
+                         {"rest_api_users_file", work_dir + "/api_users"},
+                         {"rest_api_keys_file", work_dir + "/api_keys"}};
+    }
+    return part;
+}
+
+namespace {
+
+bool is_free(uint16_t port, const std::string &address) { return static_cast<bool>(listen_tcp(port, address)); }
+
+void avoid_taken(const PresentConfiguration &present, const char *parameter, uint16_t port, const std::string &address,
+                 DraftPart &part) {
+    constexpr uint16_t kMostTries = 100;
+    if (present.says(parameter) || is_free(port, address)) {
+        return;
+    }
+    for (uint16_t next = port + 1; next < port + kMostTries; next++) {
+        if (is_free(next, address)) {
+            part.settings.emplace_back(parameter, std::to_string(next));
+            return;
+        }
+    }
+}
+
+} // namespace
+
+Result<ServiceOwner> find_service_owner(const std::string &work_dir) {
+    const passwd *account = nullptr;
+    struct stat status {};
+    if (geteuid() != 0) {
+        account = getpwuid(geteuid());
+        return ServiceOwner{.name = account != nullptr ? account->pw_name : "", .user = geteuid(), .group = getegid()};
+    }
+    if (stat(work_dir.c_str(), &status) == 0 && status.st_uid != 0) {
+        account = getpwuid(status.st_uid);
+    }
+    for (const char *name : {"pgbalancer", "postgres"}) {
+        account = account != nullptr ? account : getpwnam(name);
+    }
+    if (account == nullptr) {
+        return Error{"the service account does not exist; create it with: useradd --system pgbalancer"};
+    }
+    return ServiceOwner{.name = account->pw_name, .user = account->pw_uid, .group = account->pw_gid};
+}
+
+DraftPart draft_own_places() {
+    return {.comment = "pgbalancer keeps its state next to this file.",
+            .settings = {{"work_dir", "state"}, {"pid_file_name", "state/pgbalancer.pid"}}};
+}
+
+bool may_write(const ServiceOwner &owner, const std::string &directory) {
+    const BorrowedAccount borrowed(owner.user, owner.group);
+    return is_writable_directory(directory);
+}
+
+DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner) {
+    DraftPart part{.comment = "The last directory is where psql looks for sockets on this machine.", .settings = {}};
+    const std::string usual = DEFAULT_PGSOCKET_DIR;
+    std::vector<std::string> directories = present.config.unix_socket_directories;
+    if (std::ranges::find(directories, usual) == directories.end() && may_write(owner, usual)) {
+        directories.push_back(usual);
+        part.settings.emplace_back("unix_socket_directories", fmt::format("{}", fmt::join(directories, ", ")));
+    }
+    return part;
+}
+
+DraftPart draft_free_ports(const PresentConfiguration &present) {
+    DraftPart part{.comment = "The default port was already in use.", .settings = {}};
+    const Config &config = present.config;
+    avoid_taken(present, "port", config.port, "localhost", part);
+    avoid_taken(present, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);
+    return part;
+}
+
+Status provide_parent(const std::string &file) {
+    const std::filesystem::path directory = std::filesystem::path(file).parent_path();
+    std::error_code error;
+    std::filesystem::create_directories(directory, error);
+    if (!error && access(directory.c_str(), W_OK) == 0) {
+        return Ok{};
+    }
+    return make_error("\"{}\" is not writable: run this command as root, or with --directory=DIR", directory.string());
+}
+
+Status provide_directory(const std::string &path, const ServiceOwner &owner) {
+    std::error_code error; // ignored: mkdir() then fails, too
+    std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
+    if (mkdir(path.c_str(), 0750) != 0) {
+        return errno == EEXIST ? Status(Ok{}) : system_error("could not create", path);
+    }
+    return geteuid() != 0 || chown(path.c_str(), owner.user, owner.group) == 0
+               ? Status(Ok{})
+               : system_error("could not change the owner of", path);
+}
+
+// Restricts an existing file that all users may access, because the file may now contain passwords.
+Status write_for_service(const std::string &name, std::string_view text, const ServiceOwner &owner, FileRight right) {
+    std::error_code error;
+    const std::string path = std::filesystem::weakly_canonical(name, error); // resolve a symbolic link, so it is kept
+    struct stat before {};
+    const bool keeps = stat(path.c_str(), &before) == 0 && (before.st_mode & S_IRWXO) == 0;
+    if (const Status written = replace_edited_file(path, text); !written) {
+        return make_error("could not write \"{}\": {}", path, written.error().message);
+    }
+    if (keeps) {
+        return Ok{};
+    }
+    const bool is_roots = geteuid() == 0 && right == FileRight::read;
+    const bool given = (geteuid() != 0 || chown(path.c_str(), is_roots ? 0 : owner.user, owner.group) == 0) &&
+                       chmod(path.c_str(), is_roots ? 0640 : 0600) == 0;
+    return given ? Status(Ok{}) : system_error("could not change the owner of", path);
+}
+
+std::string new_password() {
+    std::array<unsigned char, 16> bytes{};
+    random_bytes(bytes);
+    return fmt::format("{:02x}", fmt::join(bytes, ""));
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,110 @@
+// config_files.h: what `pgbalancer init` writes into pgbalancer.conf. Pure.
+//
+// Existing settings stay unchanged and in place. Only missing settings are added, at the end of the file.
+#pragma once
+
+#include "cli/setup/server_info.h"
+#include "common/result.h"
+#include "config/config_loader.h"
+
+#include <span>
+#include <string>
+#include <string_view>
+#include <sys/types.h>
+#include <utility>
+#include <vector>
+
+namespace pgbalancer {
+
+// The configuration file before `pgbalancer init` changes it.
+struct PresentConfiguration {
+    std::string path;
+    std::string text; // empty if there is no file
+    Config config;    // has defaults for unset parameters; no nodes if the file lists none
+    std::map<std::string, std::string, std::less<>> sources; // has an entry for each parameter that the file sets
+
+    bool says(const std::string &name) const { return sources.contains(name); }
+};
+// Parses the file's text. An error lists all its mistakes, one per line.
+Result<PresentConfiguration> understand_configuration(const std::string &path, std::string text);
+
+struct DraftPart {
+    std::string comment; // comment lines, without the leading #
+    std::vector<std::pair<std::string, std::string>> settings;
+};
+
+// Input of draft_nodes(), which adds the servers and data directories that the configuration lacks.
+struct NodeDraft {
+    const std::vector<ServerPortrait> &members;
+    std::string manager;                         // the other tool that chooses the primary; empty if pgbalancer does
+    std::span<const ServerPortrait> former = {}; // configured nodes that are former primaries
+};
+DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft);
+
+// Drafts the commands for recovery, switchover and restart. `program` is the path of pgbalancer-server.
+DraftPart draft_commands(const PresentConfiguration &present, const std::string &program);
+
+// Whether pgbalancer should manage the servers. False if another manager was detected or is configured.
+bool manages_servers(const PresentConfiguration &present, const std::string &manager);
+
+// Returns the file's text with the settings of `parts` that it lacks, or the errors that this text would have.
+Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts);
+
+// PART
+// what `pgbalancer init` writes about pgbalancer itself: its logins, its clients, its API. Pure.
+
+// The roles that belong to pgbalancer, and that `pgbalancer init` may create or alter.
+struct OwnRoles {
+    std::string user = "pgbalancer";
+    std::string user_password = {}; // newly generated; used only if the configuration has none
+    std::string admin_password = {};
+    std::string database = "postgres"; // the database that these roles log in to
+
+    std::string admin() const { return user + "_admin"; }
+};
+
+DraftPart draft_logins(const PresentConfiguration &present, const OwnRoles &own, bool operates);
+// Converts the TLS options of a connection string to pgbalancer's backend_ssl* parameters.
+DraftPart draft_server_tls(const std::vector<ConninfoOption> &options);
+
+enum class ClientPasswords : uint8_t { from_servers, from_servers_with_md5, in_pool_passwd };
+DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own, ClientPasswords passwords);
+
+DraftPart draft_api(const PresentConfiguration &present, const std::string &work_dir, const std::string &secret);
+
+// PART
+// the locations and owners of the files that `pgbalancer init` creates, and functions to write them.
+
+// The account that the service runs as.
+struct ServiceOwner {
+    std::string name;
+    uid_t user = 0;
+    gid_t group = 0;
+};
+// When run as root, returns the owner of work_dir unless that is root, else the account pgbalancer, else postgres. When
+// run as another account, returns that account.
+Result<ServiceOwner> find_service_owner(const std::string &work_dir);
+
+// Whether the service account may create files in the directory.
+bool may_write(const ServiceOwner &owner, const std::string &directory);
+
+// Drafts the settings that put pgbalancer's state and PID file next to its configuration file.
+DraftPart draft_own_places();
+// Adds libpq's default directory to unix_socket_directories, if the parameter is unset and the service may write there.
+DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner);
+// Drafts a free port for each unset port parameter whose default is in use. Opens the ports briefly to test them.
+DraftPart draft_free_ports(const PresentConfiguration &present);
+
+// Creates the directory that will hold `file`, and checks that it is writable.
+Status provide_parent(const std::string &file);
+// Creates a directory that the service account owns. An existing directory is left unchanged.
+Status provide_directory(const std::string &path, const ServiceOwner &owner);
+// write_for_service() gives a new file to the service account; when run as root, a file with FileRight::read belongs to
+// root and the service's group instead. An existing file keeps its owner and mode, unless all users have access to it.
+enum class FileRight : uint8_t { read, write };
+Status write_for_service(const std::string &path, std::string_view text, const ServiceOwner &owner, FileRight right);
+
+// Returns 16 random bytes as hexadecimal digits.
+std::string new_password();
+
+} // namespace pgbalancer

@@ -1,0 +1,137 @@
+#include "cli/setup/roles.h"
+
+#include "common/clock.h"
+#include "common/scram_keys.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <fmt/core.h>
+#include <thread>
+
+namespace pgbalancer {
+
+namespace {
+
+std::string login_role(const std::string &name, const std::string &attributes, const std::string &verifier) {
+    return fmt::format("DO $do$ BEGIN CREATE ROLE {0}; EXCEPTION WHEN duplicate_object THEN NULL; END $do$;\n"
+                       "ALTER ROLE {0} {1} PASSWORD {2};\n",
+                       sql_name(name), attributes, sql_literal(verifier));
+}
+
+// The function that auth_query calls, as in doc/SECURITY.md. It returns one user's password and cannot list users.
+const char *const kPasswordFunction = R"(CREATE SCHEMA IF NOT EXISTS pgbalancer;
+CREATE OR REPLACE FUNCTION pgbalancer.login(name) RETURNS TABLE (login name, password text, may_log_in boolean)
+    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT rolname, CASE WHEN rolvaliduntil < now() THEN NULL ELSE rolpassword END, rolcanlogin
+    FROM pg_authid WHERE rolname = $1 $$;
+REVOKE ALL ON FUNCTION pgbalancer.login(name) FROM PUBLIC;
+)";
+
+} // namespace
+
+std::string role_script(const RoleNeeds &needs) {
+    // The commit must not wait for a synchronous standby that is down.
+    std::string script = "BEGIN;\nSET LOCAL synchronous_commit = local;\n";
+    if (!needs.user.empty()) {
+        script += login_role(needs.user, "LOGIN", needs.user_verifier);
+        // pg_monitor shows more about replication. Ignore a failure: a non-superuser may not be allowed to grant it.
+        script += fmt::format("DO $do$ BEGIN GRANT pg_monitor TO {}; "
+                              "EXCEPTION WHEN insufficient_privilege THEN NULL; END $do$;\n",
+                              sql_name(needs.user));
+    }
+    if (!needs.admin.empty()) {
+        script += login_role(needs.admin, "LOGIN SUPERUSER", needs.admin_verifier);
+    }
+    if (needs.asks_passwords) {
+        script += kPasswordFunction;
+        script += fmt::format("GRANT USAGE ON SCHEMA pgbalancer TO {0};\n"
+                              "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO {0};\n",
+                              sql_name(needs.user));
+    }
+    return script + "COMMIT;\n";
+}
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kTrialPatience = 5s;
+constexpr auto kReplayPatience = 5s;
+constexpr auto kReplayLook = 20ms;
+
+const char *const kUsersQuestion =
+    "SELECT coalesce(pg_catalog.host(a.client_addr), 'this server''s machine') FROM pg_catalog.pg_stat_activity a "
+    "WHERE a.usename IN ($1, $2) LIMIT 1";
+
+const char *const kFreeNameQuestion =
+    "WITH in_use AS (SELECT usename, backend_type = 'walsender' AS by_standby FROM pg_catalog.pg_stat_activity) "
+    "SELECT $1 || n FROM pg_catalog.generate_series(2, 1000) n "
+    "WHERE (SELECT pg_catalog.bool_and(by_standby) FROM in_use WHERE usename IN ($1, $1 || '_admin')) "
+    "AND NOT EXISTS (SELECT FROM in_use WHERE usename IN ($1 || n, $1 || n || '_admin')) ORDER BY n LIMIT 1";
+
+} // namespace
+
+RoleNeeds role_needs(const Config &config, const OwnRoles &own) {
+    RoleNeeds needs;
+    if (config.health_check_user == own.user) {
+        needs.user = own.user;
+        needs.user_verifier = format_verifier(new_verifier(config.health_check_password));
+        needs.asks_passwords = config.auth_user == own.user && config.auth_query == kPasswordFunctionQuery;
+    }
+    if (config.cluster_admin_user == own.admin()) {
+        needs.admin = own.admin();
+        needs.admin_verifier = format_verifier(new_verifier(config.cluster_admin_password));
+    }
+    return needs;
+}
+
+bool accepts_all(const Config &config, const ServerAddress &server) {
+    return std::ranges::all_of(config.backends, [&](const BackendConfig &backend) {
+        const auto works = [&](const NeededLogin &needed) {
+            return try_login(config, backend, needed, kTrialPatience).verdict == LoginVerdict::accepted;
+        };
+        return backend.hostname != server.host || backend.port != server.port ||
+               std::ranges::all_of(needed_logins(config, backend), works);
+    });
+}
+
+std::string name_free_of_standbys(const ServerLink &primary, const std::string &user) {
+    const auto other = primary.ask(kFreeNameQuestion, {user});
+    return other && !other->empty() ? other->front().front() : user;
+}
+
+Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Passwords passwords) {
+    if (passwords == Passwords::made_now) {
+        const auto others = primary.ask(kUsersQuestion, {needs.user, needs.admin});
+        if (others && !others->empty()) {
+            return make_error("another pgbalancer, at {}, uses the role \"{}\", whose password is not known here. "
+                              "Copy that pgbalancer.conf to this machine, or create separate roles with --role=NAME",
+                              others->front().front(), needs.user);
+        }
+    }
+    Status done = primary.run(role_script(needs));
+    if (!done) {
+        (void)primary.run("ROLLBACK");
+    }
+    return done;
+}
+
+void await_replicas(const ServerLink &primary) {
+    const auto written = primary.ask("SELECT pg_catalog.pg_current_wal_flush_lsn()");
+    if (!written) {
+        return;
+    }
+    const auto deadline = monotonic_now() + kReplayPatience;
+    while (monotonic_now() < deadline) {
+        const auto behind = primary.ask(
+            "SELECT FROM pg_catalog.pg_stat_replication WHERE state = 'streaming' AND replay_lsn < $1::pg_lsn",
+            written->front());
+        if (!behind || behind->empty()) {
+            return;
+        }
+        std::this_thread::sleep_for(kReplayLook);
+    }
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,46 @@
+// roles.h: the SQL that creates the roles with which pgbalancer logs in to servers. Pure.
+#pragma once
+
+#include "cli/setup/config_files.h"
+#include "config/config.h"
+#include "pgclient/connection.h"
+
+#include <string>
+#include <vector>
+
+namespace pgbalancer {
+
+struct RoleNeeds {
+    std::string user; // the role for health checks; empty if it is not pgbalancer's own
+    std::string user_verifier;
+    std::string admin; // the role that promotes standbys; empty if none is needed
+    std::string admin_verifier;
+    bool asks_passwords = false; // create the function that fetches clients' passwords; needs a superuser
+};
+
+inline constexpr const char *kPasswordFunctionQuery = "SELECT * FROM pgbalancer.login($1)";
+
+// Returns one transaction that is safe to repeat. It contains SCRAM verifiers, never passwords.
+std::string role_script(const RoleNeeds &needs);
+
+// PART
+// creates in a cluster the roles that a configuration logs in as. Blocks.
+
+// Returns those of pgbalancer's own roles that this configuration uses, with verifiers of its passwords.
+RoleNeeds role_needs(const Config &config, const OwnRoles &own);
+
+// Whether all logins of the configuration work on `server`, which must be one of its nodes.
+bool accepts_all(const Config &config, const ServerAddress &server);
+
+// For roles whose passwords are unknown. Returns another role name if only standbys use `user` or its admin role,
+// because a new password would lock them out. Otherwise returns `user`.
+std::string name_free_of_standbys(const ServerLink &primary, const std::string &user);
+
+// provide_roles() creates or alters the roles. With new passwords, it fails if another pgbalancer is using the roles.
+enum class Passwords : uint8_t { known_before, made_now };
+Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Passwords passwords);
+
+// Waits until the standbys have replayed the new roles, but at most a few seconds.
+void await_replicas(const ServerLink &primary);
+
+} // namespace pgbalancer

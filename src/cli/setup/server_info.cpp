@@ -1,0 +1,351 @@
+#include "cli/setup/server_info.h"
+
+#include "common/number_text.h"
+#include "common/own_machine.h"
+#include "common/words.h"
+#include "pgclient/server_text.h"
+
+#include <algorithm>
+#include <cstdlib>
+#include <memory>
+#include <netdb.h>
+#include <pg_config_manual.h>
+#include <pwd.h>
+#include <set>
+#include <sys/socket.h>
+#include <unistd.h>
+
+namespace pgbalancer {
+
+BorrowedAccount::BorrowedAccount(uid_t user, gid_t group)
+    : borrowed_(geteuid() == 0 && getuid() == 0 && setegid(group) == 0 && seteuid(user) == 0) {}
+
+BorrowedAccount::~BorrowedAccount() {
+    if (borrowed_ && (seteuid(0) != 0 || setegid(getgid()) != 0)) {
+        abort();
+    }
+}
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kLoginPatience = 5s;
+constexpr uint16_t kUsualPort = 5432;
+constexpr const char *kUsualDatabase = "postgres";
+constexpr const char *kNoPassword = "28P01"; // also used when libpq itself reports a missing password
+
+struct ReleaseOptions {
+    void operator()(PQconninfoOption *options) const { PQconninfoFree(options); }
+};
+using Options = std::unique_ptr<PQconninfoOption, ReleaseOptions>;
+
+std::string value_of(const Options &options, std::string_view keyword) {
+    for (const PQconninfoOption *option = options.get(); option != nullptr && option->keyword != nullptr; option++) {
+        if (option->keyword == keyword) {
+            return option->val != nullptr ? option->val : "";
+        }
+    }
+    return {};
+}
+
+// Asks libpq for the options it would use, because the environment and a service file also affect them.
+Options effective_options(const std::string &conninfo) {
+    PgConnection connection;
+    connection.start({}, conninfo);
+    return Options(PQconninfo(connection.get()));
+}
+
+std::vector<ServerAddress> servers_in(const Options &options) {
+    const std::string host_list =
+        value_of(options, "host").empty() ? value_of(options, "hostaddr") : value_of(options, "host");
+    const std::string port_list = value_of(options, "port");
+    std::string_view hosts = host_list;
+    std::string_view ports = port_list;
+    std::vector<ServerAddress> servers;
+    uint16_t port = kUsualPort;
+    do { // a single port applies to all hosts
+        const std::string host(trimmed(take_until(hosts, ',')));
+        port = ports.empty() ? port : parse_number<uint16_t>(take_until(ports, ',')).value_or(kUsualPort);
+        servers.push_back({.host = host, .port = port});
+    } while (!hosts.empty());
+    return servers;
+}
+
+// Removes the connection string from libpq's error message, because the string may contain a password.
+std::string without_quote(std::string message, const std::string &conninfo) {
+    const size_t at = conninfo.empty() ? std::string::npos : message.find(conninfo);
+    return at == std::string::npos ? message : message.replace(at, conninfo.size(), "…");
+}
+
+// Whether the host is a TCP address or name of this machine.
+bool is_here(const std::string &host) {
+    return !host.starts_with('/') && (names_own_machine(host) || is_own_name(host) || is_own_address(host));
+}
+
+} // namespace
+
+Status GivenLogin::check() const {
+    char *message = nullptr;
+    const Options options(PQconninfoParse(conninfo_.c_str(), &message));
+    const std::unique_ptr<char, decltype(&PQfreemem)> owned(message, PQfreemem);
+    return options != nullptr || message == nullptr ? Status(Ok{})
+                                                    : Error{tidy_message(without_quote(message, conninfo_))};
+}
+
+GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
+    : conninfo_(std::move(conninfo)), ask_password_(std::move(ask_password)) {
+    const Options options = effective_options(conninfo_);
+    servers_ = servers_in(options);
+    own_database_ = value_of(options, "dbname");
+    const Options said(PQconninfoParse(conninfo_.c_str(), nullptr));
+    // Servers rarely have a role named root, so root logs in as postgres unless a user is given.
+    if (geteuid() == 0 && value_of(said, "user").empty() && value_of(options, "service").empty() &&
+        getenv("PGUSER") == nullptr) {
+        user_ = "postgres";
+    }
+    for (const char *keyword : {"sslmode", "sslrootcert", "sslcrl", "sslcert", "sslkey"}) {
+        if (std::string value = value_of(said, keyword); !value.empty()) {
+            tls_.push_back({.keyword = keyword, .value = std::move(value)});
+        }
+    }
+    // With sslrootcert=system, libpq's default sslmode is verify-full.
+    if (value_of(said, "sslrootcert") == kSystemAuthorities && value_of(said, "sslmode").empty()) {
+        tls_.push_back({.keyword = "sslmode", .value = "verify-full"});
+    }
+}
+
+LoginAttempt GivenLogin::attempt(const ServerAddress &server, const std::string &database) const {
+    return log_in(conninfo_,
+                  {{"host", server.host},
+                   {"port", std::to_string(server.port)},
+                   {"user", user_},
+                   {"password", std::string(password_.view())},
+                   {"dbname", database},
+                   {"application_name", "pgbalancer init"}},
+                  kLoginPatience);
+}
+
+Result<ServerLink> GivenLogin::open(const ServerAddress &server) {
+    LoginAttempt tried = attempt(server, kUsualDatabase);
+    // Try the local socket: packages create a superuser that has no password and logs in by peer authentication. Do so
+    // after a wrong password, too, because PGPASSWORD may be meant for another user.
+    const bool is_refused = tried.needs_password || find_sqlstate(tried.problem) == kNoPassword;
+    if (is_refused && password_.empty() && is_here(server.host)) {
+        if (auto link = open_unasked({.host = DEFAULT_PGSOCKET_DIR, .port = server.port})) {
+            return link;
+        }
+    }
+    if (tried.needs_password && password_.empty()) {
+        auto password = ask_password_(PQuser(tried.connection.get()));
+        if (!password) {
+            return Error{.message = password.error().message, .sqlstate = kNoPassword};
+        }
+        password_ = std::move(*password);
+        tried = attempt(server, kUsualDatabase);
+    }
+    return finish(server, std::move(tried));
+}
+
+Result<ServerLink> GivenLogin::open_unasked(const ServerAddress &server) {
+    return finish(server, attempt(server, kUsualDatabase));
+}
+
+Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt tried) {
+    if (find_sqlstate(tried.problem) == "3D000") {
+        tried = attempt(server, own_database_);
+    }
+    const bool by_socket = server.host.empty() || server.host.starts_with('/');
+    if (by_socket && find_sqlstate(tried.problem).starts_with("28")) {
+        const passwd *account = getpwnam(PQuser(tried.connection.get())); // peer authentication needs this account
+        if (account != nullptr) {
+            if (const BorrowedAccount borrowed(account->pw_uid, account->pw_gid); borrowed) {
+                tried = attempt(server, kUsualDatabase);
+            }
+        }
+    }
+    if (!tried.problem.empty()) {
+        return Error{.message = tidy_message(tried.problem),
+                     .sqlstate = tried.needs_password ? kNoPassword : std::string(find_sqlstate(tried.problem))};
+    }
+    const char *host = PQhost(tried.connection.get());
+    return ServerLink(std::move(tried.connection), {.host = host, .port = server.port});
+}
+
+namespace {
+
+// Reads restricted settings from pg_settings, which omits what the user may not see. current_setting() would fail.
+const char *const kPortraitQuestion =
+    "SELECT pg_catalog.pg_is_in_recovery(), (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
+    "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
+    "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr(), "
+    "pg_catalog.current_setting('is_superuser') = 'on', pg_catalog.host(pg_catalog.inet_client_addr()), "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'data_directory'), "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'hba_file'), "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'listen_addresses'), "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'unix_socket_directories'), "
+    "w.sender_host, w.sender_port, w.conninfo, "
+    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN '' "
+    "ELSE pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 1, 8) END "
+    "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
+
+enum PortraitColumn : size_t {
+    kInRecovery,
+    kCluster,
+    kInstance,
+    kIsHere,
+    kBySuperuser,
+    kOwnAddress,
+    kDataDirectory,
+    kHbaFile,
+    kListenAddresses,
+    kSocketDirectories,
+    kSenderHost,
+    kSenderPort,
+    kReceiverConninfo,
+    kTimeline
+};
+
+// Lists the standbys, without backup tools and logical subscribers. An unprivileged user gets rows without details.
+const char *const kReplicasQuestion =
+    "SELECT pg_catalog.host(r.client_addr), r.application_name FROM pg_catalog.pg_stat_replication r "
+    "LEFT JOIN pg_catalog.pg_replication_slots s ON s.active_pid = r.pid "
+    "WHERE s.slot_type IS DISTINCT FROM 'logical' AND coalesce(r.state, 'streaming') IN ('streaming', 'catchup') "
+    "AND coalesce(r.application_name, '') !~ '^(pg_basebackup|pg_receivewal|barman|pgbackrest)' ORDER BY 1, 2";
+
+// Tests whether all users can log in and replicate over the socket by password. Debian's default uses peer instead.
+const char *const kSocketRulesQuestion =
+    "SELECT bool_and(auth_method IN ('scram-sha-256', 'md5', 'password', 'trust')) "
+    "AND bool_or('all' = ANY (database) AND 'all' = ANY (user_name)) "
+    "AND bool_or('replication' = ANY (database) AND 'all' = ANY (user_name)) "
+    "FROM pg_catalog.pg_hba_file_rules WHERE type = 'local' AND error IS NULL";
+
+const char *const kManagerQuestion =
+    "SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'Patroni%') "
+    "THEN 'Patroni' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = 'pgautofailover_replicator') "
+    "THEN 'pg_auto_failover' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'repmgr%') OR "
+    "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name = 'shared_preload_libraries' AND setting LIKE '%repmgr%') "
+    "THEN 'repmgr' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name LIKE 'cnpg.%') THEN 'CloudNativePG' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname IN "
+    "('rds_superuser', 'azure_pg_admin', 'cloudsqlsuperuser', 'alloydbsuperuser')) THEN 'the provider' END";
+
+// Returns the name that libpq sends: application_name, or else the last fallback_application_name.
+std::string name_in(const std::string &conninfo) {
+    std::string fallback;
+    const auto options = options_in(conninfo);
+    for (const ConninfoOption &option : options ? *options : std::vector<ConninfoOption>()) {
+        if (option.keyword == "application_name" && !option.value.empty()) {
+            return option.value;
+        }
+        fallback = option.keyword == "fallback_application_name" ? option.value : fallback;
+    }
+    return fallback;
+}
+
+} // namespace
+
+Result<ServerPortrait> portray(const ServerLink &link) {
+    const auto answer = link.ask(kPortraitQuestion);
+    const auto replicas = answer ? link.ask(kReplicasQuestion) : answer;
+    if (!replicas) {
+        return replicas.error();
+    }
+    const std::vector<std::string> &row = answer->front();
+    ServerPortrait portrait{.address = link.address(),
+                            .cluster = row[kCluster],
+                            .instance = row[kCluster] + " " + row[kInstance],
+                            .timeline = number_or_zero<uint32_t>(row[kTimeline], 16),
+                            .in_recovery = row[kInRecovery] == "t",
+                            .is_here = row[kIsHere] == "t",
+                            .asked_by_superuser = row[kBySuperuser] == "t",
+                            .own_address = row[kOwnAddress],
+                            .data_directory = row[kDataDirectory],
+                            .hba_file = row[kHbaFile],
+                            .listen_addresses = row[kListenAddresses],
+                            .socket_directories = {},
+                            .source = {.host = row[kSenderHost], .port = number_or_zero<uint16_t>(row[kSenderPort])},
+                            .application_name = name_in(row[kReceiverConninfo]),
+                            .replicas = {}};
+    for (std::string_view rest = row[kSocketDirectories]; !rest.empty();) {
+        portrait.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
+    }
+    if (portrait.is_here && portrait.asked_by_superuser) { // only a superuser may read pg_hba_file_rules
+        const auto rules = link.ask(kSocketRulesQuestion);
+        portrait.sockets_for_all = rules && rules->front().front() == "t";
+    }
+    for (const std::vector<std::string> &replica : *replicas) {
+        portrait.replicas.push_back({.host = replica[0], .name = replica[1]});
+    }
+    return portrait;
+}
+
+std::string cluster_manager_at(const ServerLink &link) {
+    const auto answer = link.ask(kManagerQuestion);
+    return answer ? answer->front().front() : std::string();
+}
+
+namespace {
+
+std::set<std::string> addresses_of(const std::string &host) {
+    addrinfo wanted{};
+    wanted.ai_socktype = SOCK_STREAM;
+    addrinfo *found = nullptr;
+    if (host.starts_with('/') || getaddrinfo(host.c_str(), nullptr, &wanted, &found) != 0) {
+        return {};
+    }
+    const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> list(found, freeaddrinfo);
+    std::set<std::string> addresses;
+    for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
+        char text[NI_MAXHOST]{};
+        if (getnameinfo(one->ai_addr, one->ai_addrlen, text, sizeof text, nullptr, 0, NI_NUMERICHOST) == 0) {
+            addresses.emplace(text);
+        }
+    }
+    return addresses;
+}
+
+bool is_loopback(const std::string &host) {
+    return host == "localhost" || host == "127.0.0.1" || host == "::1" || host.starts_with('/');
+}
+
+// Requires `one` to be loopback or a socket, because two other addresses of this machine may each have a server.
+bool both_mean_own_machine(const std::string &one, const std::string &other) {
+    return is_loopback(one) && (is_loopback(other) || is_own_name(other) || is_own_address(other));
+}
+
+} // namespace
+
+bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other) {
+    if (one.port != other.port) {
+        return false;
+    }
+    if (one.host == other.host || both_mean_own_machine(one.host, other.host) ||
+        both_mean_own_machine(other.host, one.host)) {
+        return true;
+    }
+    const std::set<std::string> addresses = addresses_of(one.host);
+    return std::ranges::any_of(addresses_of(other.host),
+                               [&](const std::string &address) { return addresses.contains(address); });
+}
+
+// SQLSTATE 28000 means that no pg_hba.conf rule admits the login, or that a method without passwords has failed; some
+// packages use such methods for local connections. A wrong password is 28P01 instead.
+std::optional<std::string> missing_admission(const ServerAddress &server, const std::string &reason) {
+    if (find_sqlstate(reason) != "28000" || server.host.starts_with('/')) {
+        return std::nullopt;
+    }
+    if (reason.find("client certificate") != std::string::npos) {
+        return "the server requires a client certificate: set backend_ssl_cert and backend_ssl_key";
+    }
+    const std::string address = own_address_towards(server.host, server.port);
+    const std::string network =
+        address.empty() ? "ADDRESS/32" : address + (address.find(':') == std::string::npos ? "/32" : "/128");
+    return fmt::format("add this line at the top of the server's pg_hba.conf (it also admits pgbalancer's clients), "
+                       "then run SELECT pg_reload_conf():\n      host all all {} scram-sha-256",
+                       network);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,116 @@
+// server_info.h: lets root act as another account for a moment, for file access and for peer authentication.
+#pragma once
+
+#include "common/auth_crypto.h"
+#include "common/result.h"
+#include "pgclient/connection.h"
+#include "pgclient/conninfo.h"
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+#include <sys/types.h>
+#include <vector>
+
+namespace pgbalancer {
+
+class BorrowedAccount {
+  public:
+    BorrowedAccount(uid_t user, gid_t group);
+    ~BorrowedAccount();
+    BorrowedAccount(const BorrowedAccount &) = delete;
+    BorrowedAccount &operator=(const BorrowedAccount &) = delete;
+
+    // Whether the process now acts as that account. Only root can switch accounts.
+    explicit operator bool() const { return borrowed_; }
+
+  private:
+    bool borrowed_ = false;
+};
+
+// PART
+// the login that the user gives `pgbalancer init`: a connection string, completed as psql would complete
+// it from PG… variables, ~/.pgpass and a service file.
+
+class GivenLogin {
+  public:
+    // Prompts for the password of that user. Returns an error if prompting is not possible.
+    using AskPassword = std::function<Result<SecretText>(const std::string &user)>;
+
+    GivenLogin(std::string conninfo, AskPassword ask_password);
+
+    // Checks the syntax of the connection string.
+    Status check() const;
+
+    // The servers that the login names. An empty host is libpq's default, a socket on this machine.
+    const std::vector<ServerAddress> &servers() const { return servers_; }
+    // The TLS options in the connection string itself, not from the environment: sslmode, sslrootcert and others.
+    const std::vector<ConninfoOption> &tls() const { return tls_; }
+
+    // Logs in, and prompts for a password if needed. An error has the SQLSTATE if the server sent one.
+    Result<ServerLink> open(const ServerAddress &server);
+    // Like open(), but never prompts for a password. Used for servers that the user has not named.
+    Result<ServerLink> open_unasked(const ServerAddress &server);
+
+  private:
+    LoginAttempt attempt(const ServerAddress &server, const std::string &database) const;
+    Result<ServerLink> finish(const ServerAddress &server, LoginAttempt tried);
+
+    std::string conninfo_;
+    AskPassword ask_password_;
+    std::vector<ServerAddress> servers_;
+    std::vector<ConninfoOption> tls_;
+    std::string user_; // empty means libpq's default
+    std::string own_database_;
+    SecretText password_;
+};
+
+// PART
+// the facts that `pgbalancer init` collects about a server.
+
+// A standby that receives WAL from the server, as pg_stat_replication shows it.
+struct ReplicaSign {
+    std::string host; // as the server sees it; empty for a Unix-domain socket
+    std::string name; // the standby's application_name
+};
+
+struct ServerPortrait {
+    ServerAddress address; // as reached from this machine
+    std::string cluster;   // system identifier
+    std::string instance;  // unique per server: system identifier, start time and port
+    uint32_t timeline = 0; // primaries only; of two primaries, the higher timeline is the newer
+    bool in_recovery = false;
+    bool is_here = false; // the server runs on this machine
+    bool asked_by_superuser = false;
+    std::string own_address;    // this machine's address, as the server sees it
+    std::string data_directory; // empty if the login may not see it
+    std::string hba_file;
+    std::string listen_addresses;
+    std::vector<std::string> socket_directories;
+    bool sockets_for_all = false; // the local socket admits all users with a password, also for replication
+    ServerAddress source;         // a standby's upstream server; the host is empty if there is none
+    std::string application_name; // a standby's name on its upstream server
+    std::vector<ReplicaSign> replicas;
+};
+
+Result<ServerPortrait> portray(const ServerLink &link);
+
+// Returns the name of the tool that chooses the primary, such as "Patroni", or an empty string if none is detected.
+std::string cluster_manager_at(const ServerLink &link);
+
+// PART
+// decides whether two addresses lead to the same server, without connecting to it.
+
+// Blocks, because it resolves host names.
+bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other);
+
+// PART
+// advice for an operator whose server refuses a login because of its pg_hba.conf.
+
+// `reason` is the server's error message. Returns the pg_hba.conf line that admits all users from this machine and
+// where to add it, or advice on a client certificate. Returns nullopt if the refusal has another cause, or if `server`
+// is a Unix-domain socket.
+std::optional<std::string> missing_admission(const ServerAddress &server, const std::string &reason);
+
+} // namespace pgbalancer

@@ -1,0 +1,310 @@
+#include "health/readiness_checks.h"
+
+#include "common/clock.h"
+#include "common/log.h"
+#include "common/words.h"
+#include "pgclient/logins.h"
+#include "pgclient/server_queries.h"
+#include "pgclient/server_text.h"
+#include "shm/names.h"
+
+#include <algorithm>
+
+namespace pgbalancer {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+// The interval between rounds is long, because the server logs each refused login.
+constexpr auto kRoundPeriod = 10s;
+// How often to look for a change of any node's role or status. A change outdates the answers and starts a new round.
+constexpr auto kLookPeriod = 1s;
+
+} // namespace
+
+LoginChecker::LoginChecker(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
+                           int index)
+    : loop_(loop), shared_(shared), addresses_(addresses), index_(index),
+      connection_(loop, "pgbalancer logins", [this](const auto &failure) { on_failure(failure); }) {
+    // Start from the previous health process's results, so that known problems are not logged again.
+    (void)shared_.read_logins(index_, result_);
+    configure(config);
+}
+
+void LoginChecker::configure(const Config &config) {
+    config_ = config;
+    connection_.close();
+    const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
+    attempts_ = needed_logins(config_, backend);
+    for (const LoginPurpose purpose : kLoginPurposes) {
+        if (!needs_login(purpose, config_, backend)) {
+            result_.of(purpose) = {};
+        }
+    }
+    shared_.publish_logins(index_, result_);
+    current_ = attempts_.size();
+    began_ = 0ns;
+    period_.arm<&LoginChecker::look>(loop_, kLookPeriod, this, true);
+    look();
+}
+
+void LoginChecker::look() {
+    if (addresses_.lookup(index_) == NodeTarget::Lookup::pending) {
+        return; // configure() is called when the lookup ends
+    }
+    const bool idle = current_ == attempts_.size();
+    const bool due = began_ == 0ns || monotonic_now() - began_ >= kRoundPeriod;
+    if (idle && (due || shared_.nodes_generation() != nodes_generation_)) {
+        nodes_generation_ = shared_.nodes_generation();
+        began_ = monotonic_now();
+        current_ = 0;
+        next_.arm<&LoginChecker::try_next>(loop_, 0us, this);
+    }
+}
+
+void LoginChecker::try_next() {
+    if (current_ == attempts_.size()) {
+        return;
+    }
+    const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
+    deadline_ = monotonic_now() + backend.health_check_timeout;
+    connection_.open(addresses_.target(index_, backend, attempts_[current_].login), deadline_, [this] { on_open(); });
+}
+
+void LoginChecker::on_open() {
+    const NeededLogin &needed = attempts_[current_];
+    if (needed.operates()) {
+        connection_.query(kStandingQuestion, deadline_, [this](const PGresult &result) { on_status(result); });
+    } else if (needed.asks_passwords()) {
+        const auto on_result = [this](const PGresult &result) {
+            if (check_result(result)) {
+                conclude({.verdict = LoginVerdict::accepted});
+            }
+        };
+        connection_.query(config_.auth_query, deadline_, on_result, {&needed.login.user, 1});
+    } else {
+        conclude({.verdict = LoginVerdict::accepted});
+    }
+}
+
+// Returns true if the query has returned rows and the connection is still usable. Otherwise ends the login's test.
+bool LoginChecker::check_result(const PGresult &result) {
+    if (PQresultStatus(&result) == PGRES_TUPLES_OK && connection_.is_idle()) {
+        return true;
+    }
+    conclude(judge_error(attempts_[current_], result_primary_error(&result)));
+    return false;
+}
+
+void LoginChecker::on_status(const PGresult &result) {
+    if (judge_error(attempts_[current_], result_primary_error(&result)).verdict == LoginVerdict::powerless) {
+        result_.standing_monotonic_us = 0; // a failover could not read the server's position either
+    }
+    if (!check_result(result)) {
+        return;
+    }
+    if (const auto status = read_standing(result_single_row(result))) {
+        result_.standing = *status;
+        result_.standing_monotonic_us = monotonic_now_us();
+    }
+    if (knows_timelines()) {
+        query_rights();
+        return;
+    }
+    connection_.query(kTimelinesQuestion, deadline_, [this](const PGresult &timelines) {
+        if (connection_.is_idle()) {
+            note_timelines(timelines);
+            query_rights();
+        } else {
+            conclude(judge_error(attempts_[current_], result_primary_error(&timelines)));
+        }
+    });
+}
+
+void LoginChecker::query_rights() {
+    connection_.query(right_to_configure_question(connection_.server_version()), deadline_,
+                      [this](const PGresult &result) {
+                          if (check_result(result)) {
+                              const bool may_configure = result_single_row(result) == std::vector<std::string>{"t"};
+                              conclude(judge_rights(config_, may_configure, result_.standing.may_promote));
+                          }
+                      });
+}
+
+// Returns true if the timeline history need not be read. Only the primary's history counts, and timeline 1 has none.
+bool LoginChecker::knows_timelines() const {
+    TimelineHistory known;
+    return result_.standing.timeline <= 1 || shared_.primary_node() != index_ ||
+           (shared_.read_timelines(known) && known.timeline == result_.standing.timeline);
+}
+
+// A failed query publishes an empty history, so that it is not repeated: the server logs each permission error.
+void LoginChecker::note_timelines(const PGresult &answer) {
+    TimelineHistory history;
+    history.timeline = result_.standing.timeline;
+    const Rows rows = PQresultStatus(&answer) == PGRES_TUPLES_OK ? result_rows(answer) : Rows();
+    for (auto row = rows.rbegin(); row != rows.rend() && history.count < history.ends.size(); ++row) {
+        history.ends[history.count++] = read_timeline_end(*row);
+    }
+    shared_.publish_timelines(history);
+}
+
+void LoginChecker::on_failure(const NodeConnection::Failure &failure) {
+    const bool login_failed = failure.during == NodeConnection::Stage::connecting && !failure.timed_out;
+    conclude(login_failed ? judge_refusal(failure.message, failure.needs_password) : LoginOpinion{});
+}
+
+// Ends the test of the current login. With the verdict `unknown`, the previous result is kept.
+void LoginChecker::conclude(const LoginOpinion &opinion) {
+    const auto &[state, error, is_silent] = opinion;
+    connection_.close();
+    const NeededLogin &attempt = attempts_[current_];
+    if (attempt.operates() && state == LoginVerdict::refused) {
+        result_.standing_monotonic_us = 0;
+    }
+    if (state != LoginVerdict::unknown) {
+        for (const LoginPurpose purpose : attempt.purposes) {
+            // A missing privilege concerns only the login's last purpose, such as operations. A refusal concerns all.
+            const bool bad = state == LoginVerdict::refused || purpose == attempt.purposes.back();
+            note(purpose, bad ? state : LoginVerdict::accepted, bad ? error : std::string());
+        }
+        shared_.publish_logins(index_, result_);
+    }
+    current_++;
+    next_.arm<&LoginChecker::try_next>(loop_, 0us, this);
+}
+
+void LoginChecker::note(LoginPurpose purpose, LoginVerdict state, const std::string &error) {
+    LoginResult &known = result_.of(purpose);
+    LoginResult now{.state = state, .error = {}};
+    now.error.set(shortened(error, now.error.kMost));
+    const BackendConfig &node = config_.backends[static_cast<size_t>(index_)];
+    const std::string login =
+        fmt::format("node {} ({}:{}): the login of {}", node.id, node.hostname, node.port, name_of(purpose));
+    if (now.is_bad() && (known.state != now.state || !(known.error == now.error))) {
+        log_at(LogLevel::warning, "{} {}: {}", login,
+               state == LoginVerdict::refused ? "is refused" : "cannot run a needed query", now.error.bytes);
+    } else if (!now.is_bad() && known.is_bad()) {
+        log_at(LogLevel::notice, "{} works again", login);
+    }
+    known = now;
+}
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr auto kConditionsLook = 250ms;
+constexpr auto kConditionsPeriod = 10s;
+constexpr auto kWaitingCommitsPeriod = 1s;
+constexpr auto kCostlyConditionsPeriod = 5min;
+
+} // namespace
+
+// A failed connection is not logged here, because the health check reports a server that does not answer.
+ConditionWatch::ConditionWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
+                               int index)
+    : loop_(loop), shared_(shared), addresses_(addresses), config_(config), index_(index),
+      connection_(
+          loop, "pgbalancer conditions", [this](const auto &) { commits_wait_ = false; },
+          "-c search_path=pg_catalog,pg_temp") {
+    period_.arm<&ConditionWatch::look>(loop_, kConditionsLook, this, true);
+}
+
+void ConditionWatch::ask_again() {
+    connection_.close();
+    asked_at_ = 0ns;
+    costly_asked_at_ = 0ns;
+}
+
+// The login with the most rights that the server has accepted. Refused logins are not repeated here.
+std::optional<LoginPurpose> ConditionWatch::working_login() const {
+    NodeLogins logins;
+    if (shared_.read_logins(index_, logins)) {
+        for (const LoginPurpose purpose : {LoginPurpose::operations, LoginPurpose::positions, LoginPurpose::health}) {
+            const LoginVerdict verdict = logins.of(purpose).state;
+            if (verdict == LoginVerdict::accepted || verdict == LoginVerdict::powerless) {
+                return purpose;
+            }
+        }
+    }
+    return std::nullopt;
+}
+
+void ConditionWatch::look() {
+    const auto passed = monotonic_now() - asked_at_;
+    const bool busy = !connection_.is_closed();
+    const bool due = asked_at_ == 0ns || passed >= kConditionsPeriod ||
+                     (!busy && shared_.nodes_generation() != nodes_generation_) ||
+                     (!busy && commits_wait_ && passed >= kWaitingCommitsPeriod);
+    const auto purpose = due ? working_login() : std::nullopt;
+    if (!purpose || addresses_.lookup(index_) == NodeTarget::Lookup::pending) {
+        return;
+    }
+    asked_at_ = monotonic_now();
+    nodes_generation_ = shared_.nodes_generation();
+    const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
+    connection_.close(); // abandons a query that has not been answered for a whole period
+    connection_.open(addresses_.target(index_, backend, login_for(*purpose, config_, backend)),
+                     NodeConnection::kNoDeadline, [this] { send_query(); });
+}
+
+void ConditionWatch::send_query() {
+    // Repeat the costly queries once a superuser logs in. Right after the start, only a lesser login may have worked.
+    const bool was_superuser = std::exchange(asked_as_superuser_, connection_.is_superuser());
+    const bool costly = costly_asked_at_ == 0ns || asked_at_ - costly_asked_at_ >= kCostlyConditionsPeriod ||
+                        (asked_as_superuser_ && !was_superuser);
+    costly_asked_at_ = costly ? asked_at_ : costly_asked_at_;
+    const QuestionScope scope{.superuser = connection_.is_superuser(), .costly = costly};
+    connection_.query(conditions_question(config_.backends[static_cast<size_t>(index_)], scope),
+                      NodeConnection::kNoDeadline, [this](const PGresult &result) { on_result(result); });
+}
+
+void ConditionWatch::on_result(const PGresult &result) {
+    connection_.close();
+    if (PQresultStatus(&result) != PGRES_TUPLES_OK || PQnfields(&result) != 2) {
+        if (!std::exchange(failure_logged_, true)) {
+            log_at(LogLevel::warning, "could not read the settings of node {}: {}",
+                   config_.backends[static_cast<size_t>(index_)].id, tidy_message(PQresultErrorMessage(&result)));
+        }
+        return;
+    }
+    failure_logged_ = false;
+    Answers answers;
+    for (int row = 0; row < PQntuples(&result); row++) {
+        answers[PQgetvalue(&result, row, 0)] = PQgetvalue(&result, row, 1);
+    }
+    if (Answers earlier = last_answers(shared_, index_); role_in(earlier) == role_in(answers)) {
+        answers.merge(earlier); // keeps the earlier answers to costly queries that were skipped this time
+    } else if (!earlier.empty()) {
+        costly_asked_at_ = 0ns;
+    }
+    store_answers(shared_, index_, answers);
+    log_changes();
+}
+
+void ConditionWatch::log_changes() {
+    const int id = config_.backends[static_cast<size_t>(index_)].id;
+    std::map<std::string_view, std::string> now;
+    commits_wait_ = false;
+    for (const Problem &problem : find_problems(last_answers(shared_, config_))) {
+        if (problem.node != index_) {
+            continue;
+        }
+        commits_wait_ = commits_wait_ || problem.prevents(kHindersCommits);
+        now[problem.condition] = problem.message;
+        if (logged_[problem.condition] != problem.message) {
+            log_at(problem.prevents(kDegradesHealth) ? LogLevel::warning : LogLevel::notice, "node {}: {}", id,
+                   problem.text());
+        }
+    }
+    for (const auto &[condition, message] : logged_) {
+        if (!now.contains(condition)) {
+            log_at(LogLevel::notice, "node {}: problem resolved: {}", id, message);
+        }
+    }
+    logged_ = std::move(now);
+}
+
+} // namespace pgbalancer

@@ -1,0 +1,149 @@
+// What libpq's text says about a server.
+#include "pgclient/server_text.h"
+
+#include "unit/test.h"
+
+using namespace pgbalancer;
+
+TEST(sqlstates) {
+    const struct {
+        const char *message;
+        const char *sqlstate;
+        ProbeOutcome outcome;
+    } cases[] = {
+        {"connection to server at \"127.0.0.1\", port 5432 failed: FATAL:  57P03: the database system is starting up\n"
+         "LOCATION:  ProcessStartupPacket, postmaster.c:2410\n",
+         "57P03", ProbeOutcome::starting},
+        {"connection to server on socket \"/tmp/.s.PGSQL.5432\" failed: FATAL:  28P01: password authentication "
+         "failed\n",
+         "28P01", ProbeOutcome::alive},
+        {"… failed: Connection refused\n\tIs the server running?\n… failed: SCHWERWIEGEND:  53300: zu viele "
+         "Verbindungen\n",
+         "53300", ProbeOutcome::alive},
+        {"FATAL:  57P01: terminating connection due to administrator command", "57P01", ProbeOutcome::starting},
+        {"connection to server at \"::1\", port 5432 failed: Connection refused\n\tIs the server running?\n", "",
+         ProbeOutcome::failed},
+        {"FATAL:  57P0", "", ProbeOutcome::failed},
+        {"FATAL:  57p03: lower case is none", "", ProbeOutcome::failed},
+        {"FATAL:  sorry: 57P03: elsewhere", "", ProbeOutcome::failed},
+        {"a:  b:  c:  28000: found behind others", "28000", ProbeOutcome::alive},
+        {"", "", ProbeOutcome::failed},
+    };
+    for (const auto &c : cases) {
+        const std::string found(find_sqlstate(c.message));
+        const ProbeOutcome outcome = classify_refusal(found);
+        if (found != c.sqlstate || outcome != c.outcome) {
+            fail_msg("%s: \"%s\", %d", c.message, found.c_str(), static_cast<int>(outcome));
+        }
+    }
+}
+
+TEST(a_message_becomes_one_line) {
+    const std::string refused = tidy_message("first failed: Connection refused\n\tIs it running?\n");
+    const std::string verbose = tidy_message("FATAL:  57P03: starting up\nLOCATION:  f, postmaster.c:1\n");
+    const std::string evil = tidy_message("FATAL:  28000: \x1b[2J");
+    const std::string nothing = tidy_message("\n \n");
+    assert_string_equal(refused.c_str(), "first failed: Connection refused; Is it running?");
+    assert_string_equal(verbose.c_str(), "FATAL:  57P03: starting up");
+    assert_string_equal(evil.c_str(), "FATAL:  28000: \\x1b[2J");
+    assert_string_equal(nothing.c_str(), "");
+}
+
+// PART
+// Positions in the write-ahead log as text and as numbers.
+
+TEST(positions_are_read_as_postgresql_writes_them) {
+    const struct {
+        const char *text;
+        uint64_t lsn;
+    } good[] = {{"0/0", 0},
+                {"0/3000028", 0x3000028},
+                {"16/B374D848", 0x16B374D848},
+                {"FFFFFFFF/FFFFFFFF", UINT64_MAX},
+                {"a/b", 0xA0000000BULL}};
+    for (const auto &c : good) {
+        const auto lsn = parse_lsn(c.text);
+        if (lsn != c.lsn || parse_lsn(lsn_text(c.lsn)) != c.lsn) {
+            fail_msg("%s", c.text);
+        }
+    }
+    for (const char *text : {"", "/", "1/", "/1", "1", "1/2/3", "1/100000000", " 1/2", "1/-2", "x/1", "1/0x2"}) {
+        if (parse_lsn(text)) {
+            fail_msg("\"%s\" was taken for a position", text);
+        }
+    }
+    assert_string_equal(lsn_text(0x16B374D848).c_str(), "16/B374D848");
+}
+
+// PART
+// Versions of PostgreSQL as people write them.
+
+TEST(versions) {
+    struct {
+        const char *text;
+        int32_t number; // 0: it is none
+        const char *name = "";
+    } const cases[] = {
+        {"16.4", 160004, "16.4"},
+        {"16", 160000, "16.0"},
+        {"9.6.24", 90624, "9.6.24"},
+        {"9.5", 90500, "9.5.0"},
+        {"", 0},
+        {"x", 0},
+        {"16.", 0},
+        {".4", 0},
+        {"16.4.1", 0},
+        {"16,4", 0},
+        {"-16", 0},
+        {"0.1", 0},
+        {"16.4 ", 0},
+        {"16.100", 0},
+        {"99999999999", 0},
+        {"9.6.2.4", 0},
+        {"16beta1", 0},
+    };
+    for (const auto &[text, number, name] : cases) {
+        const std::optional<int32_t> version = version_number(text);
+        if (version.value_or(0) != number || (version && version_name(*version) != name)) {
+            fail_msg("\"%s\"", text);
+        }
+    }
+}
+
+// PART
+// Which standbys satisfy a value of synchronous_standby_names.
+
+struct NamesCase {
+    const char *value;
+    uint32_t needed;
+    std::vector<std::string> names;
+};
+
+TEST(values_are_read_as_postgresql_reads_them) {
+    const std::vector<NamesCase> cases = {
+        {"", 0, {}},
+        {"  ", 0, {}},
+        {"a", 1, {"a"}},
+        {"a , b,*", 1, {"a", "b", "*"}},
+        {"2", 1, {"2"}},
+        {"2(a,b)", 2, {"a", "b"}},
+        {"first 3 (a, 2)", 3, {"a", "2"}},
+        {"ANY\t2\n(\"db-1\", \"a (b), \"\"c\"\"\")", 2, {"db-1", "a (b), \"c\""}},
+        {"\"any\", \"not closed", 1, {"any", "not closed"}},
+    };
+    for (const NamesCase &c : cases) {
+        const SynchronousNames parsed = parse_synchronous_names(c.value);
+        if (parsed.needed != c.needed || parsed.names != c.names) {
+            fail_msg("%s", c.value);
+        }
+    }
+}
+
+TEST(commits_need_enough_listed_standbys) {
+    const std::vector<std::string> two = {"One", "other"};
+    assert_true(parse_synchronous_names("").is_met_by({}));
+    assert_false(parse_synchronous_names("*").is_met_by({}));
+    assert_true(parse_synchronous_names("one").is_met_by(two));
+    assert_true(parse_synchronous_names("ANY 2 (*)").is_met_by(two));
+    assert_false(parse_synchronous_names("ANY 2 (one, one, third)").is_met_by(two));
+}
