@@ -228,10 +228,10 @@ class ClusterCheck {
             return;
         }
         const ServerLink link(std::move(attempt.connection), {.host = node.hostname, .port = node.port});
-        (void)link.run("SET search_path = pg_catalog, pg_temp; SET statement_timeout = '30s'");
-        auto rows = link.ask(conditions_question(node, {}));
+        (void)link.run_script("SET search_path = pg_catalog, pg_temp; SET statement_timeout = '30s'");
+        auto rows = link.query(conditions_question(node, {}));
         if (!rows && rows.error().sqlstate == "42501") { // insufficient_privilege
-            rows = link.ask(conditions_question(node, {.superuser = false}));
+            rows = link.query(conditions_question(node, {.superuser = false}));
         }
         if (!rows) {
             findings_.push_back({.text = fmt::format("warning: {} was not checked: {}", configured_node_label(node),
@@ -245,7 +245,7 @@ class ClusterCheck {
             facts.system_identifier = static_cast<uint64_t>(number_or_zero<int64_t>(portrait->cluster));
             facts.timeline = portrait->timeline;
         }
-        if (const auto conninfo = link.ask("SHOW primary_conninfo")) {
+        if (const auto conninfo = link.query("SHOW primary_conninfo")) {
             facts.conninfo = conninfo->front().front();
         }
     }

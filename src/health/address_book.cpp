@@ -123,13 +123,9 @@ void AddressBook::on_answer(Entry &entry, const std::string &host, const DnsClie
         log_at(LogLevel::debug, "could not resolve host name {}: {}", entry.host, answer.error().message);
     }
     entry.asking = false;
-    // If the entry's host changed during the lookup, on_period() resolves the new host.
-    if (host == entry.host) {
-        take(entry, std::move(found));
+    if (host != entry.host) {
+        return; // the entry's host changed during the lookup; on_period() resolves the new host
     }
-}
-
-void AddressBook::take(Entry &entry, std::vector<std::string> found) {
     const std::string addresses = list_of(std::move(found), entry.preferred);
     const bool first = !entry.answered;
     entry.answered = true;
@@ -149,6 +145,17 @@ NodeTarget AddressBook::target(int node, const BackendConfig &backend, const Ser
     target.password_patience = {backend.health_check_timeout / 2};
     return target;
 }
+
+std::optional<NodeTarget> AddressBook::monitoring_target(int node, const Config &config) const {
+    const BackendConfig &backend = config.backends[static_cast<size_t>(node)];
+    if (backend.removed || lookup(node) == NodeTarget::Lookup::pending ||
+        (config.sr_check_user.empty() && backend.health_check_user.empty())) {
+        return std::nullopt;
+    }
+    return target(node, backend, login_for(LoginPurpose::positions, config, backend));
+}
+
+// ---- AddressSearch ----
 
 void AddressSearch::start(const NodeTarget &target, std::chrono::milliseconds delay) {
     stop();

@@ -1,7 +1,4 @@
-// address_book.h: AddressBook resolves the nodes' host names periodically, without blocking.
-//
-// libpq's own lookup would block, and a persistent connection would stay with the old server after a name has moved. If
-// a lookup fails, the name keeps its previous addresses. Health process only.
+// address_book.h: the network addresses of the nodes' host names, and the choice among several addresses of one name.
 #pragma once
 
 #include "common/dns.h"
@@ -13,11 +10,16 @@
 #include <chrono>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
 namespace pgbalancer {
 
+// AddressBook resolves the nodes' host names periodically, without blocking.
+//
+// libpq's own lookup would block, and a persistent connection would stay with the old server after a name has moved. If
+// a lookup fails, the name keeps its previous addresses.
 class AddressBook {
   public:
     // `on_change` is called when a node's addresses have changed, and when its first lookup has succeeded or failed.
@@ -43,6 +45,8 @@ class AddressBook {
 
     // Returns the connection target for logging in to the node with `login`.
     NodeTarget target(int node, const BackendConfig &backend, const ServerLogin &login) const;
+    // Returns the target for monitoring queries, or nullopt if the node is removed, unresolved or has no such user.
+    std::optional<NodeTarget> monitoring_target(int node, const Config &config) const;
 
   private:
     struct Entry {
@@ -58,7 +62,6 @@ class AddressBook {
     const Entry &entry(int node) const { return *entries_[static_cast<size_t>(node)]; }
     void on_period();
     void ask(Entry &entry);
-    void take(Entry &entry, std::vector<std::string> found);
     void on_answer(Entry &entry, const std::string &host, const DnsClient::Addresses &answer);
 
     EventLoop &loop_;
@@ -68,12 +71,9 @@ class AddressBook {
     TimerEvent period_;
 };
 
-// PART
-// finds an address at which a server answers, if its host name has several.
-//
-// libpq tries the next address only after a connection was refused. At an address that is silent it waits. So all
-// addresses are tried at the same time here, while the health check is still waiting. Health process only.
-
+// AddressSearch finds an address at which a server answers, if its host name has several. libpq tries the next address
+// only after a connection was refused. At an address that is silent it waits. So all addresses are tried at the same
+// time here, while the health check is still waiting.
 class AddressSearch {
   public:
     // `on_found` is called when found() has an address. The callback must not start or stop the search.

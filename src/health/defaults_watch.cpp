@@ -3,7 +3,6 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/number_text.h"
-#include "health/position_sampler.h"
 #include "pgclient/connection.h"
 #include "pgclient/server_queries.h"
 #include "pgclient/server_text.h"
@@ -16,7 +15,59 @@
 
 namespace pgbalancer {
 
+using namespace std::chrono_literals;
+
 namespace {
+
+constexpr auto kWatchPeriod = 100ms; // interval of the timer that checks for due work
+constexpr auto kWatchPause = 500ms;  // least time between two checks for changes
+constexpr auto kWatchReopenSpacing = 1s;
+constexpr auto kWatchRefusedSpacing = 10s;
+
+// If more names than this have changed, all connections are renewed. Less than the size of SegmentShm::last_renewals.
+constexpr size_t kMostNames = 32;
+
+// Returns the pause after a query over `rows` rows. A row takes 1 to 2 µs, so the server uses at most 2 % of a CPU.
+constexpr std::chrono::microseconds pause_after(uint64_t rows) {
+    return std::chrono::microseconds(rows < 100'000'000 ? rows * 100 : uint64_t{10'000'000'000});
+}
+
+// Returns true if any worker has a server connection for this role or database.
+bool is_pooled(const SharedState &shared, const std::string &name) {
+    for (int worker = 0; worker < shared.worker_count(); worker++) {
+        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
+            ConnectionInfo info;
+            ConnectionLease lease;
+            if (shared.connection(worker, static_cast<int>(slot)).read(info, lease) &&
+                (info.user.view() == name || info.database.view() == name)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+void publish_closed(const DefaultsByName &all, bool Defaults::*is_closed, NameKeysShm &keys) {
+    size_t used = 0;
+    for (const auto &[name, defaults] : all) {
+        if (defaults.*is_closed && used < keys.size()) {
+            keys[used++].store(SharedState::name_key(name), std::memory_order_relaxed);
+        }
+    }
+    for (; used < keys.size(); used++) {
+        keys[used].store(0, std::memory_order_relaxed);
+    }
+}
+
+// ---- The queries ----
+//
+// The queries cover the session defaults of roles and databases (ALTER ROLE|DATABASE … SET), their names and OIDs, and
+// the time of the last configuration reload. They also detect that role memberships have changed; kRoleMembersQuestion
+// fetches the members.
+//
+// There are two steps, because the check runs constantly and there may be thousands of roles. The first step detects a
+// change, and reads no role unless a transaction has changed something on the server. The second step fetches the rows.
+// The queries need no privilege other than CONNECT.
 
 // The hash includes rolsuper, because sessions report is_superuser. Other role attributes do not affect open sessions.
 constexpr const char *kRoleHash =
@@ -49,8 +100,6 @@ std::string grants_behind_default_roles() {
 
 uint64_t digest_of_sum(std::string_view sum) { return sum == "0" ? 0 : std::hash<std::string_view>{}(sum); }
 
-} // namespace
-
 // The snapshot comparison does not depend on a row. The server evaluates it first, and reads no rows if it is false.
 std::string prepare_defaults_look() {
     return fmt::format(
@@ -66,6 +115,7 @@ std::string prepare_defaults_look() {
         kRoleHash, kSettingHash, kMembershipHash, kParameterGrants);
 }
 
+// Returns the statement of the first step. `snapshot` comes from the previous answer, and is empty if there is none.
 std::string defaults_look(const std::string &snapshot) {
     // The snapshot text came from the server, so it is put into SQL only if it has a snapshot's characters.
     const bool plain = snapshot.find_first_not_of("0123456789:,") == std::string::npos;
@@ -95,16 +145,14 @@ std::string defaults_rows() {
         grants_behind_default_roles(), kParameterGrants, kRoleHash, kMembershipHash, kSettingHash);
 }
 
+// The two parsers take a result whose status is PGRES_TUPLES_OK. They return nullopt if the result is malformed.
 std::optional<DefaultsLook> read_defaults_look(const PGresult &answer) {
-    constexpr int kColumns = 4;
-    if (PQntuples(&answer) != 1 || PQnfields(&answer) != kColumns || result_value(answer, 0, 0).empty()) {
+    const std::vector<std::string> row = result_single_row(answer);
+    if (row.size() != 4 || row[0].empty()) {
         return std::nullopt;
     }
-    DefaultsLook look{.snapshot = std::string(result_value(answer, 0, 0)),
-                      .configuration = std::string(result_value(answer, 0, 1)),
-                      .digest = std::string(result_value(answer, 0, 2))};
-    look.rows = number_or_zero<uint64_t>(result_value(answer, 0, 3));
-    return look;
+    return DefaultsLook{
+        .snapshot = row[0], .configuration = row[1], .digest = row[2], .rows = number_or_zero<uint64_t>(row[3])};
 }
 
 std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer) {
@@ -124,6 +172,10 @@ std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer) {
     }
     return defaults;
 }
+
+} // namespace
+
+// ---- Comparing two answers ----
 
 std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, const DefaultsByName &now) {
     std::vector<ChangedDefaults> changed;
@@ -166,46 +218,7 @@ uint64_t digest_of(const DefaultsByName &defaults) {
     return sum | 1;
 }
 
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr auto kWatchPeriod = 100ms; // interval of the timer that checks for due work
-constexpr auto kWatchPause = 500ms;  // least time between two checks for changes
-constexpr auto kWatchReopenSpacing = 1s;
-constexpr auto kWatchRefusedSpacing = 10s;
-
-// If more names than this have changed, all connections are renewed. Less than the size of SegmentShm::last_renewals.
-constexpr size_t kMostNames = 32;
-
-// Returns true if any worker has a server connection for this role or database.
-bool is_pooled(const SharedState &shared, const std::string &name) {
-    for (int worker = 0; worker < shared.worker_count(); worker++) {
-        for (uint32_t slot = 0; slot < shared.sizes().max_pool; slot++) {
-            ConnectionInfo info;
-            ConnectionLease lease;
-            if (shared.connection(worker, static_cast<int>(slot)).read(info, lease) &&
-                (info.user.view() == name || info.database.view() == name)) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
-void publish_closed(const DefaultsByName &all, bool Defaults::*is_closed, NameKeysShm &keys) {
-    size_t used = 0;
-    for (const auto &[name, defaults] : all) {
-        if (defaults.*is_closed && used < keys.size()) {
-            keys[used++].store(SharedState::name_key(name), std::memory_order_relaxed);
-        }
-    }
-    for (; used < keys.size(); used++) {
-        keys[used].store(0, std::memory_order_relaxed);
-    }
-}
-
-} // namespace
+// ---- DefaultsWatch ----
 
 DefaultsWatch::DefaultsWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config)
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config),
@@ -226,7 +239,7 @@ void DefaultsWatch::follow_primary() {
     const int node = whom_to_ask();
     std::optional<NodeTarget> target;
     if (node >= 0) {
-        target = target_of_questions(config_, addresses_, node);
+        target = addresses_.monitoring_target(node, config_);
         timeout_ = config_.backends[static_cast<size_t>(node)].health_check_timeout;
     }
     if (target != target_) {

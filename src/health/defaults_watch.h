@@ -1,10 +1,10 @@
-// defaults_watch.h: queries for the session defaults of roles and databases (ALTER ROLE|DATABASE … SET), for their
-// names and OIDs, and for the time of the last configuration reload; and the parsers of the results. The queries also
-// detect that role memberships have changed. The members themselves come from role_members_question.h.
+// defaults_watch.h: notifies workers when a change made directly on the server has outdated their pooled connections:
+// ALTER ROLE or DATABASE … SET, a recreated or renamed role or database, a granted or revoked role, or a configuration
+// reload. Also publishes the role memberships.
 //
-// There are two steps, because the check runs constantly and there may be thousands of roles. The first step detects a
-// change, and reads no role unless a transaction has changed something on the server. The second step fetches the rows.
-// The queries need no privilege other than CONNECT.
+// Queries the primary twice a second, or less often if there are very many roles. It has its own connection, so it
+// never delays position samples. Changes made while no server answered, or before this health process started, are
+// found at the next comparison.
 #pragma once
 
 #include "common/event_loop.h"
@@ -36,25 +36,13 @@ struct Defaults {
 // Keyed by role or database name; a role and a database of one name share an entry. The key "" is for all sessions.
 using DefaultsByName = std::unordered_map<std::string, Defaults>;
 
+// The result of the frequent query that only detects a change.
 struct DefaultsLook {
     std::string snapshot;      // the query's transaction snapshot, as text
     std::string configuration; // the time at which the server last read its configuration
     std::string digest;        // hash of all rows; empty if no transaction has ended since the given snapshot
     uint64_t rows = 0;         // number of rows read for the digest
 };
-
-std::string prepare_defaults_look();
-// Returns the statement of the first step. `snapshot` comes from the previous answer, and is empty if there is none.
-std::string defaults_look(const std::string &snapshot);
-std::string defaults_rows();
-
-// These parse a result whose status is PGRES_TUPLES_OK. They return nullopt if the result is malformed.
-std::optional<DefaultsLook> read_defaults_look(const PGresult &answer);
-std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer);
-
-// PART
-// finds the roles and databases whose default settings differ between two answers of the primary,
-// and limits how often the primary is queried. Pure; health process.
 
 struct ChangedDefaults {
     std::string name;        // a role or database name; empty if the change applies to all sessions
@@ -63,26 +51,13 @@ struct ChangedDefaults {
     bool operator==(const ChangedDefaults &) const = default;
 };
 
+// Returns the roles and databases whose default settings differ between two answers of the primary.
 std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, const DefaultsByName &now);
 // Returns true if any role membership has been granted or revoked.
 bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName &now);
 
 // Returns a hash of all defaults, which is never 0. Hashes are comparable only within one build of pgbalancer.
 uint64_t digest_of(const DefaultsByName &defaults);
-
-// Returns the pause after a query over `rows` rows. A row takes 1 to 2 µs, so the server uses at most 2 % of a CPU.
-constexpr std::chrono::microseconds pause_after(uint64_t rows) {
-    return std::chrono::microseconds(rows < 100'000'000 ? rows * 100 : uint64_t{10'000'000'000});
-}
-
-// PART
-// notifies workers when a change made directly on the server has outdated their pooled connections:
-// ALTER ROLE or DATABASE … SET, a recreated or renamed role or database, a granted or revoked role, or a configuration
-// reload. Also publishes the role memberships.
-//
-// Queries the primary twice a second, or less often if there are very many roles (defaults_policy.h). It has its own
-// connection, so it never delays position samples. Changes made while no server answered, or before this health process
-// started, are found at the next comparison. Health process only.
 
 class DefaultsWatch {
   public:

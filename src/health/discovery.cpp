@@ -6,19 +6,26 @@
 #include "common/words.h"
 #include "config/discovery_source.h"
 #include "config/node_tags.h"
-#include "ipc/control_message.h"
 
 #include <algorithm>
 #include <cstdlib>
 #include <curl/curl.h>
 #include <map>
-#include <optional>
-#include <string>
 #include <utility>
 
 namespace pgbalancer {
 
+using namespace std::chrono_literals;
+
 namespace {
+
+constexpr auto kTimeout = 3000ms;
+constexpr auto kPatience = 200ms; // how long to wait for the other URLs after the first good answer
+constexpr auto kHurry = 100ms;    // interval between rounds while nodes are changing
+// Without new answers, the last reported leader stays valid for this long.
+constexpr auto kTrust = 10s;
+// Size limit for a response. One cluster member takes a few hundred bytes.
+constexpr size_t kMaxResponseBytes = 256 * 1024;
 
 // Returns true for a single host name or address. A list of hosts or a Unix socket directory is rejected.
 bool is_host(std::string_view text) {
@@ -70,6 +77,20 @@ std::optional<DiscoveredNode> read_member(const Json &object) {
     return member;
 }
 
+MembersBody body_of(const PatroniAnswer &answer) {
+    MembersBody body{};
+    body.complete = answer.complete ? 1 : 0;
+    body.leader = answer.leader;
+    for (const DiscoveredNode &member : answer.members) {
+        MemberBody &to = body.members[body.count++];
+        member.name.copy(to.name, sizeof to.name - 1);
+        member.host.copy(to.host, sizeof to.host - 1);
+        member.tags.copy(to.tags, sizeof to.tags - 1);
+        to.port = member.port;
+    }
+    return body;
+}
+
 } // namespace
 
 Result<PatroniAnswer> read_patroni_answer(std::string_view body) {
@@ -104,35 +125,6 @@ Result<PatroniAnswer> read_patroni_answer(std::string_view body) {
     answer.leader = leaders == 1 ? answer.leader : -1;
     return answer;
 }
-
-using namespace std::chrono_literals;
-
-namespace {
-
-constexpr auto kTimeout = 3000ms;
-constexpr auto kPatience = 200ms; // how long to wait for the other URLs after the first good answer
-constexpr auto kHurry = 100ms;    // interval between rounds while nodes are changing
-// Without new answers, the last reported leader stays valid for this long.
-constexpr auto kTrust = 10s;
-
-MembersBody body_of(const PatroniAnswer &answer) {
-    MembersBody body{};
-    body.complete = answer.complete ? 1 : 0;
-    body.leader = answer.leader;
-    for (const DiscoveredNode &member : answer.members) {
-        MemberBody &to = body.members[body.count++];
-        member.name.copy(to.name, sizeof to.name - 1);
-        member.host.copy(to.host, sizeof to.host - 1);
-        member.tags.copy(to.tags, sizeof to.tags - 1);
-        to.port = member.port;
-    }
-    return body;
-}
-
-// Size limit for a response. One cluster member takes a few hundred bytes.
-constexpr size_t kMaxResponseBytes = 256 * 1024;
-
-} // namespace
 
 // ---- HTTP ----
 

@@ -1,6 +1,7 @@
-// discovery.h: parses the response to Patroni's GET /cluster. Pure.
+// discovery.h: asks Patroni (backend_discovery) for the cluster's members and its leader.
 //
-// Everything is validated: the response may come from a Patroni that has lost its state store, or from another program.
+// All URLs are queried in parallel, because some may hang, be down, or be isolated and give outdated answers. The best
+// answer of each round is sent to the supervisor if it differs from the previous one.
 #pragma once
 
 #include "common/event_loop.h"
@@ -28,14 +29,9 @@ struct PatroniAnswer {
     bool complete = false;
 };
 
-// Returns an error if `body` is not JSON with a list of members.
+// Parses the response to Patroni's GET /cluster. Returns an error if `body` is not JSON with a list of members.
+// Everything is validated: the response may come from a Patroni that has lost its state store, or from another program.
 Result<PatroniAnswer> read_patroni_answer(std::string_view body);
-
-// PART
-// asks Patroni (backend_discovery) for the cluster's members and its leader.
-//
-// All URLs are queried in parallel, because some may hang, be down, or be isolated and give outdated answers. The best
-// answer of each round is sent to the supervisor if it differs from the previous one. Health process only.
 
 struct HttpAccess {
     std::string user;

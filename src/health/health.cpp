@@ -6,12 +6,12 @@
 #include "common/words.h"
 #include "config/config_loader.h"
 #include "config/config_text.h"
-#include "health/readiness_checks.h"
 #include "health/defaults_watch.h"
 #include "health/discovery.h"
 #include "health/history_checker.h"
 #include "health/node_checker.h"
 #include "health/position_sampler.h"
+#include "health/readiness_checks.h"
 #include "ipc/control_loop.h"
 #include "pgclient/connection.h"
 

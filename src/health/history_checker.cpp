@@ -13,6 +13,11 @@ namespace pgbalancer {
 
 namespace {
 
+// Smallest WAL segment size. Two different histories may both end at a segment boundary, as with archive_timeout.
+constexpr uint64_t kSmallestSegmentBytes = 1 << 20;
+constexpr std::chrono::milliseconds kHistoryPeriod{200};
+constexpr int64_t kLongestComparisonPauseUs = 10'000'000;
+
 enum StandbyWalColumn : size_t {
     kOwnReplayed,
     kOwnReceived,
@@ -35,6 +40,9 @@ enum PrimaryWalColumn : size_t {
     kSourceHasSlot,
     kSourceColumns
 };
+
+// The statements use unqualified function names, so the connection sets search_path.
+constexpr const char *kWalComparisonOptions = "-c search_path=pg_catalog";
 
 constexpr const char *kWalFiles =
     "WITH files AS MATERIALIZED (SELECT name FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'), "
@@ -76,8 +84,6 @@ bool is_checkpoint(std::string_view hex) {
 
 uint64_t next_needed(const StandbyWal &standby) { return std::max(standby.replayed_lsn, standby.received_lsn); }
 
-} // namespace
-
 std::string standby_wal_question() {
     return fmt::format(
         "{}SELECT replayed, received, (SELECT {} FROM pg_control_checkpoint()), "
@@ -89,6 +95,7 @@ std::string standby_wal_question() {
         lsn_number("pg_last_wal_replay_lsn()"), lsn_number("pg_last_wal_receive_lsn()"));
 }
 
+// Parses the result of standby_wal_question(). Returns nullopt if `row` is malformed or the server is not a standby.
 std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row) {
     if (row.size() != kOwnColumns || number_or_zero<uint64_t>(row[kOwnReplayed]) == 0) {
         return std::nullopt;
@@ -104,6 +111,7 @@ std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row) {
                       .replay_waits = row[kOwnReplayWaits] == "t"};
 }
 
+// Returns the query for the primary. Its parameters come from primary_wal_values().
 std::string primary_wal_question() {
     return fmt::format("{}SELECT {}, {}{}, {}, {}, EXISTS (SELECT{}), "
                        "EXISTS (SELECT FROM pg_replication_slots WHERE slot_name::text = $4::text) "
@@ -117,6 +125,14 @@ std::vector<std::string> primary_wal_values(const StandbyWal &standby) {
     return {std::to_string(standby.replayed_lsn), std::to_string(standby.checkpoint_lsn),
             std::to_string(next_needed(standby)), standby.slot};
 }
+
+bool is_reached_at(const BackendConfig &backend, const ServerAddress &address) {
+    const int port = backend.replication_port != 0 ? backend.replication_port : backend.port;
+    return !backend.removed && address.port == port &&
+           address.host == (backend.replication_hostname.empty() ? backend.hostname : backend.replication_hostname);
+}
+
+} // namespace
 
 std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row) {
     const uint64_t flushed = row.size() == kSourceColumns ? number_or_zero<uint64_t>(row[kSourceFlushed]) : 0;
@@ -134,12 +150,7 @@ std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<co
                          .slot_missing = !standby.slot.empty() && row[kSourceHasSlot] == "f"};
 }
 
-namespace {
-
-// Smallest WAL segment size. Two different histories may both end at a segment boundary, as with archive_timeout.
-constexpr uint64_t kSmallestSegmentBytes = 1 << 20;
-
-} // namespace
+// ---- HistoryEvidence ----
 
 // A standby's newer timeline proves divergence only if a later check still finds the primary on the older one. The
 // primary may have stopped just before another server was promoted.
@@ -198,18 +209,7 @@ HistoryVerdict HistoryEvidence::verdict() const {
                                                                          : HistoryVerdict::unknown;
 }
 
-namespace {
-
-constexpr std::chrono::milliseconds kHistoryPeriod{200};
-constexpr int64_t kLongestComparisonPauseUs = 10'000'000;
-
-bool is_reached_at(const BackendConfig &backend, const ServerAddress &address) {
-    const int port = backend.replication_port != 0 ? backend.replication_port : backend.port;
-    return !backend.removed && address.port == port &&
-           address.host == (backend.replication_hostname.empty() ? backend.hostname : backend.replication_hostname);
-}
-
-} // namespace
+// ---- HistoryChecker ----
 
 HistoryChecker::HistoryChecker(EventLoop &loop, const SharedState &shared, const AddressBook &addresses,
                                const Config &config, int index, NodeChecker &checker)

@@ -1,9 +1,9 @@
-// history_checker.h: the two statements that compare a standby's WAL with the primary's, and what their answers mean.
+// history_checker.h: finds out whether a standby is on the primary's history, and why it receives nothing.
 //
-// The number of a timeline does not identify it: two servers that are promoted unknown to each other choose the same
-// number. So the standby is asked for the last bytes that it has replayed and for the position of its last checkpoint,
-// and the primary is asked what it has at these positions. The checkpoint is needed because a standby that streams a
-// timeline of the same number overwrites its own WAL file with the primary's. Both statements need a superuser. Pure.
+// HistoryChecker collects the observations, and HistoryEvidence draws the conclusion. Checks and positions are read
+// from shared memory. With cluster_admin_user, the WAL of the two servers is also compared, over new connections: when
+// the standby comes back, when the primary changes, and every 10 s while the standby has not caught up with the
+// primary.
 #pragma once
 
 #include "common/event_loop.h"
@@ -23,9 +23,12 @@
 
 namespace pgbalancer {
 
-// The statements use unqualified function names, so the connection sets search_path.
-inline constexpr const char *kWalComparisonOptions = "-c search_path=pg_catalog";
-
+// The standby's side of a comparison of WAL.
+//
+// The number of a timeline does not identify it: two servers that are promoted unknown to each other choose the same
+// number. So the standby is asked for the last bytes that it has replayed and for the position of its last checkpoint,
+// and the primary is asked what it has at these positions. The checkpoint is needed because a standby that streams a
+// timeline of the same number overwrites its own WAL file with the primary's. Both statements need a superuser.
 struct StandbyWal {
     uint64_t replayed_lsn = 0;
     uint64_t received_lsn = 0; // 0 if the standby has not requested WAL from any server since its start
@@ -38,9 +41,6 @@ struct StandbyWal {
     bool has_archive = false;  // restore_command is set
     bool replay_waits = false; // replay is paused or delayed, and the standby has WAL left to replay
 };
-std::string standby_wal_question();
-// Parses the result of standby_wal_question(). Returns nullopt if `row` is malformed or the server is not a standby.
-std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row);
 
 struct WalComparison {
     bool differs = false;  // the standby has replayed WAL that the primary has not written
@@ -48,20 +48,15 @@ struct WalComparison {
     bool wal_gone = false; // the primary has removed the segment that the standby needs next
     bool slot_missing = false;
 };
-// Returns the query for the primary. Its parameters come from primary_wal_values().
-std::string primary_wal_question();
-std::vector<std::string> primary_wal_values(const StandbyWal &standby);
 // Compares the standby's WAL with the result of primary_wal_question(). Returns nullopt if `row` is malformed.
 std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row);
 
-// PART
-// decides from all observations whether a standby is on the primary's WAL history. Pure.
+// HistoryEvidence decides from all observations whether a standby is on the primary's WAL history. Pure.
 //
 // Any role may read the positions of both servers. A standby that is ahead of the primary has diverged. A standby that
 // is exactly at the primary's position, and was never ahead, follows it. Any role may also read the timeline in the
 // control file, but that file may name the former timeline until the next restartpoint. A superuser may compare the WAL
-// itself (wal_comparison.h). The evidence is valid until the standby restarts or the primary's timeline changes.
-
+// itself. The evidence is valid until the standby restarts or the primary's timeline changes.
 class HistoryEvidence {
   public:
     // Positions that were sampled before `now_us` (monotonic) are ignored. `timeline` is the primary's.
@@ -92,17 +87,9 @@ class HistoryEvidence {
     bool diverged_ = false;
 };
 
-// PART
-// finds out whether a standby is on the primary's history, and why it receives nothing.
-//
-// Collects the input for history_evidence.h. Checks and positions are read from shared memory. With cluster_admin_user,
-// the WAL of the two servers is also compared, over new connections: when the standby comes back, when the primary
-// changes, and every 10 s while the standby has not caught up with the primary. Health process only; one per node.
-
 class HistoryChecker {
   public:
-    // `index` is the node's index in `config.backends`. `checker` publishes the result. Arguments must outlive this
-    // object.
+    // `index` is the node's index in `config.backends`. `checker` publishes the result. Keeps all references.
     HistoryChecker(EventLoop &loop, const SharedState &shared, const AddressBook &addresses, const Config &config,
                    int index, NodeChecker &checker);
 

@@ -23,8 +23,89 @@ constexpr auto kAwaitedPeriod = 200ms;
 constexpr int kMostDoublings = 16;
 constexpr auto kSuspicionSpacing = 100ms;
 constexpr auto kLoginPeriod = 10s;
+constexpr auto kLookupInterval = 10ms;
+
+constexpr const char *kPlainQuestion = "SELECT pg_catalog.pg_is_in_recovery()";
+// A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
+// being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
+// that has left recovery does not return to it, so the CASE cannot fail.
+constexpr const char *kQuestion =
+    "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
+    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
+    "ELSE pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END, "
+    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status "
+    "FROM pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
+    "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
+constexpr const char *kInsufficientPrivilege = "42501";
+
+enum ProbeColumn {
+    kProbedInRecovery,
+    kProbedSystemIdentifier,
+    kProbedWalFile,
+    kProbedTimeline,
+    kProbedReceiverPid,
+    kProbedReceiverStatus,
+    kProbedColumns
+};
+
+void read_history(const PGresult &answer, NodeProbeResult &result) {
+    result.system_identifier = number_or_zero<uint64_t>(result_value(answer, 0, kProbedSystemIdentifier));
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
+    result.timeline = result.in_recovery
+                          ? number_or_zero<uint32_t>(result_value(answer, 0, kProbedTimeline))
+                          : number_or_zero<uint32_t>(result_value(answer, 0, kProbedWalFile).substr(0, 8), 16);
+    result.receiver_pid = number_or_zero<int>(result_value(answer, 0, kProbedReceiverPid));
+    if (const std::string_view status = result_value(answer, 0, kProbedReceiverStatus); !status.empty()) {
+        result.streaming = status == "streaming";
+    }
+}
+
+NodeProbeResult failure_of(std::string error) { return {.outcome = ProbeOutcome::failed, .error = std::move(error)}; }
+
+// Converts a failed login into a probe result.
+NodeProbeResult refused(const NodeConnection::Failure &failure) {
+    NodeProbeResult result{.outcome = classify_refusal(find_sqlstate(failure.message)),
+                           .error = tidy_message(failure.message)};
+    // The server asked for a password that pgbalancer lacks. libpq then fails without a SQLSTATE, but the server lives.
+    if (result.outcome == ProbeOutcome::failed && failure.needs_password) {
+        result.outcome = ProbeOutcome::alive;
+    }
+    // TLS has failed, or the postmaster cannot fork. Neither has a SQLSTATE.
+    if (result.outcome == ProbeOutcome::failed && failure.answered) {
+        result.outcome = ProbeOutcome::alive;
+        result.admits_nobody = true;
+    }
+    result.is_full = has_too_many_connections(failure.message);
+    result.login_unanswered = result.outcome == ProbeOutcome::failed && failure.accepted;
+    return result;
+}
+
+NodeProbeResult answered(const PGresult &answer, int server_version) {
+    NodeProbeResult result{.server_version = server_version};
+    if (PQresultStatus(&answer) == PGRES_TUPLES_OK && PQntuples(&answer) == 1 &&
+        (PQnfields(&answer) == 1 || PQnfields(&answer) == kProbedColumns)) {
+        const std::string_view value = result_value(answer, 0, kProbedInRecovery);
+        if (value == "t" || value == "f") {
+            result.outcome = ProbeOutcome::answered;
+            result.in_recovery = value == "t";
+            if (PQnfields(&answer) == kProbedColumns) {
+                read_history(answer, result);
+            }
+            return result;
+        }
+    }
+    const std::string_view sqlstate = result_sqlstate(answer);
+    result.outcome = sqlstate.empty() ? ProbeOutcome::alive : classify_refusal(sqlstate);
+    result.error = tidy_message(PQresultErrorMessage(&answer));
+    if (result.error.empty()) {
+        result.error = "unexpected answer to the health check's query";
+    }
+    return result;
+}
 
 } // namespace
+
+// ---- Policy ----
 
 CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool missed, const CheckSettings &settings) {
     if (outcome == ProbeOutcome::failed && retries < settings.max_retries) {
@@ -53,96 +134,12 @@ ProbeOutcome outcome_of_silence(bool answers_others) {
     return answers_others ? ProbeOutcome::alive : ProbeOutcome::failed;
 }
 
-namespace {
+// ---- NodeProbe ----
 
-constexpr const char *kPlainQuestion = "SELECT pg_catalog.pg_is_in_recovery()";
-// A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
-// being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
-// that has left recovery does not return to it, so the CASE cannot fail.
-constexpr const char *kQuestion =
-    "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
-    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
-    "ELSE pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END, "
-    "GREATEST(c.timeline_id, r.min_recovery_end_timeline, w.received_tli), w.pid, w.status "
-    "FROM pg_catalog.pg_control_system() s, pg_catalog.pg_control_checkpoint() c, pg_catalog.pg_control_recovery() r "
-    "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
-constexpr const char *kInsufficientPrivilege = "42501";
-
-enum ProbeColumn {
-    kProbedInRecovery,
-    kProbedSystemIdentifier,
-    kProbedWalFile,
-    kProbedTimeline,
-    kProbedReceiverPid,
-    kProbedReceiverStatus,
-    kProbedColumns
-};
-
-std::string_view probed_text(const PGresult &answer, ProbeColumn column) { return result_value(answer, 0, column); }
-
-void read_history(const PGresult &answer, NodeProbeResult &result) {
-    result.system_identifier = number_or_zero<uint64_t>(probed_text(answer, kProbedSystemIdentifier));
-    // The first eight hexadecimal digits of a WAL file's name are its timeline.
-    result.timeline = result.in_recovery
-                          ? number_or_zero<uint32_t>(probed_text(answer, kProbedTimeline))
-                          : number_or_zero<uint32_t>(probed_text(answer, kProbedWalFile).substr(0, 8), 16);
-    result.receiver_pid = number_or_zero<int>(probed_text(answer, kProbedReceiverPid));
-    if (const std::string_view status = probed_text(answer, kProbedReceiverStatus); !status.empty()) {
-        result.streaming = status == "streaming";
-    }
-}
-
-NodeProbeResult failure_of(std::string error) {
-    NodeProbeResult result;
-    result.outcome = ProbeOutcome::failed;
-    result.error = std::move(error);
-    return result;
-}
-
-// Converts a failed login into a probe result.
-NodeProbeResult refused(const NodeConnection::Failure &failure) {
-    NodeProbeResult result;
-    result.outcome = classify_refusal(find_sqlstate(failure.message));
-    result.error = tidy_message(failure.message);
-    // The server asked for a password that pgbalancer lacks. libpq then fails without a SQLSTATE, but the server lives.
-    if (result.outcome == ProbeOutcome::failed && failure.needs_password) {
-        result.outcome = ProbeOutcome::alive;
-    }
-    // TLS has failed, or the postmaster cannot fork. Neither has a SQLSTATE.
-    if (result.outcome == ProbeOutcome::failed && failure.answered) {
-        result.outcome = ProbeOutcome::alive;
-        result.admits_nobody = true;
-    }
-    result.is_full = has_too_many_connections(failure.message);
-    result.login_unanswered = result.outcome == ProbeOutcome::failed && failure.accepted;
-    return result;
-}
-
-NodeProbeResult answered(const PGresult &answer, int server_version) {
-    NodeProbeResult result;
-    result.server_version = server_version;
-    if (PQresultStatus(&answer) == PGRES_TUPLES_OK && PQntuples(&answer) == 1 &&
-        (PQnfields(&answer) == 1 || PQnfields(&answer) == kProbedColumns)) {
-        const std::string_view value = probed_text(answer, kProbedInRecovery);
-        if (value == "t" || value == "f") {
-            result.outcome = ProbeOutcome::answered;
-            result.in_recovery = value == "t";
-            if (PQnfields(&answer) == kProbedColumns) {
-                read_history(answer, result);
-            }
-            return result;
-        }
-    }
-    const std::string_view sqlstate = result_sqlstate(answer);
-    result.outcome = sqlstate.empty() ? ProbeOutcome::alive : classify_refusal(sqlstate);
-    result.error = tidy_message(PQresultErrorMessage(&answer));
-    if (result.error.empty()) {
-        result.error = "unexpected answer to the health check's query";
-    }
-    return result;
-}
-
-} // namespace
+NodeProbe::NodeProbe(EventLoop &loop, std::function<void(const NodeProbeResult &)> on_result,
+                     std::function<void()> on_connection_lost)
+    : loop_(loop), on_result_(std::move(on_result)), on_connection_lost_(std::move(on_connection_lost)),
+      connection_(loop, "pgbalancer health", [this](const auto &failure) { on_failure(failure); }) {}
 
 void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeout) {
     if (!(target == target_)) {
@@ -152,7 +149,7 @@ void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeou
     }
     running_ = true;
     deadline_ = monotonic_now() + timeout;
-    first_turn_.arm<&NodeProbe::on_first_turn>(loop_, std::chrono::microseconds(0), this);
+    first_turn_.arm<&NodeProbe::on_first_turn>(loop_, 0us, this);
 }
 
 void NodeProbe::on_first_turn() {
@@ -171,10 +168,10 @@ void NodeProbe::connect() {
 
 void NodeProbe::ask() {
     connection_.query(plain_ ? kPlainQuestion : kQuestion, deadline_,
-                      [this](const PGresult &answer) { on_result(answer); });
+                      [this](const PGresult &answer) { on_query_result(answer); });
 }
 
-void NodeProbe::on_result(const PGresult &answer) {
+void NodeProbe::on_query_result(const PGresult &answer) {
     if (result_sqlstate(answer) == kInsufficientPrivilege && !plain_ && connection_.is_idle()) {
         plain_ = true;
         ask();
@@ -202,7 +199,7 @@ void NodeProbe::on_failure(const NodeConnection::Failure &failure) {
         give_up_connection(failure_of(tidy_message(failure.message)));
     } else if (!running_) {
         // If a probe has just begun, no report is needed: the probe finds the connection closed and opens a new one.
-        owner_.on_probe_connection_lost();
+        on_connection_lost_();
     }
 }
 
@@ -219,20 +216,17 @@ void NodeProbe::finish(NodeProbeResult result) {
     first_turn_.disarm();
     running_ = false;
     result.new_connection = !kept_;
-    owner_.on_probe_result(result);
+    on_result_(result);
 }
 
-namespace {
-
-constexpr std::chrono::milliseconds kLookupInterval{10};
-
-} // namespace
+// ---- NodeChecker ----
 
 NodeChecker::NodeChecker(EventLoop &loop, SharedState &shared, AddressBook &addresses, const Config &config, int index,
                          Owner &owner)
     : loop_(loop), shared_(shared), addresses_(addresses), owner_(owner), index_(index),
-      search_(loop, [this] { move_.arm<&NodeChecker::use_found_address>(loop_, std::chrono::microseconds(0), this); }),
-      probe_(loop, *this),
+      search_(loop, [this] { move_.arm<&NodeChecker::use_found_address>(loop_, 0us, this); }),
+      probe_(
+          loop, [this](const auto &result) { on_probe_result(result); }, [this] { suspect(); }),
       login_(loop, "pgbalancer health", [this](const auto &failure) { on_login_failure(failure); }) {
     // Continue the previous health process's statistics. Its last outcome counts as already reported.
     if (shared_.read_observation(index_, observation_)) {
@@ -301,8 +295,6 @@ void NodeChecker::suspect() {
     }
 }
 
-void NodeChecker::on_probe_connection_lost() { suspect(); }
-
 void NodeChecker::begin_probe() {
     next_.disarm();
     if (targets_[target_].lookup == NodeTarget::Lookup::pending) {
@@ -348,7 +340,7 @@ bool NodeChecker::try_another_address(const NodeProbeResult &result) {
         return true;
     }
     if (failed && result.login_unanswered && monotonic_now() - probe_began_ < timeout_ / 2) {
-        search_.start(targets_[target_], std::chrono::milliseconds(0)); // the first address has closed the connection
+        search_.start(targets_[target_], 0ms); // the first address has closed the connection
     } else {
         search_.stop();
     }

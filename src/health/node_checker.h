@@ -1,4 +1,8 @@
-// node_checker.h: decides when a node is checked next, and when a result is final. Pure.
+// node_checker.h: the health check of one node.
+//
+// A check consists of one probe and its retries. NodeProbe performs a probe. NodeChecker schedules the probes,
+// evaluates their results, and publishes the outcome and the statistics in shared memory. The pure functions at the top
+// decide when a node is checked next, and when a result is final.
 #pragma once
 
 #include "common/event_loop.h"
@@ -9,6 +13,7 @@
 #include "shm/shared_state.h"
 
 #include <chrono>
+#include <functional>
 #include <optional>
 #include <string>
 #include <vector>
@@ -48,47 +53,33 @@ bool refuses_logins(const LoginRecord &record, int max_retries);
 // connections (`answers_others`), it is alive and only accepts no new ones.
 ProbeOutcome outcome_of_silence(bool answers_others);
 
-// PART
-// asks one server whether it is in recovery, and for its system identifier and timeline. Uses libpq
-// without blocking.
-//
-// The connection is kept and watched between probes, so a server that exits is noticed when its connections close. A
-// dead kept connection proves nothing about the server, so the same probe continues with a new connection. Health
-// process only; one per node.
-
 struct NodeProbeResult {
     ProbeOutcome outcome = ProbeOutcome::none;
     bool in_recovery = false; // valid if the outcome is `answered`
     int server_version = 0;   // PQserverVersion(); 0 = not known
-    std::string address;      // valid if the outcome is `answered`; see NodeObservation
+    std::string address = {}; // valid if the outcome is `answered`; see NodeObservation
     // The next two are set if the outcome is `answered` and the user may read them. See NodeObservation.
     uint64_t system_identifier = 0;
     uint32_t timeline = 0;
     int receiver_pid = 0;               // process ID of a standby's WAL receiver; 0 if there is none
     std::optional<bool> streaming = {}; // whether the WAL receiver streams; nullopt if the user may not see that
-    std::string error;                  // set for every outcome except `answered`
+    std::string error = {};             // set for every outcome except `answered`
     bool new_connection = false;        // the probe used, or failed to open, a new connection
     bool login_unanswered = false;      // with `failed`: the login timed out, or was closed without a server's error
     bool admits_nobody = false;         // with `alive`: the login failed for a reason that holds for every user
     bool is_full = false;               // with `alive`: too many connections
 };
 
+// NodeProbe asks one server whether it is in recovery, and for its system identifier and timeline.
+//
+// The connection is kept and watched between probes, so a server that exits is noticed when its connections close. A
+// dead kept connection proves nothing about the server, so the same probe continues with a new connection.
 class NodeProbe {
   public:
-    class Owner {
-      public:
-        // Called when a probe ends. The callback may start a new probe.
-        virtual void on_probe_result(const NodeProbeResult &result) = 0;
-        // Called when the kept connection is lost between probes.
-        virtual void on_probe_connection_lost() = 0;
-
-      protected:
-        ~Owner() = default;
-    };
-
-    NodeProbe(EventLoop &loop, Owner &owner)
-        : loop_(loop), owner_(owner),
-          connection_(loop, "pgbalancer health", [this](const auto &failure) { on_failure(failure); }) {}
+    // `on_result` is called when a probe ends, and may start a new probe. `on_connection_lost` is called when the kept
+    // connection is lost between probes.
+    NodeProbe(EventLoop &loop, std::function<void(const NodeProbeResult &)> on_result,
+              std::function<void()> on_connection_lost);
 
     bool running() const { return running_; }
     // Returns true if a connection from an earlier probe is still open.
@@ -100,14 +91,15 @@ class NodeProbe {
     void connect();
     void ask();
     void on_first_turn();
-    void on_result(const PGresult &answer);
+    void on_query_result(const PGresult &answer);
     void on_failure(const NodeConnection::Failure &failure);
     // Closes an unusable connection. Reconnects if it was a kept connection; otherwise ends the probe with `result`.
     void give_up_connection(const NodeProbeResult &result);
     void finish(NodeProbeResult result);
 
     EventLoop &loop_;
-    Owner &owner_;
+    std::function<void(const NodeProbeResult &)> on_result_;
+    std::function<void()> on_connection_lost_;
     NodeTarget target_;
     bool running_ = false;
     bool kept_ = false;  // the connection was made by an earlier probe
@@ -117,12 +109,7 @@ class NodeProbe {
     TimerEvent first_turn_;
 };
 
-// PART
-// schedules one node's health checks and their retries, and evaluates the results.
-//
-// Publishes each check's outcome and the node's statistics in shared memory. Health process only; one per node.
-
-class NodeChecker final : private NodeProbe::Owner {
+class NodeChecker {
   public:
     class Owner {
       public:
@@ -160,8 +147,7 @@ class NodeChecker final : private NodeProbe::Owner {
   private:
     void begin_probe();
     bool try_next_login(const NodeProbeResult &result);
-    void on_probe_result(const NodeProbeResult &result) override;
-    void on_probe_connection_lost() override;
+    void on_probe_result(const NodeProbeResult &result);
     void try_login(bool suspected);
     void on_login_failure(const NodeConnection::Failure &failure);
     void on_login_tried(const std::string &refusal, bool is_full = false);

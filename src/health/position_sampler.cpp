@@ -10,15 +10,19 @@
 #include "shm/names.h"
 
 #include <algorithm>
-#include <charconv>
 #include <cstdint>
-#include <optional>
 #include <string_view>
-#include <type_traits>
 #include <utility>
 
 namespace pgbalancer {
 
+using namespace std::chrono_literals;
+
+namespace {
+
+// ---- The query for the details that monitoring shows ----
+
+// This query needs only CONNECT. Members of pg_monitor see more about the server's WAL receivers.
 const char *const kDetailsQuestion =
     "SELECT (1000000 OPERATOR(pg_catalog.*) "
     "pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time()))::pg_catalog.int8, "
@@ -29,8 +33,6 @@ const char *const kDetailsQuestion =
     "pg_catalog.current_setting('restore_command') OPERATOR(pg_catalog.<>) '', "
     "r.usename, r.application_name, r.client_addr, r.state, r.sync_state, r.sync_priority, r.pid "
     "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_replication r ON true";
-
-namespace {
 
 enum DetailsColumn {
     kPostmasterStart,
@@ -48,8 +50,7 @@ enum DetailsColumn {
     kDetailsColumns
 };
 
-} // namespace
-
+// Parses the result, whose status must be PGRES_TUPLES_OK. Returns empty details if the result is malformed.
 NodeDetails read_details_answer(const PGresult &answer) {
     NodeDetails details;
     const int rows = PQntuples(&answer);
@@ -78,6 +79,12 @@ NodeDetails read_details_answer(const PGresult &answer) {
     return details;
 }
 
+// ---- The query for the WAL position ----
+
+// One query serves primaries and standbys. It needs only CONNECT, but only members of pg_monitor see a standby's
+// received timeline and the details in pg_stat_replication.
+// Planning the query costs several times as much as running it, so it is prepared once per connection.
+//
 // A server that has left recovery does not return to it, so no branch of these CASEs can fail. The primary's flush
 // position is read last. So a standby missing from the senders has confirmed no commit beyond that position.
 const char *const kPreparePositionQuestion =
@@ -100,8 +107,7 @@ const char *const kPreparePositionQuestion =
     "pg_catalog.current_setting('synchronous_standby_names') AS synchronous) p "
     "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true "
     "LEFT JOIN pg_catalog.pg_stat_replication r ON true";
-
-namespace {
+const char *const kPositionQuestion = "EXECUTE pgbalancer_positions";
 
 enum Column {
     kInRecovery,
@@ -125,42 +131,55 @@ enum Column {
     kColumns,
 };
 
+// Reads the columns of one row, and remembers whether any of them was malformed.
 class Row {
   public:
     Row(const PGresult &answer, int row) : answer_(answer), row_(row) {}
 
     std::string_view text(Column column) const { return result_value(answer_, row_, column); }
-    // Returns the column as a number, or `otherwise` for NULL. Any other text that is not a number makes good() false.
-    template <class T> T number(Column column, T otherwise = 0, int base = 10) {
-        std::string_view value = text(column);
-        if (column == kWalFile) {
-            value = value.substr(0, 8); // the first eight digits of a WAL file's name are its timeline
-        }
-        T result = otherwise;
-        if (!value.empty()) {
-            std::from_chars_result end;
-            if constexpr (std::is_floating_point_v<T>) {
-                end = std::from_chars(value.data(), value.data() + value.size(), result);
-            } else {
-                end = std::from_chars(value.data(), value.data() + value.size(), result, base);
-            }
-            good_ = good_ && end.ec == std::errc{} && end.ptr == value.data() + value.size();
-        }
-        return result;
-    }
-    uint64_t lsn(Column column) {
-        const std::string_view value = text(column);
-        const auto lsn = parse_lsn(value);
-        good_ = good_ && (lsn || value.empty());
-        return lsn.value_or(0);
+    // These return 0 for NULL. Any other text that cannot be parsed makes good() false.
+    template <class T> T number(Column column) { return checked(column, parse_number<T>(text(column))); }
+    uint64_t lsn(Column column) { return checked(column, parse_lsn(text(column))); }
+    // The first eight hexadecimal digits of a WAL file's name are its timeline.
+    uint32_t timeline_of_file(Column column) {
+        return checked(column, parse_number<uint32_t>(text(column).substr(0, 8), 16));
     }
     bool good() const { return good_; }
 
   private:
+    template <class T> T checked(Column column, std::optional<T> value) {
+        good_ = good_ && (value || text(column).empty());
+        return value.value_or(0);
+    }
+
     const PGresult &answer_;
     int row_;
     bool good_ = true;
 };
+
+// ---- Intervals, and helpers of PositionSampler ----
+
+constexpr auto kReopenSpacing = 1s;
+constexpr auto kRefusedSpacing = 10s;
+constexpr auto kDetailsSpacing = 2s;
+constexpr auto kSettingsSpacing = 1s;
+constexpr std::chrono::milliseconds kShortestPeriod = 10ms;
+
+std::vector<std::string> application_names(const Config &config) {
+    std::vector<std::string> names;
+    for (const BackendConfig &backend : config.backends) {
+        names.push_back(backend.removed ? std::string() : backend.application_name);
+    }
+    return names;
+}
+
+SynchronousSet::Members synchronous_members(const SharedState &shared) {
+    SynchronousSet::Members members{.nodes = {}, .num_sync = shared.num_sync()};
+    for (int i = 0; i < shared.node_count(); i++) {
+        members.nodes.push_back(shared.is_synchronous(i));
+    }
+    return members;
+}
 
 } // namespace
 
@@ -183,7 +202,7 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer) {
     if (sample.in_recovery) {
         sample.lsn = row.lsn(kReplayed);
         sample.received_lsn = without_page_header(row.lsn(kReceived), wal);
-        const double age_seconds = row.number<double>(kReplayAge, -1);
+        const double age_seconds = row.number<double>(kReplayAge);
         // The age is negative if the standby's clock is behind. Only NULL means that no transaction was replayed.
         if (!row.text(kReplayAge).empty() && age_seconds < 1e12) {
             sample.replay_age_us = static_cast<int64_t>(std::max(age_seconds, 0.0) * 1e6);
@@ -195,7 +214,7 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer) {
         }
     } else {
         sample.lsn = without_page_header(row.lsn(kInserted), wal);
-        sample.timeline = row.number<uint32_t>(kWalFile, 0, 16);
+        sample.timeline = row.timeline_of_file(kWalFile);
         sample.flushed_lsn = row.lsn(kFlushed);
         sample.flushed_pages_only = sample.flushed_lsn % wal.page_bytes == 0 && sample.flushed_lsn < sample.lsn;
         const SynchronousNames synchronous = parse_synchronous_names(row.text(kSynchronousNames));
@@ -216,16 +235,7 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer) {
     return row.good() && sample.lsn != 0 ? std::optional(std::move(sample)) : std::nullopt;
 }
 
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr auto kReopenSpacing = 1s;
-constexpr auto kRefusedSpacing = 10s;
-constexpr auto kDetailsSpacing = 2s;
-constexpr auto kSettingsSpacing = 1s;
-
-} // namespace
+// ---- PositionLink ----
 
 void PositionLink::configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout) {
     timeout_ = timeout;
@@ -345,38 +355,7 @@ void PositionLink::close() {
     }
 }
 
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr std::chrono::milliseconds kShortestPeriod = 10ms;
-
-std::vector<std::string> application_names(const Config &config) {
-    std::vector<std::string> names;
-    for (const BackendConfig &backend : config.backends) {
-        names.push_back(backend.removed ? std::string() : backend.application_name);
-    }
-    return names;
-}
-
-SynchronousSet::Members synchronous_members(const SharedState &shared) {
-    SynchronousSet::Members members{.nodes = {}, .num_sync = shared.num_sync()};
-    for (int i = 0; i < shared.node_count(); i++) {
-        members.nodes.push_back(shared.is_synchronous(i));
-    }
-    return members;
-}
-
-} // namespace
-
-std::optional<NodeTarget> target_of_questions(const Config &config, const AddressBook &addresses, int node) {
-    const BackendConfig &backend = config.backends[static_cast<size_t>(node)];
-    if (backend.removed || addresses.lookup(node) == NodeTarget::Lookup::pending ||
-        (config.sr_check_user.empty() && backend.health_check_user.empty())) {
-        return std::nullopt;
-    }
-    return addresses.target(node, backend, login_for(LoginPurpose::positions, config, backend));
-}
+// ---- PositionSampler ----
 
 PositionSampler::PositionSampler(EventLoop &loop, SharedState &shared, const AddressBook &addresses,
                                  const Config &config, std::function<void()> on_synchronous_change)
@@ -402,9 +381,9 @@ void PositionSampler::configure(const Config &config) {
         if (settings_.hides_any(static_cast<int>(i))) {
             links_[i]->configure(std::nullopt, 0ms); // only a new login shows that a role's setting was reset
         }
-        links_[i]->configure(
-            config.sr_check_period == 0ms ? std::nullopt : target_of_questions(config, addresses_, static_cast<int>(i)),
-            config.backends[i].health_check_timeout);
+        links_[i]->configure(config.sr_check_period == 0ms ? std::nullopt
+                                                           : addresses_.monitoring_target(static_cast<int>(i), config),
+                             config.backends[i].health_check_timeout);
     }
     period_.disarm();
     if (config.sr_check_period != 0ms) {

@@ -1,4 +1,8 @@
-// position_sampler.h: the query for the server details that monitoring shows, and the parser of its result.
+// position_sampler.h: samples every node's WAL position once per sr_check_period, and publishes the positions in shared
+// memory.
+//
+// All servers are queried at the same moment, each over its own connection. Each answer is published when it arrives.
+// PositionTable interprets the answers.
 #pragma once
 
 #include "common/event_loop.h"
@@ -20,25 +24,9 @@
 
 namespace pgbalancer {
 
-// This query needs only CONNECT. Members of pg_monitor see more about the server's WAL receivers.
-extern const char *const kDetailsQuestion;
-
-// Parses the result, whose status must be PGRES_TUPLES_OK. Returns empty details if the result is malformed.
-NodeDetails read_details_answer(const PGresult &answer);
-
-// PART
-// the query for a server's WAL position, and the parser of its result.
-
-// One query serves primaries and standbys. It needs only CONNECT, but only members of pg_monitor see a standby's
-// received timeline and the details in pg_stat_replication.
-// Planning the query costs several times as much as running it, so it is prepared once per connection.
-extern const char *const kPreparePositionQuestion;
-inline constexpr const char *kPositionQuestion = "EXECUTE pgbalancer_positions";
-
-// Parses a PGRES_TUPLES_OK result into all fields except asked_us. Returns nullopt if the result is malformed.
+// Parses the rows of the position query into all fields except asked_us. Returns nullopt if they are malformed.
 std::optional<PositionSample> read_position_answer(const PGresult &answer);
 
-// PART
 // PositionLink is the connection that repeatedly queries one server's WAL position.
 //
 // At most one query is pending, so a server that does not answer loses only its own samples. A lost connection is
@@ -47,8 +35,6 @@ std::optional<PositionSample> read_position_answer(const PGresult &answer);
 // settings are queried before the first position, and then every second.
 //
 // The connection has the server's search_path, so its statements must give the schema of each name and operator.
-// Health process only; one per node.
-
 class PositionLink {
   public:
     class Owner {
@@ -99,16 +85,6 @@ class PositionLink {
     std::string complaint_; // the last logged error, which is not logged again
     NodeConnection connection_;
 };
-
-// PART
-// samples every node's WAL position once per sr_check_period, and publishes the positions in shared
-// memory.
-//
-// All servers are queried at the same moment, each over its own connection. Each answer is published when it arrives.
-// position_table.h interprets the answers. Health process only.
-
-// Returns the address and login for monitoring queries. nullopt if the node is removed, unresolved or has no such user.
-std::optional<NodeTarget> target_of_questions(const Config &config, const AddressBook &addresses, int node);
 
 class PositionSampler final : private PositionLink::Owner {
   public:

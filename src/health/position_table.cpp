@@ -1,9 +1,15 @@
 #include "health/position_table.h"
 
 #include <algorithm>
-#include <utility>
 
 namespace pgbalancer {
+
+namespace {
+
+// The largest lag that is attributed to a partly flushed record. Enough for a record with three full-page images.
+constexpr uint64_t kLongRecordBytes = 32 << 10;
+
+} // namespace
 
 void PositionHistory::add(uint64_t lsn, int64_t time_us) {
     if (!samples_.empty() && lsn < samples_.back().lsn) {
@@ -39,13 +45,6 @@ void PositionHistory::thin_out() {
     }
     samples_.erase(samples_.begin() + static_cast<ptrdiff_t>(least));
 }
-
-namespace {
-
-// The largest lag that is attributed to a partly flushed record. Enough for a record with three full-page images.
-constexpr uint64_t kLongRecordBytes = 32 << 10;
-
-} // namespace
 
 PositionTable::PositionTable(std::vector<std::string> application_names)
     : names_(std::move(application_names)), positions_(names_.size()), standbys_(names_.size()) {}
@@ -208,7 +207,7 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
         return;
     }
     std::vector<uint64_t> flushed(count);
-    uint32_t strangers = 0; // synchronous standbys that are not nodes: they confirm commits, but cannot be queried
+    uint32_t unknown = 0; // synchronous standbys that are not nodes: they confirm commits, but cannot be queried
     for (const WalSenderRow &sender : sample.senders) {
         if (sender.sync_state != "sync" && sender.sync_state != "quorum") {
             continue;
@@ -220,10 +219,10 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
                 flushed[node] = std::max(flushed[node], sender.flushed_lsn);
             }
         }
-        strangers += known ? 0 : 1;
+        unknown += known ? 0 : 1;
     }
-    doubt_ = strangers >= sample.num_sync ? SynchronousDoubt::strangers : SynchronousDoubt::none;
-    now.members.num_sync = strangers < sample.num_sync ? sample.num_sync - strangers : 1;
+    doubt_ = unknown >= sample.num_sync ? SynchronousDoubt::strangers : SynchronousDoubt::none;
+    now.members.num_sync = unknown < sample.num_sync ? sample.num_sync - unknown : 1;
 
     if (now != present_) {
         present_ = now;

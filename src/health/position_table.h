@@ -1,4 +1,5 @@
-// position_table.h: one server's answer to the query for its WAL position. A plain value.
+// position_table.h: what follows from the samples of the servers' WAL positions: each standby's lag and freshness, and
+// the set of synchronous standbys. Pure; PositionSampler supplies the samples and publishes the results.
 #pragma once
 
 #include "common/words.h"
@@ -25,6 +26,7 @@ struct WalSenderRow {
     }
 };
 
+// One server's answer to the query for its WAL position.
 struct PositionSample {
     int64_t asked_us = 0; // monotonic time just before the query was sent
     bool in_recovery = false;
@@ -40,21 +42,17 @@ struct PositionSample {
     int64_t replay_age_us = -1;
 
     // Set only for a primary:
-    std::vector<WalSenderRow> senders;
+    std::vector<WalSenderRow> senders = {};
     // A user without pg_monitor sees only the senders' names. These are the ones that synchronous_standby_names lists.
-    std::vector<std::string> hidden_candidates;
+    std::vector<std::string> hidden_candidates = {};
     uint32_t num_sync = 0;    // number of synchronous standbys that a commit waits for
     uint64_t flushed_lsn = 0; // no commit beyond this position was acknowledged, except with synchronous_commit = off
     // The WAL writer has flushed whole pages and not the rest, so flushed_lsn may lie within a record.
     bool flushed_pages_only = false;
 };
 
-// PART
-// records the primary's WAL position over time. Pure.
-//
-// The size is bounded: older samples are thinned out more. So the error for a standby that lags far behind is a small
-// fraction of its lag.
-
+// PositionHistory records the primary's WAL position over time. The size is bounded: older samples are thinned out
+// more. So the error for a standby that lags far behind is a small fraction of its lag.
 class PositionHistory {
   public:
     // Records that all WAL written by `time_us` ends at or before `lsn`. Times must increase. A lower position than the
@@ -78,8 +76,7 @@ class PositionHistory {
     std::vector<Sample> samples_; // in ascending order of both lsn and time_us
 };
 
-// PART
-// computes each node's lag and freshness relative to the primary from the servers' samples. Pure.
+// PositionTable computes each node's lag and freshness relative to the primary from the servers' samples.
 //
 // The table is valid for one primary and one epoch of it. Reads are routed by these values, so a standby's values must
 // stay true whatever happens next:
@@ -90,7 +87,6 @@ class PositionHistory {
 //
 // Freshness is measured by all that the primary has written, since a commit with synchronous_commit = off is not
 // flushed yet. Lag is measured by what the primary has flushed, since no standby can receive more.
-
 class PositionTable {
   public:
     // Takes one name per node: the application_name of that node's WAL receiver.
@@ -136,14 +132,11 @@ class PositionTable {
     uint64_t flushed_record_lsn_ = 0; // the last flush position that was seen at the end of a record
 };
 
-// PART
-// tracks which standbys hold the commits that a synchronously replicating primary acknowledged.
-// Pure.
+// SynchronousSet tracks which standbys hold the commits that a synchronously replicating primary acknowledged.
 //
 // A commit is acknowledged when `num_sync` standbys have received it. A lost standby may be the only one with the last
 // commits, however long ago it was lost. So it stays in the set until enough other standbys have all WAL that the
 // primary had written by then. The same applies to any other change of the synchronous standbys, and to a new primary.
-
 class SynchronousSet {
   public:
     struct Members {

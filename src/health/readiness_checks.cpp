@@ -3,7 +3,6 @@
 #include "common/clock.h"
 #include "common/log.h"
 #include "common/words.h"
-#include "pgclient/logins.h"
 #include "pgclient/server_queries.h"
 #include "pgclient/server_text.h"
 #include "shm/names.h"
@@ -12,16 +11,23 @@
 
 namespace pgbalancer {
 
-namespace {
-
 using namespace std::chrono_literals;
+
+namespace {
 
 // The interval between rounds is long, because the server logs each refused login.
 constexpr auto kRoundPeriod = 10s;
 // How often to look for a change of any node's role or status. A change outdates the answers and starts a new round.
 constexpr auto kLookPeriod = 1s;
 
+constexpr auto kConditionsLook = 250ms;
+constexpr auto kConditionsPeriod = 10s;
+constexpr auto kWaitingCommitsPeriod = 1s;
+constexpr auto kCostlyConditionsPeriod = 5min;
+
 } // namespace
+
+// ---- LoginChecker ----
 
 LoginChecker::LoginChecker(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,
                            int index)
@@ -191,16 +197,7 @@ void LoginChecker::note(LoginPurpose purpose, LoginVerdict state, const std::str
     known = now;
 }
 
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr auto kConditionsLook = 250ms;
-constexpr auto kConditionsPeriod = 10s;
-constexpr auto kWaitingCommitsPeriod = 1s;
-constexpr auto kCostlyConditionsPeriod = 5min;
-
-} // namespace
+// ---- ConditionWatch ----
 
 // A failed connection is not logged here, because the health check reports a server that does not answer.
 ConditionWatch::ConditionWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config,

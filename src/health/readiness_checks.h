@@ -1,8 +1,5 @@
-// readiness_checks.h: periodically tests whether a server still accepts each of pgbalancer's logins.
-//
-// Persistent connections do not show that a login has stopped working, and the privileges that a failover needs are
-// unused until one happens. So each login is tried on a new connection. The login for operations also runs the
-// failover's query for the WAL position. Each change is logged once. Health process only; one per node.
+// readiness_checks.h: periodic checks that a server is set up as pgbalancer needs it, so that a mistake shows before a
+// failover depends on it. Each node has a LoginChecker and a ConditionWatch.
 #pragma once
 
 #include "common/event_loop.h"
@@ -22,6 +19,11 @@
 
 namespace pgbalancer {
 
+// LoginChecker periodically tests whether a server still accepts each of pgbalancer's logins.
+//
+// Persistent connections do not show that a login has stopped working, and the privileges that a failover needs are
+// unused until one happens. So each login is tried on a new connection. The login for operations also runs the
+// failover's query for the WAL position. Each change is logged once.
 class LoginChecker {
   public:
     // `index` is the node's index in `config.backends` and in shared memory. `config` is copied; the other arguments
@@ -60,13 +62,9 @@ class LoginChecker {
     NodeConnection connection_;
 };
 
-// PART
-// runs the query of the table of conditions (failover/conditions.h) on one server, stores the
-// answers in shared memory, and logs each problem of the node when it begins and when it ends.
-//
-// It asks every 10 s, after any node has changed its state, and every second while commits wait. Health process only;
-// one per node.
-
+// ConditionWatch runs the query of the table of conditions (failover/conditions.h) on one server, stores the answers in
+// shared memory, and logs each problem of the node when it begins and when it ends. It asks every 10 s, after any node
+// has changed its state, and every second while commits wait.
 class ConditionWatch {
   public:
     // `index` is the node's index in `config.backends`. All arguments must outlive this object.

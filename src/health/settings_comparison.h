@@ -1,5 +1,8 @@
-// settings_comparison.h: the query for the server settings that change the result of a read, and the parser of its
-// result. These settings come from each server's own files, so they are not replicated.
+// settings_comparison.h: compares each standby's settings with the primary's. These are the settings that change the
+// result of a read. They come from each server's own files, so they are not replicated.
+//
+// Workers get a digest for each node, and send no reads to a standby whose digest differs from the primary's. Operators
+// see a remark on that standby, and a log line when the difference begins and when it ends.
 #pragma once
 
 #include "config/config.h"
@@ -16,8 +19,7 @@
 namespace pgbalancer {
 
 struct ServerSettings {
-    // Values by setting name. A setting is missing if the server lacks it, or the querying role or database overrides
-    // it.
+    // Values by name. A setting is missing if the server lacks it, or the querying role or database overrides it.
     std::map<std::string, std::string, std::less<>> values;
     // Settings that the querying role or database overrides. Clients may still get their unknown value from the files.
     std::vector<std::string> hidden;
@@ -28,15 +30,8 @@ struct ServerSettings {
 
 // By default any role may run this query. The connection must not set any of these settings, not even search_path.
 extern const char *const kSettingsQuestion;
-
 // Parses the result. If the result is an error, its text is returned in `refusal`.
 ServerSettings read_settings_answer(const PGresult &answer);
-
-// PART
-// compares each standby's settings (settings_question.h) with the primary's.
-//
-// Workers get a digest for each node, and send no reads to a standby whose digest differs from the primary's. Operators
-// see a remark on that standby, and a log line when the difference begins and when it ends. Health process only.
 
 // A node is given by its index in Config::backends.
 class SettingsComparison {
@@ -46,8 +41,7 @@ class SettingsComparison {
 
     // Stores the node's settings. `asked_us` is the monotonic time just before the query was sent.
     void take(int node, ServerSettings settings, int64_t asked_us);
-    // Forgets a disconnected standby's settings. The primary's are kept, so that standbys serve reads during a
-    // failover.
+    // Forgets a disconnected standby's settings. The primary's stay, so that standbys serve reads during a failover.
     void lose(int node);
     // Call this when the primary has changed, or when the same primary has returned after an outage.
     void follow(int primary);

@@ -9,7 +9,6 @@
 #include <openssl/x509.h>
 #include <poll.h>
 #include <pwd.h>
-#include <string_view>
 #include <unistd.h>
 
 namespace pgbalancer {
@@ -59,9 +58,7 @@ std::string system_ca_file() {
     return access(file, F_OK) != 0 && access(bundle.c_str(), F_OK) == 0 ? bundle : file;
 }
 
-} // namespace
-
-const char *ServerTls::mode_name() const {
+const char *sslmode_name(SslMode mode) {
     switch (mode) {
     case SslMode::disable: return "disable";
     case SslMode::allow: return "allow";
@@ -73,7 +70,7 @@ const char *ServerTls::mode_name() const {
     return "verify-full";
 }
 
-std::string ServerTls::key_name() const { return private_key_name(key); }
+} // namespace
 
 ServerTls tls_to(const BackendConfig &server) {
     return {.mode = server.sslmode,
@@ -148,11 +145,11 @@ std::vector<ConninfoOption> connect_options(const NodeTarget &target, std::strin
             {"application_name", application_name},
             {"options", settings},
             {"gssencmode", "disable"},
-            {"sslmode", target.tls.mode_name()},
+            {"sslmode", sslmode_name(target.tls.mode)},
             {"sslrootcert", target.tls.ca_cert},
             {"sslcrl", target.tls.crl_file},
             {"sslcert", target.tls.cert},
-            {"sslkey", target.tls.key_name()}};
+            {"sslkey", private_key_name(target.tls.key)}}; // a file name under which libpq can read the key
 }
 
 // ---- Queries and results ----
@@ -268,7 +265,7 @@ LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::
     return log_in("", connect_options(target, issued->password.view()), timeout);
 }
 
-Result<Rows> ServerLink::ask(const std::string &statement, const std::vector<std::string> &values) const {
+Result<Rows> ServerLink::query(const std::string &statement, const std::vector<std::string> &values) const {
     const std::vector<const char *> texts = c_strings(values);
     const LibpqAnswer result(PQexecParams(connection_.get(), statement.c_str(), static_cast<int>(texts.size()), nullptr,
                                           texts.data(), nullptr, nullptr, 0));
@@ -278,7 +275,7 @@ Result<Rows> ServerLink::ask(const std::string &statement, const std::vector<std
     return result_rows(*result);
 }
 
-Status ServerLink::run(const std::string &script) const {
+Status ServerLink::run_script(const std::string &script) const {
     const LibpqAnswer result(PQexec(connection_.get(), script.c_str()));
     const ExecStatusType status = PQresultStatus(result.get());
     return status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK

@@ -10,75 +10,58 @@ namespace {
 
 constexpr std::string_view kBlanks = " \t\n\v\f\r";
 
-class Options {
-  public:
-    void set(std::string_view keyword, std::string value) {
-        const auto known = std::ranges::find(options_, keyword, &ConninfoOption::keyword);
-        if (known != options_.end()) {
-            known->value = std::move(value);
-        } else {
-            options_.push_back({.keyword = std::string(keyword), .value = std::move(value)});
+// Adds an option, or replaces the value of an earlier one with the same keyword.
+void set_option(std::vector<ConninfoOption> &options, std::string_view keyword, std::string value) {
+    const auto known = std::ranges::find(options, keyword, &ConninfoOption::keyword);
+    if (known != options.end()) {
+        known->value = std::move(value);
+    } else {
+        options.push_back({.keyword = std::string(keyword), .value = std::move(value)});
+    }
+}
+
+// Removes and returns the first `length` bytes of `rest`, or all of it if it is shorter.
+std::string_view consume(std::string_view &rest, size_t length) {
+    const std::string_view taken = rest.substr(0, length);
+    rest.remove_prefix(taken.size());
+    return taken;
+}
+
+// Removes `c` from the start of `rest`. Returns false if `rest` does not start with it.
+bool skip_character(std::string_view &rest, char c) { return !consume(rest, rest.starts_with(c) ? 1 : 0).empty(); }
+void skip_leading_blanks(std::string_view &rest) { consume(rest, rest.find_first_not_of(kBlanks)); }
+
+// A backslash escapes the next character, inside and outside quotes. Returns false if a quote is not closed.
+bool read_option_value(std::string_view &rest, std::string &value) {
+    const bool quoted = skip_character(rest, '\'');
+    while (!rest.empty()) {
+        const std::string_view next = consume(rest, 1);
+        if (quoted ? next == "'" : kBlanks.find(next) != std::string_view::npos) {
+            return true;
         }
+        value += next == "\\" ? consume(rest, 1) : next;
     }
-    std::vector<ConninfoOption> take() { return std::move(options_); }
+    return !quoted;
+}
 
-  private:
-    std::vector<ConninfoOption> options_;
-};
-
-// Parses "keyword = value keyword = 'value'". A backslash escapes the next character, inside and outside quotes.
-class KeywordForm {
-  public:
-    explicit KeywordForm(std::string_view text) : rest_(text) {}
-
-    Result<std::vector<ConninfoOption>> read() {
-        Options options;
-        for (skip_blanks(); !rest_.empty(); skip_blanks()) {
-            const std::string_view keyword = take(std::min(rest_.find('='), rest_.find_first_of(kBlanks)));
-            skip_blanks();
-            if (keyword.empty() || !rest_.starts_with('=')) {
-                return make_error("primary_conninfo: missing \"=\" after \"{}\" in connection info string", keyword);
-            }
-            take(1);
-            skip_blanks();
-            std::string value;
-            if (!read_value(value)) {
-                return Error{"primary_conninfo: unterminated quoted string in connection info string"};
-            }
-            options.set(keyword, std::move(value));
+// Parses "keyword = value keyword = 'value'".
+Result<std::vector<ConninfoOption>> parse_keyword_form(std::string_view rest) {
+    std::vector<ConninfoOption> options;
+    for (skip_leading_blanks(rest); !rest.empty(); skip_leading_blanks(rest)) {
+        const std::string_view keyword = consume(rest, std::min(rest.find('='), rest.find_first_of(kBlanks)));
+        skip_leading_blanks(rest);
+        if (keyword.empty() || !skip_character(rest, '=')) {
+            return make_error("primary_conninfo: missing \"=\" after \"{}\" in connection info string", keyword);
         }
-        return options.take();
-    }
-
-  private:
-    std::string_view take(size_t length) {
-        const std::string_view taken = rest_.substr(0, length);
-        rest_.remove_prefix(taken.size());
-        return taken;
-    }
-    void skip_blanks() { take(std::min(rest_.find_first_not_of(kBlanks), rest_.size())); }
-
-    bool read_value(std::string &value) {
-        const bool quoted = rest_.starts_with('\'');
-        take(quoted ? 1 : 0);
-        while (!rest_.empty()) {
-            char next = take(1).front();
-            if (quoted ? next == '\'' : kBlanks.find(next) != std::string_view::npos) {
-                return true;
-            }
-            if (next == '\\') {
-                if (rest_.empty()) {
-                    break;
-                }
-                next = take(1).front();
-            }
-            value += next;
+        skip_leading_blanks(rest);
+        std::string value;
+        if (!read_option_value(rest, value)) {
+            return Error{"primary_conninfo: unterminated quoted string in connection info string"};
         }
-        return !quoted;
+        set_option(options, keyword, std::move(value));
     }
-
-    std::string_view rest_;
-};
+    return options;
+}
 
 Result<std::string> percent_decoded(std::string_view text) {
     std::string decoded;
@@ -113,26 +96,20 @@ class UriForm {
             set("password", colon == std::string_view::npos ? "" : login.substr(colon + 1));
         }
         read_hosts();
-        if (rest_.starts_with('/')) {
-            rest_.remove_prefix(1);
+        if (skip_character(rest_, '/')) {
             set("dbname", until("?"));
         }
-        if (rest_.starts_with('?')) {
-            rest_.remove_prefix(1);
+        if (skip_character(rest_, '?')) {
             read_parameters();
         }
         if (!problem_.message.empty()) {
             return problem_;
         }
-        return options_.take();
+        return std::move(options_);
     }
 
   private:
-    std::string_view until(std::string_view stops) {
-        const std::string_view taken = rest_.substr(0, rest_.find_first_of(stops));
-        rest_.remove_prefix(taken.size());
-        return taken;
-    }
+    std::string_view until(std::string_view stops) { return consume(rest_, rest_.find_first_of(stops)); }
 
     enum class Empty { is_a_value, is_none };
     void set(std::string_view keyword, std::string_view encoded, Empty empty = Empty::is_none) {
@@ -140,7 +117,7 @@ class UriForm {
         if (!value) {
             problem_ = value.error();
         } else if (empty == Empty::is_a_value || !value->empty()) {
-            options_.set(keyword, std::move(*value));
+            set_option(options_, keyword, std::move(*value));
         }
     }
 
@@ -149,11 +126,9 @@ class UriForm {
         std::string hosts;
         std::string ports;
         for (;;) {
-            if (rest_.starts_with('[')) {
-                rest_.remove_prefix(1);
+            if (skip_character(rest_, '[')) {
                 const std::string_view address = until("]");
-                const bool closed = !rest_.empty();
-                rest_.remove_prefix(closed ? 1 : 0);
+                const bool closed = skip_character(rest_, ']');
                 if (address.empty() || !closed || (!rest_.empty() && rest_.find_first_of(":/?,") != 0)) {
                     problem_ = Error{"primary_conninfo: invalid IPv6 address in brackets in the URI"};
                     return;
@@ -162,14 +137,12 @@ class UriForm {
             } else {
                 hosts += until(":/?,");
             }
-            if (rest_.starts_with(':')) {
-                rest_.remove_prefix(1);
+            if (skip_character(rest_, ':')) {
                 ports += until("/?,");
             }
-            if (!rest_.starts_with(',')) {
+            if (!skip_character(rest_, ',')) {
                 break;
             }
-            rest_.remove_prefix(1);
             hosts += ',';
             ports += ',';
         }
@@ -180,7 +153,7 @@ class UriForm {
     void read_parameters() {
         while (!rest_.empty()) {
             const std::string_view parameter = until("&");
-            rest_.remove_prefix(std::min<size_t>(1, rest_.size()));
+            skip_character(rest_, '&');
             const size_t equals = parameter.find('=');
             if (equals == std::string_view::npos || parameter.find('=', equals + 1) != std::string_view::npos) {
                 problem_ =
@@ -188,7 +161,7 @@ class UriForm {
                 return;
             }
             if (parameter == "ssl=true") { // JDBC's spelling of sslmode=require
-                options_.set("sslmode", "require");
+                set_option(options_, "sslmode", "require");
                 continue;
             }
             if (const auto keyword = percent_decoded(parameter.substr(0, equals))) {
@@ -200,17 +173,9 @@ class UriForm {
     }
 
     std::string_view rest_;
-    Options options_;
+    std::vector<ConninfoOption> options_;
     Error problem_;
 };
-
-void add(std::string &text, std::string_view keyword, std::string_view value) {
-    text += (text.empty() ? "" : " ") + std::string(keyword) + "='";
-    for (const char c : value) {
-        text += c == '\'' || c == '\\' ? std::string{'\\', c} : std::string{c};
-    }
-    text += "'";
-}
 
 } // namespace
 
@@ -220,13 +185,17 @@ Result<std::vector<ConninfoOption>> options_in(const std::string &conninfo) {
             return UriForm(std::string_view(conninfo).substr(scheme.size())).read();
         }
     }
-    return KeywordForm(conninfo).read();
+    return parse_keyword_form(conninfo);
 }
 
 std::string conninfo_of(const std::vector<ConninfoOption> &options) {
     std::string text;
     for (const auto &[keyword, value] : options) {
-        add(text, keyword, value);
+        text += fmt::format("{}{}='", text.empty() ? "" : " ", keyword);
+        for (const char c : value) {
+            text += c == '\'' || c == '\\' ? std::string{'\\', c} : std::string{c};
+        }
+        text += "'";
     }
     return text;
 }
@@ -237,20 +206,18 @@ Result<std::string> redirect_conninfo(const std::string &conninfo, const ServerA
     if (!options) {
         return options.error();
     }
-    std::string text;
-    add(text, "host", primary.host);
-    add(text, "port", std::to_string(primary.port));
+    std::vector<ConninfoOption> changed{{"host", primary.host}, {"port", std::to_string(primary.port)}};
     for (const auto &[keyword, value] : *options) {
         const bool replaced = keyword == "host" || keyword == "hostaddr" || keyword == "port" ||
                               (keyword == "application_name" && !application_name.empty());
         if (!replaced) {
-            add(text, keyword, value);
+            changed.push_back({keyword, value});
         }
     }
     if (!application_name.empty()) {
-        add(text, "application_name", application_name);
+        changed.push_back({"application_name", application_name});
     }
-    return text;
+    return conninfo_of(changed);
 }
 
 Result<ServerAddress> address_in(const std::string &conninfo) {

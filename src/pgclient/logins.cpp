@@ -13,47 +13,57 @@
 #include <poll.h>
 #include <sys/socket.h>
 #include <utility>
-#include <vector>
 
 namespace pgbalancer {
 
 namespace {
 
-ServerLogin with_source(const Config &config, ServerLogin login) {
+ServerLogin with_password_source(const Config &config, ServerLogin login) {
     if (asks_password_command(config, login_name(login.user), login.password)) {
         login.password_socket = password_socket(config.work_dir);
     }
     return login;
 }
 
+constexpr size_t kLargestPacket = 65536;
+constexpr size_t kDigits = 20;
+// The request is sent up to this many times, because the process that runs the command may exit and be replaced.
+constexpr int kMostAttempts = 3;
+
+constexpr char kIssued = 'p';
+constexpr char kRefused = 'e';
+
+Error command_error(std::string_view why) {
+    return {.message = "password_command " + std::string(why), .sqlstate = "28000"};
+}
+
 } // namespace
 
 ServerLogin admin_login(const Config &config) {
     const bool own = !config.cluster_admin_user.empty();
-    return with_source(config, {.user = own ? config.cluster_admin_user : config.health_check_user,
-                                .password = own ? config.cluster_admin_password : config.health_check_password,
-                                .database = config.cluster_admin_database});
+    return with_password_source(config, {.user = own ? config.cluster_admin_user : config.health_check_user,
+                                         .password = own ? config.cluster_admin_password : config.health_check_password,
+                                         .database = config.cluster_admin_database});
 }
 
 ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendConfig &backend) {
-    ServerLogin health{.user = backend.health_check_user,
-                       .password = backend.health_check_password,
-                       .database = backend.health_check_database};
-    const auto own_or_health = [&](const std::string &user, const std::string &password, const std::string &database) {
-        return user.empty() ? ServerLogin{.user = health.user, .password = health.password, .database = database}
-                            : ServerLogin{.user = user, .password = password, .database = database};
-    };
+    ServerLogin login{.user = backend.health_check_user,
+                      .password = backend.health_check_password,
+                      .database = backend.health_check_database};
     switch (purpose) {
     case LoginPurpose::health: break;
     case LoginPurpose::positions:
-        return with_source(config,
-                           own_or_health(config.sr_check_user, config.sr_check_password, config.sr_check_database));
+        if (!config.sr_check_user.empty()) {
+            login = {.user = config.sr_check_user, .password = config.sr_check_password, .database = {}};
+        }
+        login.database = config.sr_check_database;
+        break;
     case LoginPurpose::operations: return admin_login(config);
     case LoginPurpose::passwords:
-        return with_source(
-            config, {.user = config.auth_user, .password = config.auth_password, .database = config.auth_database});
+        login = {.user = config.auth_user, .password = config.auth_password, .database = config.auth_database};
+        break;
     }
-    return with_source(config, std::move(health));
+    return with_password_source(config, std::move(login));
 }
 
 bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig &backend) {
@@ -72,13 +82,7 @@ bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig
     return false;
 }
 
-// Before version 15, ALTER SYSTEM was for superusers alone.
-const char *right_to_configure_question(int server_version) {
-    return server_version < 150000 ? "SELECT pg_catalog.current_setting('is_superuser') = 'on'"
-                                   : "SELECT pg_catalog.has_parameter_privilege('primary_conninfo', 'ALTER SYSTEM') "
-                                     "AND pg_catalog.has_parameter_privilege('primary_slot_name', 'ALTER SYSTEM') "
-                                     "AND pg_catalog.has_function_privilege('pg_catalog.pg_reload_conf()', 'EXECUTE')";
-}
+// ---- Testing a login ----
 
 std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig &backend) {
     std::vector<NeededLogin> needed;
@@ -132,14 +136,14 @@ LoginOpinion try_login(const Config &config, const BackendConfig &backend, const
     const int server_version = PQserverVersion(attempt.connection.get());
     const ServerLink server(std::move(attempt.connection), {});
     if (needed.asks_passwords()) {
-        const auto rows = server.ask(config.auth_query, {needed.login.user});
+        const auto rows = server.query(config.auth_query, {needed.login.user});
         return rows ? LoginOpinion{.verdict = LoginVerdict::accepted} : judge_error(needed, rows.error());
     }
     if (!needed.operates()) {
         return {.verdict = LoginVerdict::accepted};
     }
-    const auto status_rows = server.ask(kStandingQuestion);
-    const auto right = status_rows ? server.ask(right_to_configure_question(server_version)) : status_rows;
+    const auto status_rows = server.query(kStandingQuestion);
+    const auto right = status_rows ? server.query(right_to_configure_question(server_version)) : status_rows;
     if (!right) {
         return judge_error(needed, right.error());
     }
@@ -147,21 +151,7 @@ LoginOpinion try_login(const Config &config, const BackendConfig &backend, const
     return judge_rights(config, *right == Rows{{"t"}}, status && status->may_promote);
 }
 
-namespace {
-
-constexpr size_t kLargestPacket = 65536;
-constexpr size_t kDigits = 20;
-// The request is sent up to this many times, because the process that runs the command may exit and be replaced.
-constexpr int kMostAttempts = 3;
-
-constexpr char kIssued = 'p';
-constexpr char kRefused = 'e';
-
-Error problem_of(std::string_view why) {
-    return {.message = "password_command " + std::string(why), .sqlstate = "28000"};
-}
-
-} // namespace
+// ---- password_command ----
 
 std::string PasswordQuestion::text() const {
     return fmt::format("{1}{0}{2}{0}{3}{0}{4}{0}{5}{0}", '\0', refused, port, user, host, database);
@@ -204,7 +194,7 @@ SecretText refusal_text(std::string_view why) {
 
 std::optional<Result<IssuedPassword>> parse_issued_password(std::string_view text) {
     if (text.starts_with(kRefused)) {
-        return Result<IssuedPassword>(problem_of(text.substr(1)));
+        return command_error(text.substr(1));
     }
     const auto number = text.size() > 1 + kDigits ? parse_number<uint64_t>(text.substr(1, kDigits)) : std::nullopt;
     if (!text.starts_with(kIssued) || !number) {
@@ -258,17 +248,16 @@ std::optional<Result<IssuedPassword>> AskedPassword::read() {
             fd_.reset();
             auto answer = parse_issued_password({packet.data(), static_cast<size_t>(n)});
             return answer ? std::move(*answer)
-                          : Result<IssuedPassword>(
-                                problem_of("failed: the process that runs the command sent an invalid reply"));
+                          : command_error("failed: the process that runs the command sent an invalid reply");
         }
         if (attempts_ < kMostAttempts) {
             send();
-            return fd_ ? std::nullopt : std::optional<Result<IssuedPassword>>(problem_of(problem_));
+            return fd_ ? std::nullopt : std::optional<Result<IssuedPassword>>(command_error(problem_));
         }
         problem_ = "was interrupted";
         fd_.reset();
     }
-    return Result<IssuedPassword>(problem_of(problem_));
+    return command_error(problem_);
 }
 
 Result<IssuedPassword> await_password(const std::string &socket, const PasswordQuestion &question,
@@ -282,7 +271,7 @@ Result<IssuedPassword> await_password(const std::string &socket, const PasswordQ
         }
         const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - monotonic_now());
         if (left.count() <= 0) {
-            return problem_of("has not finished yet");
+            return command_error("has not finished yet");
         }
         pollfd watched{.fd = asked.fd(), .events = POLLIN, .revents = 0};
         poll(&watched, 1, static_cast<int>(left.count()));

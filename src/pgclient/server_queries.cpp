@@ -5,9 +5,27 @@
 #include "pgclient/logins.h"
 #include "pgclient/server_text.h"
 
-#include <string>
-
 namespace pgbalancer {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+enum TimelineColumn : size_t { kEndedTimeline, kEndLsn, kEndTime, kEndReason, kTimelineColumns };
+
+enum StandingColumn : size_t {
+    kStandingInRecovery,
+    kStandingReceived,
+    kStandingTimeline,
+    kStandingReceives,
+    kStandingSystemIdentifier,
+    kStandingMayHaveMore,
+    kStandingReplayed,
+    kStandingMayPromote,
+    kStandingColumns
+};
+
+} // namespace
 
 // The timeline is also read from the WAL file names, because a newly received timeline may show only there. A restarted
 // standby first replays its pg_wal, and has no receive position until that replay ends.
@@ -39,24 +57,6 @@ const char *const kTimelinesQuestion =
     "true)).modification))::int8, "
     "reason FROM files ORDER BY n DESC LIMIT 64";
 
-namespace {
-
-enum TimelineColumn : size_t { kEndedTimeline, kEndLsn, kEndTime, kEndReason, kTimelineColumns };
-
-enum StandingColumn : size_t {
-    kStandingInRecovery,
-    kStandingReceived,
-    kStandingTimeline,
-    kStandingReceives,
-    kStandingSystemIdentifier,
-    kStandingMayHaveMore,
-    kStandingReplayed,
-    kStandingMayPromote,
-    kStandingColumns
-};
-
-} // namespace
-
 std::optional<ServerStanding> read_standing(std::span<const std::string> row) {
     if (row.size() != kStandingColumns || (row[kStandingInRecovery] != "t" && row[kStandingInRecovery] != "f")) {
         return std::nullopt;
@@ -82,7 +82,13 @@ TimelineEnd read_timeline_end(std::span<const std::string> row) {
     return end;
 }
 
-using namespace std::chrono_literals;
+// Before version 15, ALTER SYSTEM was for superusers alone.
+const char *right_to_configure_question(int server_version) {
+    return server_version < 150000 ? "SELECT pg_catalog.current_setting('is_superuser') = 'on'"
+                                   : "SELECT pg_catalog.has_parameter_privilege('primary_conninfo', 'ALTER SYSTEM') "
+                                     "AND pg_catalog.has_parameter_privilege('primary_slot_name', 'ALTER SYSTEM') "
+                                     "AND pg_catalog.has_function_privilege('pg_catalog.pg_reload_conf()', 'EXECUTE')";
+}
 
 const char *const kRoleMembersQuestion = "SELECT r.rolname, r.rolname FROM pg_catalog.pg_roles r UNION "
                                          "SELECT u.rolname, r.rolname FROM pg_catalog.pg_auth_members m "
@@ -113,14 +119,12 @@ Result<RoleMembers> ask_role_members(const Config &config) {
             why = tidy_message(attempt.problem);
             continue;
         }
-        const PgConnection &connection = attempt.connection;
-        const LibpqAnswer answer(PQexec(connection.get(), kRoleMembersQuestion));
-        if (answer != nullptr && PQresultStatus(answer.get()) == PGRES_TUPLES_OK) {
-            if (auto members = read_role_members(*answer)) {
-                return std::move(*members);
-            }
+        const LibpqAnswer result(PQexec(attempt.connection.get(), kRoleMembersQuestion));
+        if (auto members =
+                PQresultStatus(result.get()) == PGRES_TUPLES_OK ? read_role_members(*result) : std::nullopt) {
+            return std::move(*members);
         }
-        why = tidy_message(PQerrorMessage(connection.get()));
+        why = tidy_message(attempt.connection.error());
     }
     return Error{std::move(why)};
 }

@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <array>
-#include <charconv>
 #include <fmt/core.h>
 
 namespace pgbalancer {
@@ -17,6 +16,9 @@ constexpr size_t kSqlstateSize = 5;
 bool is_sqlstate(std::string_view text) {
     return std::ranges::all_of(text, [](char c) { return (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z'); });
 }
+
+constexpr int32_t kFirstOfTwoParts = 10; // before PostgreSQL 10, a major version had two numbers
+constexpr int32_t kMostMajor = 999;
 
 } // namespace
 
@@ -62,41 +64,21 @@ std::string tidy_message(std::string_view libpq_message) {
 std::string lsn_text(uint64_t lsn) { return fmt::format("{:X}/{:X}", lsn >> 32, lsn & UINT32_MAX); }
 
 std::optional<uint64_t> parse_lsn(std::string_view text) {
-    const size_t slash = text.find('/');
-    if (slash == std::string_view::npos) {
-        return std::nullopt;
-    }
-    const auto high = parse_number<uint32_t>(text.substr(0, slash), 16);
-    const auto low = parse_number<uint32_t>(text.substr(slash + 1), 16);
-    if (!high || !low) {
-        return std::nullopt;
-    }
-    return uint64_t{*high} << 32 | *low;
+    const auto high = parse_number<uint32_t>(take_until(text, '/'), 16);
+    const auto low = parse_number<uint32_t>(text, 16);
+    return high && low ? std::optional(uint64_t{*high} << 32 | *low) : std::nullopt;
 }
-
-namespace {
-
-constexpr int32_t kFirstOfTwoParts = 10; // before PostgreSQL 10, a major version had two numbers
-constexpr int32_t kMostMajor = 999;
-
-} // namespace
 
 std::optional<int32_t> version_number(std::string_view text) {
     std::array<int32_t, 3> parts{};
     size_t count = 0;
-    for (const char *at = text.data(), *end = at + text.size();; at++) {
-        const auto [next, error] = std::from_chars(at, end, parts[count]);
-        if (error != std::errc{} || parts[count] < 0 || parts[count] > (count == 0 ? kMostMajor : 99)) {
+    for (bool more = true; more; count++) {
+        more = text.find('.') != std::string_view::npos;
+        const auto part = parse_number<int32_t>(take_until(text, '.'));
+        if (count == parts.size() || !part || *part < 0 || *part > (count == 0 ? kMostMajor : 99)) {
             return std::nullopt;
         }
-        count++;
-        at = next;
-        if (at == end) {
-            break;
-        }
-        if (*at != '.' || count == parts.size()) {
-            return std::nullopt;
-        }
+        parts[count] = *part;
     }
     const bool old = parts[0] < kFirstOfTwoParts;
     if (parts[0] == 0 || (!old && count > 2)) {

@@ -1,6 +1,6 @@
 #include "cli/setup/cluster_search.h"
 
-#include "cli/setup/server_info.h"
+#include "common/c_handle.h"
 #include "common/host_port.h"
 #include "common/number_text.h"
 #include "common/own_machine.h"
@@ -12,17 +12,19 @@
 #include <algorithm>
 #include <curl/curl.h>
 #include <filesystem>
-#include <memory>
 #include <set>
 #include <unistd.h>
 
 namespace pgbalancer {
 
-namespace {
-
 using namespace std::chrono_literals;
 
-constexpr auto kServerPatience = 5s;
+namespace {
+
+constexpr auto kConfiguredLoginTimeout = 5s;
+constexpr uint16_t kPostgresPort = 5432;
+constexpr unsigned kPatroniPort = 8008;
+constexpr long kPatroniTimeoutSeconds = 2;
 
 std::string name_of_server(const ServerAddress &server) {
     return host_and_port(server.host.empty() ? "the default socket" : server.host, server.port);
@@ -30,15 +32,15 @@ std::string name_of_server(const ServerAddress &server) {
 
 // Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
 void look_at_passwords(GivenCluster &cluster) {
-    const auto kinds = cluster.primary.ask(
+    const auto kinds = cluster.primary.query(
         "SELECT coalesce(bool_or(rolpassword LIKE 'md5%'), false) FROM pg_catalog.pg_authid WHERE rolcanlogin");
     if (!kinds || !cluster.members.front().asked_by_superuser) {
         return;
     }
     cluster.passwords =
         kinds->front().front() == "t" ? ClientPasswords::from_servers_with_md5 : ClientPasswords::from_servers;
-    const auto without = cluster.primary.ask("SELECT rolname FROM pg_catalog.pg_authid "
-                                             "WHERE rolcanlogin AND rolpassword IS NULL ORDER BY 1 LIMIT 10");
+    const auto without = cluster.primary.query("SELECT rolname FROM pg_catalog.pg_authid "
+                                               "WHERE rolcanlogin AND rolpassword IS NULL ORDER BY 1 LIMIT 10");
     for (const std::vector<std::string> &row : without ? *without : Rows()) {
         cluster.without_password.push_back(row.front());
     }
@@ -123,9 +125,7 @@ class ClusterSearch {
     };
 
     void add(ServerLink link, ServerPortrait portrait) {
-        const bool is_known =
-            std::ranges::any_of(seen_, [&](const Seen &one) { return one.portrait.instance == portrait.instance; });
-        if (!is_known) {
+        if (std::ranges::none_of(seen_, [&](const Seen &one) { return one.portrait.instance == portrait.instance; })) {
             seen_.push_back({.portrait = std::move(portrait), .link = std::move(link)});
         }
     }
@@ -150,7 +150,7 @@ class ClusterSearch {
             if (link || classify_refusal(link.error().sqlstate) != ProbeOutcome::alive) {
                 break;
             }
-            LoginAttempt attempt = log_in(backend, login_for(purpose, present_, backend), kServerPatience);
+            LoginAttempt attempt = log_in(backend, login_for(purpose, present_, backend), kConfiguredLoginTimeout);
             if (attempt.problem.empty()) {
                 link = ServerLink(std::move(attempt.connection), address);
             }
@@ -200,6 +200,55 @@ class ClusterSearch {
     std::string problems_;
 };
 
+// Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
+std::set<uint16_t> ports_beside(const ServerPortrait &server) {
+    constexpr std::string_view kSocket = ".s.PGSQL.";
+    std::set<uint16_t> ports;
+    for (const std::string &directory : server.socket_directories) {
+        std::error_code error;
+        for (const auto &entry : std::filesystem::directory_iterator(directory, error)) {
+            const std::string name = entry.path().filename();
+            const auto port =
+                name.starts_with(kSocket) ? parse_number<uint16_t>(name.substr(kSocket.size())) : std::nullopt;
+            if (port && *port != server.address.port) {
+                ports.insert(*port);
+            }
+        }
+    }
+    return ports;
+}
+
+// Whether a known standby has this application_name. Its address may differ from the one that the primary reports.
+bool is_known_by_name(const std::vector<ServerPortrait> &members, const ReplicaSign &replica) {
+    return std::ranges::any_of(members, [&](const ServerPortrait &member) {
+        return member.in_recovery && member.application_name == replica.name;
+    });
+}
+
+// Returns the server at `place`, or an error if it is unreachable or belongs to another cluster.
+Result<ServerPortrait> look_there(const ServerAddress &place, const std::string &cluster, const OpenServer &open) {
+    const auto link = open(place);
+    auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
+    if (portrait && portrait->cluster != cluster) {
+        return make_error("a server of another cluster answers on port {}", place.port);
+    }
+    return portrait;
+}
+
+size_t ignore_body(const char *, size_t size, size_t count, void *) noexcept { return size * count; }
+
+// Whether Patroni answers at `url`. Only Patroni has the path /patroni, and it returns 200 in any server state.
+bool answers(const std::string &url) {
+    const CHandle<CURL, curl_easy_cleanup> curl(curl_easy_init());
+    curl_easy_setopt(curl.get(), CURLOPT_URL, (url + "/patroni").c_str());
+    curl_easy_setopt(curl.get(), CURLOPT_PROXY, "");
+    curl_easy_setopt(curl.get(), CURLOPT_TIMEOUT, kPatroniTimeoutSeconds);
+    curl_easy_setopt(curl.get(), CURLOPT_WRITEFUNCTION, ignore_body);
+    long status = 0;
+    return curl_easy_perform(curl.get()) == CURLE_OK &&
+           curl_easy_getinfo(curl.get(), CURLINFO_RESPONSE_CODE, &status) == CURLE_OK && status == 200;
+}
+
 } // namespace
 
 Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present) {
@@ -235,51 +284,6 @@ ServerAddress quickest_way(const ServerPortrait &server) {
     const bool is_quicker = server.sockets_for_all && there != server.socket_directories.end();
     return is_quicker ? ServerAddress{.host = *there, .port = server.address.port} : server.address;
 }
-
-namespace {
-
-constexpr uint16_t kPostgresPort = 5432;
-
-// Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
-std::set<uint16_t> ports_beside(const ServerPortrait &server) {
-    constexpr std::string_view kSocket = ".s.PGSQL.";
-    std::set<uint16_t> ports;
-    for (const std::string &directory : server.socket_directories) {
-        std::error_code error;
-        for (const auto &entry : std::filesystem::directory_iterator(directory, error)) {
-            const std::string name = entry.path().filename();
-            const auto port =
-                name.starts_with(kSocket) ? parse_number<uint16_t>(name.substr(kSocket.size())) : std::nullopt;
-            if (port && *port != server.address.port) {
-                ports.insert(*port);
-            }
-        }
-    }
-    return ports;
-}
-
-bool has_instance(const std::vector<ServerPortrait> &members, const ServerPortrait &server) {
-    return std::ranges::find(members, server.instance, &ServerPortrait::instance) != members.end();
-}
-
-// Whether a known standby has this application_name. Its address may differ from the one that the primary reports.
-bool is_known_by_name(const std::vector<ServerPortrait> &members, const ReplicaSign &replica) {
-    return std::ranges::any_of(members, [&](const ServerPortrait &member) {
-        return member.in_recovery && member.application_name == replica.name;
-    });
-}
-
-// Returns the server at `place`, or an error if it is unreachable or belongs to another cluster.
-Result<ServerPortrait> look_there(const ServerAddress &place, const std::string &cluster, const OpenServer &open) {
-    const auto link = open(place);
-    auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
-    if (portrait && portrait->cluster != cluster) {
-        return make_error("a server of another cluster answers on port {}", place.port);
-    }
-    return portrait;
-}
-
-} // namespace
 
 std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, const ReplicaSign &replica) {
     const bool beside =
@@ -320,7 +324,7 @@ Membership find_members(std::vector<ServerPortrait> known, const OpenServer &ope
                     const bool refuses = !find_sqlstate(hidden.reason).empty();
                     hidden.place = refuses ? hidden.place : place;
                     hidden.reason = refuses ? hidden.reason : member.error().message;
-                } else if (!has_instance(found.members, *member)) {
+                } else if (std::ranges::count(found.members, member->instance, &ServerPortrait::instance) == 0) {
                     found.members.push_back(std::move(*member));
                     reached = true;
                 } else {
@@ -334,31 +338,6 @@ Membership find_members(std::vector<ServerPortrait> known, const OpenServer &ope
     }
     return found;
 }
-
-namespace {
-
-constexpr unsigned kPatroniPort = 8008;
-constexpr long kPatience = 2;
-
-struct ReleaseCurl {
-    void operator()(CURL *curl) const { curl_easy_cleanup(curl); }
-};
-
-size_t ignore_body(const char *, size_t size, size_t count, void *) noexcept { return size * count; }
-
-// Whether Patroni answers at `url`. Only Patroni has the path /patroni, and it returns 200 in any server state.
-bool answers(const std::string &url) {
-    const std::unique_ptr<CURL, ReleaseCurl> curl(curl_easy_init());
-    curl_easy_setopt(curl.get(), CURLOPT_URL, (url + "/patroni").c_str());
-    curl_easy_setopt(curl.get(), CURLOPT_PROXY, "");
-    curl_easy_setopt(curl.get(), CURLOPT_TIMEOUT, kPatience);
-    curl_easy_setopt(curl.get(), CURLOPT_WRITEFUNCTION, ignore_body);
-    long status = 0;
-    return curl_easy_perform(curl.get()) == CURLE_OK &&
-           curl_easy_getinfo(curl.get(), CURLINFO_RESPONSE_CODE, &status) == CURLE_OK && status == 200;
-}
-
-} // namespace
 
 std::string find_patroni(const std::vector<std::string> &hosts) {
     std::string urls;

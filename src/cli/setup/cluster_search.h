@@ -1,4 +1,7 @@
-// cluster_search.h: what `pgbalancer init` learns about a cluster with the user's login, before it has its own. Blocks.
+// cluster_search.h: how `pgbalancer init` finds the servers of a cluster. Everything here blocks.
+//
+// look_at_cluster() runs first, with the user's login, and finds the primary. Once pgbalancer's own roles exist,
+// find_members() finds the remaining standbys.
 #pragma once
 
 #include "cli/setup/config_files.h"
@@ -37,12 +40,6 @@ ServerAddress address_for_roles(const ServerPortrait &server);
 // Returns the server's Unix-domain socket, which is fastest, if all users may log in there; otherwise its address.
 ServerAddress quickest_way(const ServerPortrait &server);
 
-// PART
-// finds the servers of a cluster, starting from its primary.
-//
-// A primary knows a standby's address, but not the port it listens on. So the search tries likely ports. A server that
-// answers is a member only if it has the cluster's system identifier.
-
 // A standby that receives WAL, but that the search could not reach.
 struct HiddenMember {
     ServerAddress place; // the address that `reason` refers to
@@ -57,16 +54,17 @@ struct Membership {
 
 using OpenServer = std::function<Result<ServerLink>(const ServerAddress &)>;
 
-// `known` lists the members that are known already, with the primary first.
+// Finds the servers of a cluster. `known` lists the members that are known already, with the primary first.
+//
+// A primary knows a standby's address, but not the port it listens on. So the search tries likely ports. A server that
+// answers is a member only if it has the cluster's system identifier.
 Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open);
 
 // Returns the addresses at which a standby of `reporter` may listen. Reads socket directories on this machine.
 std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, const ReplicaSign &replica);
 
-// PART
-// looks for Patroni's REST API on the machines of a cluster that Patroni manages. Blocks.
-
-// Returns a value for backend_discovery, or an empty string if no host answers on Patroni's default port.
+// Looks for Patroni's REST API on these hosts. Returns a value for backend_discovery, or an empty string if no host
+// answers on Patroni's default port.
 std::string find_patroni(const std::vector<std::string> &hosts);
 
 } // namespace pgbalancer

@@ -1,7 +1,6 @@
 #include "cli/setup/config_files.h"
 
 #include "cli/setup/roles.h"
-#include "cli/setup/server_info.h"
 #include "common/edited_file.h"
 #include "common/number_text.h"
 #include "common/own_machine.h"
@@ -68,6 +67,20 @@ void add_missing_directories(const Config &config, std::span<const ServerPortrai
     }
 }
 
+void avoid_taken(const PresentConfiguration &present, const char *parameter, uint16_t port, const std::string &address,
+                 DraftPart &part) {
+    constexpr uint16_t kMostTries = 100;
+    if (present.says(parameter) || listen_tcp(port, address)) {
+        return;
+    }
+    for (uint16_t next = port + 1; next < port + kMostTries; next++) {
+        if (listen_tcp(next, address)) {
+            part.settings.emplace_back(parameter, std::to_string(next));
+            return;
+        }
+    }
+}
+
 } // namespace
 
 // A file without nodes is accepted here, because `pgbalancer init` will add them.
@@ -87,7 +100,7 @@ Result<PresentConfiguration> understand_configuration(const std::string &path, s
 }
 
 DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft) {
-    DraftPart part{.comment = "The servers of the cluster.", .settings = {}};
+    DraftPart part{.comment = "The servers of the cluster."};
     if (!draft.manager.empty()) {
         part.comment += fmt::format("\nThe primary is chosen by {}. pgbalancer follows that choice and never promotes "
                                     "a standby (DISALLOW_TO_FAILOVER).",
@@ -173,7 +186,7 @@ Result<std::string> with_parts(const PresentConfiguration &present, const std::v
 }
 
 DraftPart draft_logins(const PresentConfiguration &present, const OwnRoles &own, bool operates) {
-    DraftPart part{.comment = "How pgbalancer itself logs in to the servers.", .settings = {}};
+    DraftPart part{.comment = "How pgbalancer itself logs in to the servers."};
     if (!present.says("health_check_user")) {
         part.settings = {{"health_check_user", own.user}, {"health_check_password", own.user_password}};
     }
@@ -196,8 +209,7 @@ DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
                                                                                {"sslcrl", "backend_ssl_crl_file"},
                                                                                {"sslcert", "backend_ssl_cert"},
                                                                                {"sslkey", "backend_ssl_key"}}};
-    DraftPart part{.comment = "TLS to the servers, copied from the connection that \"pgbalancer init\" used.",
-                   .settings = {}};
+    DraftPart part{.comment = "TLS to the servers, copied from the connection that \"pgbalancer init\" used."};
     for (const ConninfoOption &option : options) {
         for (const auto &[keyword, parameter] : kNames) {
             if (option.keyword == keyword) {
@@ -210,7 +222,7 @@ DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
 
 // Drafts client authentication. Adds nothing if the configuration already sets pool_passwd, auth_user or pool_hba_file.
 DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own, ClientPasswords passwords) {
-    DraftPart part{.comment = {}, .settings = {}};
+    DraftPart part;
     if (present.says("pool_passwd") || present.says("auth_user") || present.says("pool_hba_file")) {
         return part;
     }
@@ -235,8 +247,7 @@ DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own
 DraftPart draft_api(const PresentConfiguration &present, const std::string &work_dir, const std::string &secret) {
     DraftPart part{
         .comment =
-            "The REST API, which bctl and the dashboard use. Run \"bctl login admin\" before other bctl commands.",
-        .settings = {}};
+            "The REST API, which bctl and the dashboard use. Run \"bctl login admin\" before other bctl commands."};
     if (!present.says("rest_api_auth") && !present.says("rest_api_users_file")) {
         part.settings = {{"rest_api_auth", "on"},
                          {"rest_api_secret_key", secret},
@@ -245,26 +256,6 @@ DraftPart draft_api(const PresentConfiguration &present, const std::string &work
     }
     return part;
 }
-
-namespace {
-
-bool is_free(uint16_t port, const std::string &address) { return static_cast<bool>(listen_tcp(port, address)); }
-
-void avoid_taken(const PresentConfiguration &present, const char *parameter, uint16_t port, const std::string &address,
-                 DraftPart &part) {
-    constexpr uint16_t kMostTries = 100;
-    if (present.says(parameter) || is_free(port, address)) {
-        return;
-    }
-    for (uint16_t next = port + 1; next < port + kMostTries; next++) {
-        if (is_free(next, address)) {
-            part.settings.emplace_back(parameter, std::to_string(next));
-            return;
-        }
-    }
-}
-
-} // namespace
 
 Result<ServiceOwner> find_service_owner(const std::string &work_dir) {
     const passwd *account = nullptr;
@@ -296,7 +287,7 @@ bool may_write(const ServiceOwner &owner, const std::string &directory) {
 }
 
 DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner) {
-    DraftPart part{.comment = "The last directory is where psql looks for sockets on this machine.", .settings = {}};
+    DraftPart part{.comment = "The last directory is where psql looks for sockets on this machine."};
     const std::string usual = DEFAULT_PGSOCKET_DIR;
     std::vector<std::string> directories = present.config.unix_socket_directories;
     if (std::ranges::find(directories, usual) == directories.end() && may_write(owner, usual)) {
@@ -307,7 +298,7 @@ DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner 
 }
 
 DraftPart draft_free_ports(const PresentConfiguration &present) {
-    DraftPart part{.comment = "The default port was already in use.", .settings = {}};
+    DraftPart part{.comment = "The default port was already in use."};
     const Config &config = present.config;
     avoid_taken(present, "port", config.port, "localhost", part);
     avoid_taken(present, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);

@@ -1,6 +1,7 @@
-// config_files.h: what `pgbalancer init` writes into pgbalancer.conf. Pure.
+// config_files.h: the files that `pgbalancer init` writes: their contents, locations and owners.
 //
-// Existing settings stay unchanged and in place. Only missing settings are added, at the end of the file.
+// Each draft_…() function proposes one section of pgbalancer.conf, and with_parts() appends the sections. Existing
+// settings stay unchanged and in place. Only missing settings are added, at the end of the file.
 #pragma once
 
 #include "cli/setup/server_info.h"
@@ -30,7 +31,7 @@ Result<PresentConfiguration> understand_configuration(const std::string &path, s
 
 struct DraftPart {
     std::string comment; // comment lines, without the leading #
-    std::vector<std::pair<std::string, std::string>> settings;
+    std::vector<std::pair<std::string, std::string>> settings = {};
 };
 
 // Input of draft_nodes(), which adds the servers and data directories that the configuration lacks.
@@ -50,8 +51,7 @@ bool manages_servers(const PresentConfiguration &present, const std::string &man
 // Returns the file's text with the settings of `parts` that it lacks, or the errors that this text would have.
 Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts);
 
-// PART
-// what `pgbalancer init` writes about pgbalancer itself: its logins, its clients, its API. Pure.
+// ---- pgbalancer's own logins, its clients and its API ----
 
 // The roles that belong to pgbalancer, and that `pgbalancer init` may create or alter.
 struct OwnRoles {
@@ -72,8 +72,7 @@ DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own
 
 DraftPart draft_api(const PresentConfiguration &present, const std::string &work_dir, const std::string &secret);
 
-// PART
-// the locations and owners of the files that `pgbalancer init` creates, and functions to write them.
+// ---- Locations and owners ----
 
 // The account that the service runs as.
 struct ServiceOwner {

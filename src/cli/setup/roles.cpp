@@ -11,6 +11,8 @@
 
 namespace pgbalancer {
 
+using namespace std::chrono_literals;
+
 namespace {
 
 std::string login_role(const std::string &name, const std::string &attributes, const std::string &verifier) {
@@ -27,6 +29,20 @@ CREATE OR REPLACE FUNCTION pgbalancer.login(name) RETURNS TABLE (login name, pas
     FROM pg_authid WHERE rolname = $1 $$;
 REVOKE ALL ON FUNCTION pgbalancer.login(name) FROM PUBLIC;
 )";
+
+constexpr auto kTrialPatience = 5s;
+constexpr auto kReplayPatience = 5s;
+constexpr auto kReplayLook = 20ms;
+
+const char *const kUsersQuestion =
+    "SELECT coalesce(pg_catalog.host(a.client_addr), 'this server''s machine') FROM pg_catalog.pg_stat_activity a "
+    "WHERE a.usename IN ($1, $2) LIMIT 1";
+
+const char *const kFreeNameQuestion =
+    "WITH in_use AS (SELECT usename, backend_type = 'walsender' AS by_standby FROM pg_catalog.pg_stat_activity) "
+    "SELECT $1 || n FROM pg_catalog.generate_series(2, 1000) n "
+    "WHERE (SELECT pg_catalog.bool_and(by_standby) FROM in_use WHERE usename IN ($1, $1 || '_admin')) "
+    "AND NOT EXISTS (SELECT FROM in_use WHERE usename IN ($1 || n, $1 || n || '_admin')) ORDER BY n LIMIT 1";
 
 } // namespace
 
@@ -51,26 +67,6 @@ std::string role_script(const RoleNeeds &needs) {
     }
     return script + "COMMIT;\n";
 }
-
-namespace {
-
-using namespace std::chrono_literals;
-
-constexpr auto kTrialPatience = 5s;
-constexpr auto kReplayPatience = 5s;
-constexpr auto kReplayLook = 20ms;
-
-const char *const kUsersQuestion =
-    "SELECT coalesce(pg_catalog.host(a.client_addr), 'this server''s machine') FROM pg_catalog.pg_stat_activity a "
-    "WHERE a.usename IN ($1, $2) LIMIT 1";
-
-const char *const kFreeNameQuestion =
-    "WITH in_use AS (SELECT usename, backend_type = 'walsender' AS by_standby FROM pg_catalog.pg_stat_activity) "
-    "SELECT $1 || n FROM pg_catalog.generate_series(2, 1000) n "
-    "WHERE (SELECT pg_catalog.bool_and(by_standby) FROM in_use WHERE usename IN ($1, $1 || '_admin')) "
-    "AND NOT EXISTS (SELECT FROM in_use WHERE usename IN ($1 || n, $1 || n || '_admin')) ORDER BY n LIMIT 1";
-
-} // namespace
 
 RoleNeeds role_needs(const Config &config, const OwnRoles &own) {
     RoleNeeds needs;
@@ -97,34 +93,34 @@ bool accepts_all(const Config &config, const ServerAddress &server) {
 }
 
 std::string name_free_of_standbys(const ServerLink &primary, const std::string &user) {
-    const auto other = primary.ask(kFreeNameQuestion, {user});
+    const auto other = primary.query(kFreeNameQuestion, {user});
     return other && !other->empty() ? other->front().front() : user;
 }
 
 Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Passwords passwords) {
     if (passwords == Passwords::made_now) {
-        const auto others = primary.ask(kUsersQuestion, {needs.user, needs.admin});
+        const auto others = primary.query(kUsersQuestion, {needs.user, needs.admin});
         if (others && !others->empty()) {
             return make_error("another pgbalancer, at {}, uses the role \"{}\", whose password is not known here. "
                               "Copy that pgbalancer.conf to this machine, or create separate roles with --role=NAME",
                               others->front().front(), needs.user);
         }
     }
-    Status done = primary.run(role_script(needs));
+    Status done = primary.run_script(role_script(needs));
     if (!done) {
-        (void)primary.run("ROLLBACK");
+        (void)primary.run_script("ROLLBACK");
     }
     return done;
 }
 
 void await_replicas(const ServerLink &primary) {
-    const auto written = primary.ask("SELECT pg_catalog.pg_current_wal_flush_lsn()");
+    const auto written = primary.query("SELECT pg_catalog.pg_current_wal_flush_lsn()");
     if (!written) {
         return;
     }
     const auto deadline = monotonic_now() + kReplayPatience;
     while (monotonic_now() < deadline) {
-        const auto behind = primary.ask(
+        const auto behind = primary.query(
             "SELECT FROM pg_catalog.pg_stat_replication WHERE state = 'streaming' AND replay_lsn < $1::pg_lsn",
             written->front());
         if (!behind || behind->empty()) {

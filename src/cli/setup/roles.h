@@ -1,4 +1,5 @@
-// roles.h: the SQL that creates the roles with which pgbalancer logs in to servers. Pure.
+// roles.h: creates the roles with which pgbalancer logs in to the servers. role_script() writes the SQL, and is pure.
+// The functions that take a connection block.
 #pragma once
 
 #include "cli/setup/config_files.h"
@@ -22,9 +23,6 @@ inline constexpr const char *kPasswordFunctionQuery = "SELECT * FROM pgbalancer.
 
 // Returns one transaction that is safe to repeat. It contains SCRAM verifiers, never passwords.
 std::string role_script(const RoleNeeds &needs);
-
-// PART
-// creates in a cluster the roles that a configuration logs in as. Blocks.
 
 // Returns those of pgbalancer's own roles that this configuration uses, with verifiers of its passwords.
 RoleNeeds role_needs(const Config &config, const OwnRoles &own);

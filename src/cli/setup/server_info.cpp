@@ -1,5 +1,6 @@
 #include "cli/setup/server_info.h"
 
+#include "common/c_handle.h"
 #include "common/number_text.h"
 #include "common/own_machine.h"
 #include "common/words.h"
@@ -7,7 +8,6 @@
 
 #include <algorithm>
 #include <cstdlib>
-#include <memory>
 #include <netdb.h>
 #include <pg_config_manual.h>
 #include <pwd.h>
@@ -16,15 +16,6 @@
 #include <unistd.h>
 
 namespace pgbalancer {
-
-BorrowedAccount::BorrowedAccount(uid_t user, gid_t group)
-    : borrowed_(geteuid() == 0 && getuid() == 0 && setegid(group) == 0 && seteuid(user) == 0) {}
-
-BorrowedAccount::~BorrowedAccount() {
-    if (borrowed_ && (seteuid(0) != 0 || setegid(getgid()) != 0)) {
-        abort();
-    }
-}
 
 namespace {
 
@@ -35,10 +26,7 @@ constexpr uint16_t kUsualPort = 5432;
 constexpr const char *kUsualDatabase = "postgres";
 constexpr const char *kNoPassword = "28P01"; // also used when libpq itself reports a missing password
 
-struct ReleaseOptions {
-    void operator()(PQconninfoOption *options) const { PQconninfoFree(options); }
-};
-using Options = std::unique_ptr<PQconninfoOption, ReleaseOptions>;
+using Options = CHandle<PQconninfoOption, PQconninfoFree>;
 
 std::string value_of(const Options &options, std::string_view keyword) {
     for (const PQconninfoOption *option = options.get(); option != nullptr && option->keyword != nullptr; option++) {
@@ -85,10 +73,19 @@ bool is_here(const std::string &host) {
 
 } // namespace
 
+BorrowedAccount::BorrowedAccount(uid_t user, gid_t group)
+    : borrowed_(geteuid() == 0 && getuid() == 0 && setegid(group) == 0 && seteuid(user) == 0) {}
+
+BorrowedAccount::~BorrowedAccount() {
+    if (borrowed_ && (seteuid(0) != 0 || setegid(getgid()) != 0)) {
+        abort();
+    }
+}
+
 Status GivenLogin::check() const {
     char *message = nullptr;
     const Options options(PQconninfoParse(conninfo_.c_str(), &message));
-    const std::unique_ptr<char, decltype(&PQfreemem)> owned(message, PQfreemem);
+    const CHandle<char, PQfreemem> owned(message);
     return options != nullptr || message == nullptr ? Status(Ok{})
                                                     : Error{tidy_message(without_quote(message, conninfo_))};
 }
@@ -179,9 +176,8 @@ const char *const kPortraitQuestion =
     "SELECT pg_catalog.pg_is_in_recovery(), (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
     "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
     "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr(), "
-    "pg_catalog.current_setting('is_superuser') = 'on', pg_catalog.host(pg_catalog.inet_client_addr()), "
+    "pg_catalog.current_setting('is_superuser') = 'on', "
     "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'data_directory'), "
-    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'hba_file'), "
     "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'listen_addresses'), "
     "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'unix_socket_directories'), "
     "w.sender_host, w.sender_port, w.conninfo, "
@@ -195,9 +191,7 @@ enum PortraitColumn : size_t {
     kInstance,
     kIsHere,
     kBySuperuser,
-    kOwnAddress,
     kDataDirectory,
-    kHbaFile,
     kListenAddresses,
     kSocketDirectories,
     kSenderHost,
@@ -248,8 +242,8 @@ std::string name_in(const std::string &conninfo) {
 } // namespace
 
 Result<ServerPortrait> portray(const ServerLink &link) {
-    const auto answer = link.ask(kPortraitQuestion);
-    const auto replicas = answer ? link.ask(kReplicasQuestion) : answer;
+    const auto answer = link.query(kPortraitQuestion);
+    const auto replicas = answer ? link.query(kReplicasQuestion) : answer;
     if (!replicas) {
         return replicas.error();
     }
@@ -261,9 +255,7 @@ Result<ServerPortrait> portray(const ServerLink &link) {
                             .in_recovery = row[kInRecovery] == "t",
                             .is_here = row[kIsHere] == "t",
                             .asked_by_superuser = row[kBySuperuser] == "t",
-                            .own_address = row[kOwnAddress],
                             .data_directory = row[kDataDirectory],
-                            .hba_file = row[kHbaFile],
                             .listen_addresses = row[kListenAddresses],
                             .socket_directories = {},
                             .source = {.host = row[kSenderHost], .port = number_or_zero<uint16_t>(row[kSenderPort])},
@@ -273,7 +265,7 @@ Result<ServerPortrait> portray(const ServerLink &link) {
         portrait.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
     }
     if (portrait.is_here && portrait.asked_by_superuser) { // only a superuser may read pg_hba_file_rules
-        const auto rules = link.ask(kSocketRulesQuestion);
+        const auto rules = link.query(kSocketRulesQuestion);
         portrait.sockets_for_all = rules && rules->front().front() == "t";
     }
     for (const std::vector<std::string> &replica : *replicas) {
@@ -283,7 +275,7 @@ Result<ServerPortrait> portray(const ServerLink &link) {
 }
 
 std::string cluster_manager_at(const ServerLink &link) {
-    const auto answer = link.ask(kManagerQuestion);
+    const auto answer = link.query(kManagerQuestion);
     return answer ? answer->front().front() : std::string();
 }
 
@@ -296,7 +288,7 @@ std::set<std::string> addresses_of(const std::string &host) {
     if (host.starts_with('/') || getaddrinfo(host.c_str(), nullptr, &wanted, &found) != 0) {
         return {};
     }
-    const std::unique_ptr<addrinfo, decltype(&freeaddrinfo)> list(found, freeaddrinfo);
+    const CHandle<addrinfo, freeaddrinfo> list(found);
     std::set<std::string> addresses;
     for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
         char text[NI_MAXHOST]{};

@@ -1,4 +1,5 @@
-// server_info.h: lets root act as another account for a moment, for file access and for peer authentication.
+// server_info.h: how `pgbalancer init` logs in to one server, what it finds out about that server, and what it advises
+// if the login is refused. Everything here blocks.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -15,6 +16,7 @@
 
 namespace pgbalancer {
 
+// While this object exists, root acts as another account, for file access and for peer authentication.
 class BorrowedAccount {
   public:
     BorrowedAccount(uid_t user, gid_t group);
@@ -29,10 +31,8 @@ class BorrowedAccount {
     bool borrowed_ = false;
 };
 
-// PART
-// the login that the user gives `pgbalancer init`: a connection string, completed as psql would complete
-// it from PG… variables, ~/.pgpass and a service file.
-
+// The login that the user gives `pgbalancer init`: a connection string, completed as psql would complete it from PG…
+// variables, ~/.pgpass and a service file.
 class GivenLogin {
   public:
     // Prompts for the password of that user. Returns an error if prompting is not possible.
@@ -66,15 +66,13 @@ class GivenLogin {
     SecretText password_;
 };
 
-// PART
-// the facts that `pgbalancer init` collects about a server.
-
 // A standby that receives WAL from the server, as pg_stat_replication shows it.
 struct ReplicaSign {
     std::string host; // as the server sees it; empty for a Unix-domain socket
     std::string name; // the standby's application_name
 };
 
+// The facts that `pgbalancer init` collects about a server.
 struct ServerPortrait {
     ServerAddress address; // as reached from this machine
     std::string cluster;   // system identifier
@@ -83,9 +81,7 @@ struct ServerPortrait {
     bool in_recovery = false;
     bool is_here = false; // the server runs on this machine
     bool asked_by_superuser = false;
-    std::string own_address;    // this machine's address, as the server sees it
     std::string data_directory; // empty if the login may not see it
-    std::string hba_file;
     std::string listen_addresses;
     std::vector<std::string> socket_directories;
     bool sockets_for_all = false; // the local socket admits all users with a password, also for replication
@@ -95,18 +91,11 @@ struct ServerPortrait {
 };
 
 Result<ServerPortrait> portray(const ServerLink &link);
-
 // Returns the name of the tool that chooses the primary, such as "Patroni", or an empty string if none is detected.
 std::string cluster_manager_at(const ServerLink &link);
 
-// PART
-// decides whether two addresses lead to the same server, without connecting to it.
-
-// Blocks, because it resolves host names.
+// Decides whether two addresses lead to the same server. Resolves host names, but does not connect.
 bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other);
-
-// PART
-// advice for an operator whose server refuses a login because of its pg_hba.conf.
 
 // `reason` is the server's error message. Returns the pg_hba.conf line that admits all users from this machine and
 // where to add it, or advice on a client certificate. Returns nullopt if the refusal has another cause, or if `server`

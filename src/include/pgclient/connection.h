@@ -5,6 +5,7 @@
 // connect_options() is the list of libpq keywords for all logins that the configuration describes.
 #pragma once
 
+#include "common/c_handle.h"
 #include "common/result.h"
 #include "config/config.h"
 #include "pgclient/conninfo.h"
@@ -13,7 +14,6 @@
 #include <chrono>
 #include <cstdint>
 #include <libpq-fe.h>
-#include <memory>
 #include <span>
 #include <string>
 #include <string_view>
@@ -45,9 +45,6 @@ struct ServerTls {
     std::string cert = {};
     std::string key = {};
     bool operator==(const ServerTls &) const = default;
-
-    const char *mode_name() const; // the mode as a value of libpq's sslmode
-    std::string key_name() const;  // a file name under which libpq can read the private key
 };
 ServerTls tls_to(const BackendConfig &server);
 
@@ -114,11 +111,7 @@ class SessionOptions {
 // Returns pointers to `values`, as libpq takes the parameters of a statement.
 std::vector<const char *> c_strings(std::span<const std::string> values);
 
-struct ReleaseLibpq {
-    void operator()(PGconn *connection) const { PQfinish(connection); }
-    void operator()(PGresult *result) const { PQclear(result); }
-};
-using LibpqAnswer = std::unique_ptr<PGresult, ReleaseLibpq>;
+using LibpqAnswer = CHandle<PGresult, PQclear>;
 
 // In these functions SQL NULL becomes an empty string.
 using Rows = std::vector<std::vector<std::string>>;
@@ -165,7 +158,7 @@ class PgConnection {
     bool read_idle_input() { return PQconsumeInput(get()) != 0 && PQstatus(get()) == CONNECTION_OK; }
 
   private:
-    std::unique_ptr<PGconn, ReleaseLibpq> connection_;
+    CHandle<PGconn, PQfinish> connection_;
     State state_ = State::closed;
 };
 
@@ -188,9 +181,9 @@ class ServerLink {
         : connection_(std::move(connection)), address_(std::move(address)) {}
 
     // Runs one statement with text values for $1, $2, …
-    Result<Rows> ask(const std::string &statement, const std::vector<std::string> &values = {}) const;
+    Result<Rows> query(const std::string &statement, const std::vector<std::string> &values = {}) const;
     // Runs several statements as one transaction, unless they contain their own BEGIN and COMMIT.
-    Status run(const std::string &script) const;
+    Status run_script(const std::string &script) const;
 
     explicit operator bool() const { return connection_.get() != nullptr; }
     const ServerAddress &address() const { return address_; } // as reached from this machine

@@ -1,4 +1,5 @@
-// logins.h: the users that pgbalancer logs in to servers as, and the privileges that the user for operations needs.
+// logins.h: the logins that pgbalancer itself uses on the servers: which user serves which purpose, how a login and its
+// privileges are tested, and how a password is obtained from password_command.
 #pragma once
 
 #include "common/auth_crypto.h"
@@ -20,7 +21,7 @@ struct ServerLogin {
     std::string user; // if empty, the operating system user is used
     std::string password;
     std::string database;
-    std::string password_socket = {}; // the socket to ask for the password (asked_password.h); if empty, use `password`
+    std::string password_socket = {}; // the socket to ask for the password (see below); if empty, use `password`
     bool operator==(const ServerLogin &) const = default;
 };
 
@@ -34,12 +35,7 @@ ServerLogin login_for(LoginPurpose purpose, const Config &config, const BackendC
 // Returns true if the login is used. For example, sampling may be off, or a single server may need no failover.
 bool needs_login(LoginPurpose purpose, const Config &config, const BackendConfig &backend);
 
-// Returns SQL that tests whether the current user may point a standby to another primary.
-const char *right_to_configure_question(int server_version);
-
-// PART
-// checks that a server accepts all logins that pgbalancer needs, with the necessary privileges. Lists
-// these logins and interprets the server's answers.
+// ---- Testing a login ----
 
 // One login, with all purposes that pgbalancer uses it for.
 struct NeededLogin {
@@ -67,11 +63,10 @@ LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_pro
 LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
                        std::chrono::milliseconds patience);
 
-// PART
-// requests a password that password_command prints, for a login to a server.
+// ---- password_command ----
 //
-// One process runs the command and caches its output (main/process/password_desk.h). Any other process asks it through
-// a socket in work_dir. AskedPassword does not block: its caller waits until fd() is readable.
+// One process runs the command and caches its output (PasswordService in src/main/process). Any other process asks it
+// through a socket in work_dir. AskedPassword does not block: its caller waits until fd() is readable.
 
 // The login for which password_command is asked to print a password.
 struct PasswordQuestion {

@@ -1,5 +1,4 @@
-// server_queries.h: queries for a server's role, timeline and WAL positions, by which a failover chooses the new
-// primary.
+// server_queries.h: queries that several processes send to a server, and the parsers of their results.
 #pragma once
 
 #include "common/result.h"
@@ -14,9 +13,9 @@
 
 namespace pgbalancer {
 
-// This query needs a superuser, or a user who may list the server's WAL files. It also tests the right to promote.
+// The query for a server's role, timeline and WAL positions, by which a failover chooses the new primary.
+// It needs a superuser, or a user who may list the server's WAL files. It also tests the right to promote.
 extern const char *const kStandingQuestion;
-
 // Parses the single result row of kStandingQuestion. Returns nullopt if the row is malformed.
 std::optional<ServerStanding> read_standing(std::span<const std::string> row);
 
@@ -25,12 +24,11 @@ extern const char *const kTimelinesQuestion;
 // Parses one result row of kTimelinesQuestion, given as the text of each column.
 TimelineEnd read_timeline_end(std::span<const std::string> row);
 
-// PART
-// the query for a server's role memberships, and the parser of its result.
+// Returns SQL that tests whether the current user may point a standby to another primary.
+const char *right_to_configure_question(int server_version);
 
-// This query needs no privilege other than CONNECT.
+// The query for a server's role memberships. It needs no privilege other than CONNECT.
 extern const char *const kRoleMembersQuestion;
-
 // Parses the result, whose status must be PGRES_TUPLES_OK. Returns nullopt if it has the wrong number of columns.
 std::optional<RoleMembers> read_role_members(const PGresult &answer);
 

@@ -1,7 +1,5 @@
-// server_text.h: what the error of a failed login says about the server. Pure.
-//
-// libpq gives no SQLSTATE for an error during connection, only its text; with PQERRORS_VERBOSE that text has the
-// SQLSTATE in a place that no translation changes: "FATAL:  57P03: the database system is starting up".
+// server_text.h: reads and writes PostgreSQL's small text formats: error messages, WAL positions, versions, SQL
+// constants and synchronous_standby_names. Pure.
 #pragma once
 
 #include "shm/layout.h"
@@ -15,43 +13,32 @@
 
 namespace pgbalancer {
 
-// Returns the five-character SQLSTATE in the message, or an empty text if the error did not come from a server.
+// Returns the five-character SQLSTATE in the message, or an empty text if the error did not come from a server. libpq
+// gives no SQLSTATE for an error during connection, only its text; with PQERRORS_VERBOSE that text has the SQLSTATE in
+// a place that no translation changes: "FATAL:  57P03: the database system is starting up".
 std::string_view find_sqlstate(std::string_view libpq_message);
-
 // Returns `failed` for an empty SQLSTATE, `starting` if the server is starting or stopping, and otherwise `alive`.
 ProbeOutcome classify_refusal(std::string_view sqlstate);
-
 // Returns true if the server, the database or the role has reached its connection limit (53300).
 bool has_too_many_connections(std::string_view libpq_message);
-
 // Returns the message as one line for display, without its LOCATION line and without raw control characters.
 std::string tidy_message(std::string_view libpq_message);
 
-// PART
-// converts WAL positions to and from PostgreSQL's text form (pg_lsn), such as "16/B374D848". Pure.
-
+// These convert a WAL position to and from the text form of pg_lsn, such as "16/B374D848".
 std::string lsn_text(uint64_t lsn);
 std::optional<uint64_t> parse_lsn(std::string_view text);
-
-// PART
-// converts PostgreSQL versions between text and the format of server_version_num. Pure.
 
 // Converts "16.4", "16" or "9.6.24" to a server_version_num. Returns nullopt if the text is not a valid version.
 std::optional<int32_t> version_number(std::string_view text);
 // Converts a server_version_num to text, such as "16.4".
 std::string version_name(int32_t number);
 
-// PART
-// quotes values and names for use in SQL statements. Pure.
-
 // Quotes `text` as a string constant that is valid with any value of standard_conforming_strings.
 std::string sql_literal(std::string_view text);
 // Quotes `name` as an identifier.
 std::string sql_name(std::string_view name);
 
-// PART
-// the value of synchronous_standby_names, as PostgreSQL reads it. Pure.
-
+// The value of synchronous_standby_names, as PostgreSQL reads it.
 struct SynchronousNames {
     uint32_t needed = 0;            // number of standbys that a commit waits for; 0 if replication is asynchronous
     std::vector<std::string> names; // "*" stands for any name

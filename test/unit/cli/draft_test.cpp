@@ -1,6 +1,6 @@
 // What `pgbalancer init` writes, and where it looks for standbys.
-#include "cli/setup/config_files.h"
 #include "cli/setup/cluster_search.h"
+#include "cli/setup/config_files.h"
 #include "cli/setup/roles.h"
 #include "pgclient/server_text.h"
 
@@ -31,7 +31,7 @@ std::string drafted(const std::string &text, const std::vector<ServerPortrait> &
 
 bool has(const std::string &text, const char *part) { return text.find(part) != std::string::npos; }
 
-TEST(what_is_there_stays_in_its_place) {
+TEST(existing_settings_stay_in_place) {
     const std::string by_hand = "# mine\nbackend_hostname1 = db2 # the second\nbackend_weight1=0.5\nport = 6432";
     const std::string text =
         drafted(by_hand, {server("db1", 5432), server("db2", 5432, "s2"), server("db3", 5433, "s3")});
@@ -43,19 +43,19 @@ TEST(what_is_there_stays_in_its_place) {
                         text.c_str());
 }
 
-TEST(mistakes_are_told_with_their_lines) {
+TEST(errors_are_reported_with_their_lines) {
     const auto present = understand_configuration(kPath, "port = 6432\nporrt = 1\n");
     assert_false(static_cast<bool>(present));
     assert_true(has(present.error().message, "pgbalancer.conf:2: error: "));
 }
 
-TEST(one_name_for_several_is_none) {
+TEST(a_shared_application_name_is_not_written) {
     const std::string text =
         drafted("", {server("db1", 5432), server("db2", 5432, "walreceiver"), server("db3", 5432, "walreceiver")});
     assert_false(has(text, "application_name"));
 }
 
-TEST(who_is_decided_by_others_is_not_promoted) {
+TEST(nodes_of_another_manager_are_never_promoted) {
     const std::string text = drafted("", {server("db1", 5432), server("db2", 5432, "s2")}, "repmgr");
     assert_true(has(text, "repmgr") && has(text, "backend_flag0 = 'DISALLOW_TO_FAILOVER'") &&
                 has(text, "backend_flag1 = 'DISALLOW_TO_FAILOVER'"));
@@ -85,7 +85,7 @@ TEST(standbys_are_looked_for_where_they_may_be) {
     assert_true(places_of_replica(primary, {.host = "", .name = "s2"}).empty());
 }
 
-TEST(roles_are_made_with_what_is_needed) {
+TEST(the_role_script_creates_only_the_needed_roles) {
     const std::string all = role_script(
         {.user = "u", .user_verifier = "SCRAM-1", .admin = "a", .admin_verifier = "SCRAM-2", .asks_passwords = true});
     assert_true(has(all, "ALTER ROLE \"u\" LOGIN PASSWORD 'SCRAM-1'") && has(all, "ALTER ROLE \"a\" LOGIN SUPERUSER") &&

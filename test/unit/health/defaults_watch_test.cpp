@@ -1,4 +1,4 @@
-// Whose pooled connections are outdated, by what the primary says now and said before.
+// Which roles and databases have changed their defaults between two answers of the primary.
 #include "health/defaults_watch.h"
 
 #include <algorithm>
@@ -14,7 +14,7 @@ Changed sorted(Changed changed) {
     return changed;
 }
 
-TEST(whose_defaults_have_changed) {
+TEST(changed_defaults_are_found_by_name) {
     const DefaultsByName before{{"", {0, 1}}, {"app", {10, 2}}, {"db", {0, 3}}, {"gone", {11, 4}}, {"anew", {12, 5}}};
     const DefaultsByName now{{"", {0, 1}}, {"app", {10, 9}}, {"db", {0, 3}}, {"new", {14, 7}}, {"anew", {13, 8}}};
     assert_true(changed_defaults(before, before).empty());

@@ -1,4 +1,4 @@
-// What GET /cluster says, from Patroni 2 to 4, in the middle of things, and from what is no Patroni.
+// The parser of GET /cluster: responses of Patroni 2 to 4, during a failover, and from other programs.
 #include "health/discovery.h"
 
 #include "ipc/control_message.h"
@@ -25,7 +25,7 @@ std::string text_of(std::string_view body) {
     return text + "| " + std::to_string(answer->timeline) + (answer->complete ? " complete" : " partial");
 }
 
-TEST(answers) {
+TEST(patroni_responses_are_parsed) {
     const struct {
         const char *what;
         const char *body;
@@ -88,7 +88,7 @@ TEST(answers) {
     }
 }
 
-TEST(more_members_than_a_cluster_has) {
+TEST(too_many_members_make_a_response_incomplete) {
     std::string body = R"({"members": [{"name": "leader", "role": "leader", "host": "h"})";
     for (int i = 0; i < 1000; i++) {
         body += R"(, {"name": "m)" + std::to_string(i) + R"(", "role": "replica", "host": "h"})";

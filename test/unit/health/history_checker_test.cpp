@@ -30,7 +30,7 @@ struct Pair {
     }
 };
 
-TEST(positions_tell_without_any_right) {
+TEST(positions_give_a_verdict_without_privileges) {
     Pair behind(1);
     assert_true(behind.sample(500, 1000) == HistoryVerdict::unknown);
     assert_true(behind.sample(600, 1000) == HistoryVerdict::unknown); // it may receive from the old primary

@@ -1,4 +1,5 @@
-// When a node is looked at again.
+// Health checks: their schedule, the probe against a scripted server that answers, refuses, hangs or goes away, and
+// what NodeChecker reports.
 #include "health/node_checker.h"
 #include "pgclient/connection.h"
 #include "unit/health/scripted_server.h"
@@ -16,7 +17,7 @@ constexpr CheckSettings kRetries{.period = 2000ms, .max_retries = 2, .retry_dela
 constexpr CheckSettings kPatient{.period = 2000ms, .max_retries = 100, .retry_delay = 300ms};
 constexpr CheckSettings kHasty{.period = 100ms, .max_retries = 0, .retry_delay = 0ms};
 
-TEST(plans) {
+TEST(the_next_probe_is_planned_by_the_outcome) {
     const struct {
         const char *what;
         ProbeOutcome outcome;
@@ -49,14 +50,14 @@ TEST(plans) {
     }
 }
 
-TEST(suspicions_make_one_check) {
+TEST(a_burst_of_failure_reports_causes_one_check) {
     assert_int_equal(delay_of_suspicion(0ms).count(), 100);
     assert_int_equal(delay_of_suspicion(40ms).count(), 60);
     assert_int_equal(delay_of_suspicion(100ms).count(), 0);
     assert_int_equal(delay_of_suspicion(24h).count(), 0);
 }
 
-TEST(new_connections_are_tried) {
+TEST(a_test_login_is_due_periodically_and_after_failures) {
     const struct {
         const char *what;
         LoginRecord record;
@@ -79,39 +80,28 @@ TEST(new_connections_are_tried) {
     assert_true(outcome_of_silence(true) == ProbeOutcome::alive);
 }
 
-// PART
-// The probe against servers that answer, refuse, talk nonsense, hang or go away. The server is a script in the same
-// event loop: it sends fixed bytes when something arrives.
-
-struct Fixture : NodeProbe::Owner {
+struct ProbeFixture {
     EventLoop loop;
     ScriptedServer server{loop};
-    NodeProbe probe{loop, *this};
     NodeProbeResult result;
-    bool done = false;
     bool lost = false;
-
-    void on_probe_result(const NodeProbeResult &r) override {
-        result = r;
-        done = true;
-    }
-    void on_probe_connection_lost() override { lost = true; }
+    NodeProbe probe{loop, [this](const NodeProbeResult &seen) { result = seen; }, [this] { lost = true; }};
 
     ProbeOutcome run(std::deque<std::string> script, std::chrono::milliseconds timeout = 5s,
                      const std::string &user = "health") {
         server.script = std::move(script);
-        done = false;
+        result = {};
         probe.start({.host = "127.0.0.1", .port = server.port, .user = user, .password = {}, .database = "postgres"},
                     timeout);
-        const bool at_once = done;
-        while (!done && loop.turn()) {
+        const bool at_once = result.outcome != ProbeOutcome::none;
+        while (result.outcome == ProbeOutcome::none && loop.turn()) {
         }
         return at_once ? ProbeOutcome::none : result.outcome;
     }
 };
 
 TEST(a_servers_role_is_learnt_over_one_connection) {
-    Fixture f;
+    ProbeFixture f;
     const ProbeOutcome first = f.run({kLoggedIn, answer("t")});
     const bool standby = f.result.in_recovery;
     const int version = f.result.server_version;
@@ -123,50 +113,34 @@ TEST(a_servers_role_is_learnt_over_one_connection) {
     assert_int_equal(f.server.connections, 1);
 }
 
-TEST(refusals_tell_the_living_from_the_starting) {
+TEST(failed_logins_and_queries_are_classified) {
     const struct {
         const char *what;
-        std::string reply;
+        std::deque<std::string> script;
         ProbeOutcome outcome;
     } cases[] = {
-        {"starting", error("57P03", "the database system is starting up"), ProbeOutcome::starting},
-        {"too many clients", error("53300", "sorry, too many clients already"), ProbeOutcome::alive},
-        {"no such role", error("28000", "role \"health\" does not exist"), ProbeOutcome::alive},
-        {"wants a password we do not have", frame('R', length32(3)), ProbeOutcome::alive},
-        {"hangs up", kHangUp, ProbeOutcome::failed},
-        {"is not PostgreSQL", "HTTP/1.1 400 Bad Request\r\n\r\n", ProbeOutcome::failed},
+        {"starting", {error("57P03", "the database system is starting up")}, ProbeOutcome::starting},
+        {"too many clients", {error("53300", "sorry, too many clients already")}, ProbeOutcome::alive},
+        {"no such role", {error("28000", "role \"health\" does not exist")}, ProbeOutcome::alive},
+        {"wants a password we do not have", {frame('R', length32(3))}, ProbeOutcome::alive},
+        {"hangs up", {kHangUp}, ProbeOutcome::failed},
+        {"is not PostgreSQL", {"HTTP/1.1 400 Bad Request\r\n\r\n"}, ProbeOutcome::failed},
+        {"neither yes nor no", {kLoggedIn, answer("maybe")}, ProbeOutcome::alive},
+        {"shut down just now", {kLoggedIn, error("57P01", "terminating connection")}, ProbeOutcome::starting},
+        {"nothing but ready", {kLoggedIn, kReadyForQuery}, ProbeOutcome::failed},
+        {"hangs up after the login", {kLoggedIn, kHangUp}, ProbeOutcome::failed},
     };
     for (const auto &c : cases) {
-        Fixture f;
-        const ProbeOutcome outcome = f.run({c.reply});
+        ProbeFixture f;
+        const ProbeOutcome outcome = f.run(c.script);
         if (outcome != c.outcome || f.result.error.empty()) {
             fail_msg("%s: %d, \"%s\"", c.what, static_cast<int>(outcome), f.result.error.c_str());
         }
     }
 }
 
-TEST(answers_that_are_none) {
-    const struct {
-        const char *what;
-        std::string reply;
-        ProbeOutcome outcome;
-    } cases[] = {
-        {"neither yes nor no", answer("maybe"), ProbeOutcome::alive},
-        {"shut down just now", error("57P01", "terminating connection"), ProbeOutcome::starting},
-        {"nothing but ready", kReadyForQuery, ProbeOutcome::failed},
-        {"hangs up", kHangUp, ProbeOutcome::failed},
-    };
-    for (const auto &c : cases) {
-        Fixture f;
-        const ProbeOutcome outcome = f.run({kLoggedIn, c.reply});
-        if (outcome != c.outcome) {
-            fail_msg("%s: %d, \"%s\"", c.what, static_cast<int>(outcome), f.result.error.c_str());
-        }
-    }
-}
-
-TEST(the_history_of_a_servers_data) {
-    Fixture f;
+TEST(the_probe_reads_system_identifier_and_timeline) {
+    ProbeFixture f;
     f.run({kLoggedIn, answer({"f", "7720152938547856162", "0000000A0000000000000004", "9", "", ""})});
     const NodeProbeResult primary = f.result;
     f.run({answer({"t", "7720152938547856162", "", "3", "4711", "streaming"})});
@@ -182,9 +156,9 @@ TEST(the_history_of_a_servers_data) {
     assert_true(nonsense.timeline == 0 && nonsense.receiver_pid == 0 && nonsense.streaming == false);
 }
 
-TEST(who_may_not_know_it_still_learns_the_role) {
+TEST(an_unprivileged_user_still_learns_the_role) {
     const std::string denied = error("42501", "permission denied for function pg_control_system") + kReadyForQuery;
-    Fixture f;
+    ProbeFixture f;
     const ProbeOutcome first = f.run({kLoggedIn, denied, answer("t")});
     const ProbeOutcome second = f.run({answer("t")}); // not asked for more again
     const ProbeOutcome nothing = f.run({denied});
@@ -192,18 +166,17 @@ TEST(who_may_not_know_it_still_learns_the_role) {
     assert_true(second == ProbeOutcome::answered && nothing == ProbeOutcome::alive);
 }
 
-TEST(nobody_there) {
-    Fixture f;
+TEST(a_refused_connection_fails_the_probe) {
+    ProbeFixture f;
     f.server.stop_listening();
-    const ProbeOutcome outcome = f.run({});
-    assert_true(outcome == ProbeOutcome::failed);
+    assert_true(f.run({}) == ProbeOutcome::failed);
     assert_non_null(strstr(f.result.error.c_str(), "refused"));
 }
 
-TEST(silence_ends_with_the_time_out) {
-    Fixture login;
+TEST(a_silent_server_times_out) {
+    ProbeFixture login;
     const ProbeOutcome during_login = login.run({""}, 50ms);
-    Fixture query;
+    ProbeFixture query;
     const ProbeOutcome during_query = query.run({kLoggedIn, ""}, 50ms);
     const std::string why = query.result.error;
     // Whatever the hung connection was in, the next probe begins anew.
@@ -216,7 +189,7 @@ TEST(silence_ends_with_the_time_out) {
 
 // A restart between two probes: the dead connection says nothing about the server.
 TEST(a_kept_connection_that_died_is_not_held_against_the_server) {
-    Fixture f;
+    ProbeFixture f;
     const ProbeOutcome first = f.run({kLoggedIn, answer("f")});
     const ProbeOutcome second = f.run({kHangUp, kLoggedIn, answer("f")});
     const ProbeOutcome third = f.run({error("57P01", "terminating connection"), kLoggedIn, answer("t")});
@@ -227,7 +200,7 @@ TEST(a_kept_connection_that_died_is_not_held_against_the_server) {
 }
 
 TEST(a_connection_lost_between_probes_is_noticed) {
-    Fixture f;
+    ProbeFixture f;
     const ProbeOutcome first = f.run({kLoggedIn, answer("f")});
     f.server.close_clients();
     while (!f.lost && f.loop.turn()) {
@@ -239,14 +212,14 @@ TEST(a_connection_lost_between_probes_is_noticed) {
 }
 
 TEST(another_user_means_another_connection) {
-    Fixture f;
+    ProbeFixture f;
     const ProbeOutcome first = f.run({kLoggedIn, answer("f")});
     const ProbeOutcome second = f.run({kLoggedIn, answer("f")}, 5s, "other");
     assert_true(first == ProbeOutcome::answered && second == ProbeOutcome::answered);
     assert_int_equal(f.server.connections, 2);
 }
 
-TEST(the_environment_does_not_lead_elsewhere) {
+TEST(libpq_environment_variables_are_removed) {
     setenv("PGHOSTADDR", "192.0.2.1", 1);
     setenv("PGOPTIONS", "-c nonsense", 1);
     forget_libpq_environment();
@@ -254,37 +227,20 @@ TEST(the_environment_does_not_lead_elsewhere) {
     assert_null(getenv("PGOPTIONS"));
 }
 
-// PART
-// A node's checks: retries, statistics, suspicion, and what is reported.
-
-struct Fixture : NodeChecker::Owner {
-    EventLoop loop;
-    ScriptedServer server{loop};
-    SharedState shared =
-        std::move(*SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 1}));
-    Config config;
-    AddressBook addresses{loop, [](int) {}};
+struct Fixture : ScriptedNode, NodeChecker::Owner {
     std::unique_ptr<NodeChecker> checker;
     int reports = 0;
     int concluded = 0;
     bool channel_full = false;
 
-    explicit Fixture(std::deque<std::string> script, int retries = 0, std::chrono::milliseconds period = 1h) {
-        server.script = std::move(script);
-        config.backends.resize(1);
-        config.backends[0].hostname = "127.0.0.1";
-        config.backends[0].port = server.port;
-        config.backends[0].health_check_user = "health";
+    explicit Fixture(std::deque<std::string> script, int retries = 0, std::chrono::milliseconds period = 1h)
+        : ScriptedNode(std::move(script)) {
         config.backends[0].health_check_period = period;
         config.backends[0].health_check_max_retries = retries;
         config.backends[0].health_check_retry_delay = 1ms;
         restart();
     }
-    void restart() {
-        addresses.configure(config);
-        checker =
-            std::make_unique<NodeChecker>(loop, shared, addresses, config, 0, static_cast<NodeChecker::Owner &>(*this));
-    }
+    void restart() { checker = std::make_unique<NodeChecker>(loop, shared, addresses, config, 0, *this); }
 
     bool report(int) override {
         reports += channel_full ? 0 : 1;
@@ -292,15 +248,12 @@ struct Fixture : NodeChecker::Owner {
     }
     void on_check_concluded() override { concluded++; }
 
-    // The observation after that many checks, and nothing if the loop came to rest before.
+    // Runs the loop until that many checks have ended, and returns the published observation.
     NodeObservation after(int checks) {
         while (concluded < checks && loop.turn()) {
         }
         NodeObservation seen;
-        if (!shared.read_observation(0, seen)) {
-            seen.outcome = ProbeOutcome::none;
-        }
-        return seen;
+        return shared.read_observation(0, seen) ? seen : NodeObservation{};
     }
 };
 
@@ -338,7 +291,7 @@ TEST(a_retry_that_succeeds_is_a_success) {
     assert_int_equal(seen.failures, 0);
 }
 
-TEST(only_news_is_reported) {
+TEST(only_changes_are_reported) {
     Fixture f({kLoggedIn, answer("f"), answer("f"), answer("f"), answer("t")}, 0, 1ms);
     f.after(3);
     const int for_the_same = f.reports;
@@ -347,7 +300,7 @@ TEST(only_news_is_reported) {
     assert_int_equal(f.reports, 2);
 }
 
-TEST(what_could_not_be_reported_is_offered_again) {
+TEST(a_failed_report_is_repeated) {
     Fixture f({kLoggedIn, answer("f"), answer("f"), answer("f")}, 0, 1ms);
     f.after(1);
     f.channel_full = true;
@@ -360,7 +313,7 @@ TEST(what_could_not_be_reported_is_offered_again) {
     assert_int_equal(f.reports, 2);
 }
 
-// Periods of an hour: what happens is the suspicion's doing.
+// The period is an hour, so only suspect() can cause the second check.
 TEST(suspicion_brings_a_check_forward) {
     Fixture f({kLoggedIn, answer("f"), answer("t")});
     f.after(1);
@@ -373,8 +326,8 @@ TEST(suspicion_brings_a_check_forward) {
     assert_int_equal(f.server.connections, 2); // the one that it keeps, and one to see whether it is let in
 }
 
-// Silence, and what a postmaster says that cannot fork.
-TEST(who_answers_may_take_no_new_connections) {
+// The test login gets no answer, or the error of a postmaster that cannot fork.
+TEST(a_server_that_answers_may_refuse_new_connections) {
     for (const std::string &refusal : {std::string(), "Ecould not fork\n" + std::string(1, '\0')}) {
         Fixture f({kLoggedIn, answer("f")});
         const bool before = f.after(1).refuses_logins;
@@ -398,13 +351,13 @@ TEST(who_answers_may_take_no_new_connections) {
     }
 }
 
-TEST(a_reason_of_its_own_is_no_refusal) {
+TEST(a_full_server_does_not_count_as_refusing_logins) {
     Fixture f({kLoggedIn, answer("f")});
     f.after(1);
     f.server.script = {answer("f"), error("53300", "sorry, too many clients already"), answer("f")};
     f.checker->suspect();
     f.after(2);
-    while (!f.server.script.empty() && f.server.script.size() > 1 && f.loop.turn()) {
+    while (f.server.script.size() > 1 && f.loop.turn()) {
     }
     f.checker->suspect();
     assert_false(f.after(3).refuses_logins);
@@ -412,7 +365,7 @@ TEST(a_reason_of_its_own_is_no_refusal) {
 
 // The kept connection is lost, and a login is not answered: the workers' connections tell whether the server lives. A
 // postmaster that cannot fork has answered.
-TEST(a_login_in_vain_is_no_death_while_others_get_answers) {
+TEST(a_node_is_alive_while_workers_get_answers) {
     const std::string no_fork("Ecould not fork new process for connection: Resource temporarily unavailable\n\0", 78);
     for (int i = 0; i < 4; i++) {
         const bool answers = i % 2 == 0;
@@ -451,17 +404,17 @@ TEST(a_closed_connection_is_suspicious) {
     assert_int_equal(seen.checks, 2);
 }
 
-TEST(a_successor_carries_on) {
+TEST(a_new_checker_continues_the_statistics) {
     Fixture f({kLoggedIn, answer("f")});
     f.after(1);
     f.server.script = {kLoggedIn, answer("f")};
     f.restart();
     const NodeObservation seen = f.after(2);
     assert_int_equal(seen.checks, 2);
-    assert_int_equal(f.reports, 2); // a new process says what it saw first, in case nobody heard the old one
+    assert_int_equal(f.reports, 2); // a new process reports its first check, in case a report was lost
 }
 
-// The health check's own is refused; from then on the one that is not is used.
+// The login of health_check_user is refused. The login that works is then used for later checks too.
 TEST(a_role_is_learnt_by_another_login) {
     const std::string refusal = error("28P01", "password authentication failed");
     Fixture f({refusal, kLoggedIn, answer("t"), answer("t")}, 0, 1ms);

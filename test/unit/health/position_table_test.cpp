@@ -1,4 +1,4 @@
-// How far the primary had written when, and how much of that is remembered.
+// Lag, freshness and the set of synchronous standbys, through idle periods, promotions, restarts and diverged standbys.
 #include "health/position_table.h"
 
 #include <algorithm>
@@ -65,27 +65,17 @@ TEST(a_day_is_remembered_with_an_error_of_a_tenth) {
     assert_in_range(history.size(), 1, PositionHistory::kMaxSamples);
 }
 
-// PART
-// What is told of each node: freshness above all, through log switches, rest, promotions, restarts and diverged
-// standbys.
-
 PositionSample primary_at(uint64_t lsn, int64_t asked_us, uint32_t timeline = 1) {
-    PositionSample sample;
-    sample.asked_us = asked_us;
-    sample.lsn = sample.flushed_lsn = lsn;
-    sample.timeline = timeline;
-    return sample;
+    return {.asked_us = asked_us, .lsn = lsn, .timeline = timeline, .flushed_lsn = lsn};
 }
 
 PositionSample standby_at(uint64_t lsn, int64_t asked_us, uint32_t timeline = 1) {
-    PositionSample sample;
-    sample.asked_us = asked_us;
-    sample.in_recovery = true;
-    sample.lsn = lsn;
-    sample.received_lsn = lsn;
-    sample.timeline = timeline;
-    sample.receiver_pid = 77;
-    return sample;
+    return {.asked_us = asked_us,
+            .in_recovery = true,
+            .lsn = lsn,
+            .timeline = timeline,
+            .received_lsn = lsn,
+            .receiver_pid = 77};
 }
 
 // Node 0 is the primary, 1 and 2 are standbys.
@@ -119,8 +109,8 @@ TEST(a_standby_is_fresh_up_to_a_sample_it_has_replayed) {
     assert_int_equal(c.node(0).lsn, 1500);
 }
 
-// A place in another history says nothing of this one.
-TEST(whose_log_a_position_is_in) {
+// A position on another timeline says nothing about this one.
+TEST(each_position_has_its_timeline) {
     Cluster c;
     const auto timelines = [&c] {
         return std::to_string(c.node(0).timeline) + std::to_string(c.node(1).timeline) +
@@ -188,7 +178,7 @@ TEST(lag_and_delay) {
 }
 
 // It may be a commit with synchronous_commit = off, so the standby is not fresh.
-TEST(what_is_not_flushed_is_no_lag) {
+TEST(unflushed_wal_is_not_lag) {
     Cluster c;
     c.table.take(0, primary_at(8000, 10));
     PositionSample primary = primary_at(9000, 20);
@@ -283,7 +273,7 @@ TEST(the_same_server_on_another_timeline_is_another_primary) {
     assert_int_equal(c.fresh(1), 0);
 }
 
-TEST(a_server_that_was_away_may_be_older) {
+TEST(a_restarted_server_may_be_at_an_earlier_position) {
     Cluster c;
     c.table.take(0, primary_at(1000, 10));
     c.table.take(1, standby_at(1000, 11));
@@ -325,7 +315,7 @@ TEST(states_are_found_by_application_name) {
     assert_true(c.node(2).replication_state.view().empty());
 }
 
-TEST(what_is_received_but_not_replayed_is_told_apart) {
+TEST(received_wal_is_not_fresh_until_replayed) {
     Cluster c;
     PositionSample late = standby_at(500, 11);
     late.received_lsn = 1000;
@@ -336,23 +326,15 @@ TEST(what_is_received_but_not_replayed_is_told_apart) {
     assert_int_equal(c.node(1).received_until_us, 10);
 }
 
-// PART
-// Which standbys have what was acknowledged: as they are lost, come back, are told off and are not known at all.
-
 const std::vector<std::string> kNames = {"server0", "server1", "server2", "server3"};
 
-// The sender's word for a standby that commits wait for, up to where it has flushed.
+// The pg_stat_replication row of a standby that commits wait for.
 WalSenderRow waited_for(const char *name, uint64_t flushed_lsn) {
     return {.application_name = name, .state = "streaming", .sync_state = "quorum", .flushed_lsn = flushed_lsn};
 }
 
-PositionSample primary_at(uint64_t lsn, uint32_t num_sync, std::vector<WalSenderRow> senders, uint32_t timeline = 1) {
-    PositionSample sample;
-    sample.flushed_lsn = lsn;
-    sample.timeline = timeline;
-    sample.num_sync = num_sync;
-    sample.senders = std::move(senders);
-    return sample;
+PositionSample sync_primary(uint64_t lsn, uint32_t num_sync, std::vector<WalSenderRow> senders, uint32_t timeline = 1) {
+    return {.timeline = timeline, .senders = std::move(senders), .num_sync = num_sync, .flushed_lsn = lsn};
 }
 
 // "12/1": nodes 1 and 2, a commit is on one of them.
@@ -380,80 +362,81 @@ void run(const std::vector<Step> &steps, SynchronousSet set = SynchronousSet({})
     }
 }
 
-TEST(one_that_is_lost_counts_until_others_have_what_it_had) {
+TEST(a_lost_standby_stays_a_member_until_others_catch_up) {
     run({
-        {"both are level", primary_at(100, 1, {waited_for("server1", 100), waited_for("server2", 100)}), "12/1"},
-        {"the first lags", primary_at(200, 1, {waited_for("server1", 150), waited_for("server2", 200)}), "12/1"},
-        {"the second is lost", primary_at(210, 1, {waited_for("server1", 150)}), "12/1"},
-        {"still", primary_at(300, 1, {waited_for("server1", 209)}), "12/1"},
-        {"the first has caught up", primary_at(400, 1, {waited_for("server1", 210)}), "1/1"},
-        {"the second is back", primary_at(400, 1, {waited_for("server1", 210), waited_for("server2", 1)}), "12/1"},
+        {"both are level", sync_primary(100, 1, {waited_for("server1", 100), waited_for("server2", 100)}), "12/1"},
+        {"the first lags", sync_primary(200, 1, {waited_for("server1", 150), waited_for("server2", 200)}), "12/1"},
+        {"the second is lost", sync_primary(210, 1, {waited_for("server1", 150)}), "12/1"},
+        {"still", sync_primary(300, 1, {waited_for("server1", 209)}), "12/1"},
+        {"the first has caught up", sync_primary(400, 1, {waited_for("server1", 210)}), "1/1"},
+        {"the second is back", sync_primary(400, 1, {waited_for("server1", 210), waited_for("server2", 1)}), "12/1"},
     });
 }
 
-TEST(while_none_is_there_nothing_changes) {
+TEST(the_set_is_kept_while_no_standby_is_connected) {
     run({
-        {"one", primary_at(100, 1, {waited_for("server2", 100)}), "2/1"},
-        {"it is lost", primary_at(100, 1, {}), "2/1"},
-        {"long ago", primary_at(900, 1, {}), "2/1"},
-        {"another is named in its place", primary_at(900, 1, {waited_for("server1", 100)}), "12/1"},
-        {"and has caught up", primary_at(950, 1, {waited_for("server1", 900)}), "1/1"},
-        {"nobody is waited for any more", primary_at(950, 0, {}), "/0"},
+        {"one", sync_primary(100, 1, {waited_for("server2", 100)}), "2/1"},
+        {"it is lost", sync_primary(100, 1, {}), "2/1"},
+        {"long ago", sync_primary(900, 1, {}), "2/1"},
+        {"another is named in its place", sync_primary(900, 1, {waited_for("server1", 100)}), "12/1"},
+        {"and has caught up", sync_primary(950, 1, {waited_for("server1", 900)}), "1/1"},
+        {"nobody is waited for any more", sync_primary(950, 0, {}), "/0"},
     });
 }
 
-TEST(for_how_many_a_commit_waits) {
+TEST(num_sync_follows_synchronous_standby_names) {
     const auto both = [](uint64_t lsn) { return std::vector{waited_for("server1", lsn), waited_for("server2", lsn)}; };
     run({
-        {"for two", primary_at(100, 2, both(100)), "12/2"},
-        {"for one only", primary_at(200, 1, both(100)), "12/1"},
-        {"for two again: earlier ones are on one", primary_at(300, 2, both(200)), "12/1"},
-        {"those are on both by now", primary_at(400, 2, both(300)), "12/2"},
-        {"one is lost: nothing is acknowledged", primary_at(500, 2, {waited_for("server1", 500)}), "12/2"},
+        {"for two", sync_primary(100, 2, both(100)), "12/2"},
+        {"for one only", sync_primary(200, 1, both(100)), "12/1"},
+        {"for two again: earlier ones are on one", sync_primary(300, 2, both(200)), "12/1"},
+        {"those are on both by now", sync_primary(400, 2, both(300)), "12/2"},
+        {"one is lost: nothing is acknowledged", sync_primary(500, 2, {waited_for("server1", 500)}), "12/2"},
     });
 }
 
-TEST(those_that_are_no_nodes_may_have_it_as_well) {
+TEST(standbys_that_are_not_nodes_lower_num_sync) {
     const auto three = [](uint64_t lsn) {
         return std::vector{waited_for("SERVER1", lsn), waited_for("server2", lsn), waited_for("archive", 100)};
     };
     run({
-        {"two of three", primary_at(100, 2, three(100)), "12/1"},
-        {"the archive is lost", primary_at(200, 2, {waited_for("server1", 200), waited_for("server2", 150)}), "12/1"},
-        {"what it had is on both", primary_at(300, 2, {waited_for("server1", 300), waited_for("server2", 200)}),
+        {"two of three", sync_primary(100, 2, three(100)), "12/1"},
+        {"the archive is lost", sync_primary(200, 2, {waited_for("server1", 200), waited_for("server2", 150)}), "12/1"},
+        {"what it had is on both", sync_primary(300, 2, {waited_for("server1", 300), waited_for("server2", 200)}),
          "12/2"},
     });
 }
 
-// Their positions are those of another history.
-TEST(after_a_promotion) {
+// The standbys' earlier positions belong to the former timeline.
+TEST(the_set_is_kept_after_a_promotion_until_a_standby_catches_up) {
     run({
-        {"before", primary_at(1000, 1, {waited_for("server1", 1000), waited_for("server2", 1000)}), "12/1"},
-        {"nobody follows yet", primary_at(500, 1, {}, 2), "12/1", 1},
-        {"one does", primary_at(500, 1, {waited_for("server2", 400)}, 2), "12/1", 1},
-        {"and has everything", primary_at(600, 1, {waited_for("server2", 500)}, 2), "2/1", 1},
+        {"before", sync_primary(1000, 1, {waited_for("server1", 1000), waited_for("server2", 1000)}), "12/1"},
+        {"nobody follows yet", sync_primary(500, 1, {}, 2), "12/1", 1},
+        {"one does", sync_primary(500, 1, {waited_for("server2", 400)}, 2), "12/1", 1},
+        {"and has everything", sync_primary(600, 1, {waited_for("server2", 500)}, 2), "2/1", 1},
     });
 }
 
-TEST(what_a_predecessor_knew) {
+TEST(the_set_of_a_previous_sampler_is_continued) {
     const SynchronousSet before({.nodes = {false, false, true}, .num_sync = 1});
-    run({{"not level yet", primary_at(100, 2, {waited_for("server1", 50), waited_for("server3", 100)}), "123/1"},
-         {"level", primary_at(100, 2, {waited_for("server1", 100), waited_for("server3", 100)}), "13/2"}},
+    run({{"not level yet", sync_primary(100, 2, {waited_for("server1", 50), waited_for("server3", 100)}), "123/1"},
+         {"level", sync_primary(100, 2, {waited_for("server1", 100), waited_for("server3", 100)}), "13/2"}},
         before);
-    run({{"replication is not synchronous any more", primary_at(100, 0, {}), "/0"}}, before);
+    run({{"replication is not synchronous any more", sync_primary(100, 0, {}), "/0"}}, before);
 }
 
-TEST(doubts) {
+TEST(unknown_synchronous_standbys_cause_a_doubt) {
     const struct {
         const char *what;
         PositionSample sample;
         SynchronousDoubt doubt;
     } cases[] = {
-        {"all is known", primary_at(1, 1, {waited_for("server1", 1)}), SynchronousDoubt::none},
-        {"no standby is there", primary_at(1, 1, {}), SynchronousDoubt::none},
-        {"other names", primary_at(1, 1, {waited_for("pg1", 1), waited_for("pg2", 1)}), SynchronousDoubt::strangers},
-        {"one of two", primary_at(1, 1, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousDoubt::strangers},
-        {"both", primary_at(1, 2, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousDoubt::none},
+        {"all is known", sync_primary(1, 1, {waited_for("server1", 1)}), SynchronousDoubt::none},
+        {"no standby is there", sync_primary(1, 1, {}), SynchronousDoubt::none},
+        {"other names", sync_primary(1, 1, {waited_for("pg1", 1), waited_for("pg2", 1)}), SynchronousDoubt::strangers},
+        {"one of two", sync_primary(1, 1, {waited_for("server1", 1), waited_for("pg2", 1)}),
+         SynchronousDoubt::strangers},
+        {"both", sync_primary(1, 2, {waited_for("server1", 1), waited_for("pg2", 1)}), SynchronousDoubt::none},
     };
     for (const auto &c : cases) {
         SynchronousSet set({});

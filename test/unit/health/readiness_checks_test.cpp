@@ -1,4 +1,4 @@
-// Whether a server lets pgbalancer do its work, and what a refusal is.
+// LoginChecker against a scripted server: which answers count as a refusal or as a missing privilege.
 #include "health/readiness_checks.h"
 
 #include "unit/health/scripted_server.h"
@@ -15,43 +15,19 @@ std::string standing(const char *may_promote = "t") {
     return answer(std::vector<std::string>{"t", "1000", "3", "t", "7", "f", "900", may_promote});
 }
 
-struct LoginFixture {
-    EventLoop loop;
-    ScriptedServer server{loop};
-    SharedState shared =
-        std::move(*SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 1}));
-    Config config;
-    AddressBook addresses{loop, [](int) {}};
+struct LoginFixture : ScriptedNode {
     std::unique_ptr<LoginChecker> checker;
-    TimerEvent tick;
-    TimerEvent end;
-    bool over = false;
 
-    // Two users: the health check's first.
-    explicit LoginFixture(std::deque<std::string> script) {
-        server.script = std::move(script);
-        config.backends.resize(1);
-        config.backends[0].hostname = "127.0.0.1";
-        config.backends[0].port = server.port;
-        config.backends[0].health_check_user = "health";
+    // Two users are configured. The health check's user is tested first.
+    explicit LoginFixture(std::deque<std::string> script) : ScriptedNode(std::move(script)) {
         config.cluster_admin_user = "postgres";
-        addresses.configure(config);
         checker = std::make_unique<LoginChecker>(loop, shared, addresses, config, 0);
     }
-    void on_tick() { over = over || server.script.empty(); }
-    void on_end() { over = true; }
 
-    // When all of the script has been said, and a moment later.
+    // Returns the results a moment after the server has sent its whole script.
     NodeLogins result() {
-        for (const bool last : {false, true}) {
-            over = false;
-            tick.arm<&LoginFixture::on_tick>(loop, 5ms, this, !last);
-            end.arm<&LoginFixture::on_end>(loop, last ? 20ms : 5000ms, this);
-            while (!over && loop.turn()) {
-            }
-        }
-        tick.disarm();
-        end.disarm();
+        run_loop(loop, 5s, [this] { return server.script.empty(); });
+        run_loop(loop, 25ms, [] { return false; });
         NodeLogins logins;
         (void)shared.read_logins(0, logins);
         return logins;
@@ -65,7 +41,7 @@ TEST(each_login_is_tried) {
     for (const LoginPurpose purpose : {LoginPurpose::health, LoginPurpose::positions, LoginPurpose::operations}) {
         assert_true(logins.of(purpose).state == LoginVerdict::accepted);
     }
-    assert_true(logins.of(LoginPurpose::passwords).state == LoginVerdict::unknown); // nobody asks for any
+    assert_true(logins.of(LoginPurpose::passwords).state == LoginVerdict::unknown); // auth_user is not set
     assert_int_equal(f.server.connections, 2); // positions are asked for as the health check's user
     assert_true(logins.standing_monotonic_us > 0);
     assert_int_equal(logins.standing.received_lsn, 1000);
@@ -85,7 +61,7 @@ TEST(a_refusal_ends_when_it_is_corrected) {
     assert_true(corrected.of(LoginPurpose::operations).error.view().empty());
 }
 
-TEST(what_is_no_refusal_changes_nothing) {
+TEST(a_temporary_failure_keeps_the_last_verdict) {
     for (const std::string &other : {error("53300", "sorry, too many clients already"),
                                      error("57P03", "the database system is starting up"), std::string(kHangUp)}) {
         LoginFixture f({kLoggedIn, kWrongPassword});
@@ -118,13 +94,12 @@ TEST(rights_are_needed_for_operations_only) {
 TEST(a_single_server_needs_no_operations) {
     LoginFixture f({kLoggedIn});
     f.config.cluster_admin_user.clear();
-    f.server.script = {kLoggedIn};
     f.checker->configure(f.config);
     assert_true(f.verdict(LoginPurpose::operations) == LoginVerdict::unknown);
     assert_true(f.verdict(LoginPurpose::health) == LoginVerdict::accepted);
 }
 
-TEST(who_asks_for_passwords_must_get_them) {
+TEST(auth_user_must_be_able_to_run_auth_query) {
     const struct {
         std::string login, answer;
         LoginVerdict verdict;
@@ -138,7 +113,7 @@ TEST(who_asks_for_passwords_must_get_them) {
     for (const auto &c : cases) {
         LoginFixture f({kLoggedIn});
         f.config.cluster_admin_user.clear();
-        f.config.auth_user = "health"; // the same as another, and yet a login of its own
+        f.config.auth_user = "health"; // equal to the health check's login, but tested separately
         f.config.auth_query = "SELECT $1";
         f.server.script = {kLoggedIn, c.login};
         if (!c.answer.empty()) {

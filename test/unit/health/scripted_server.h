@@ -1,8 +1,10 @@
-// health_scripted_server.h: a server in the test's own event loop that says fixed things, and the words of a real one.
+// scripted_server.h: a server in the test's own event loop that sends fixed replies, and the messages of a real server.
 #pragma once
 
 #include "common/event_loop.h"
 #include "common/unique_fd.h"
+#include "health/address_book.h"
+#include "shm/shared_state.h"
 
 #include <arpa/inet.h>
 #include <cstdlib>
@@ -44,7 +46,7 @@ inline std::string answer(const std::vector<std::string> &values) {
 inline std::string answer(const std::string &value) { return answer(std::vector{value}); }
 inline constexpr const char *kHangUp = "hang up";
 
-// One entry per thing a client says, over all connections. An empty one keeps silent.
+// `script` has one reply for each message of a client, over all connections. An empty reply means silence.
 class ScriptedServer {
   public:
     explicit ScriptedServer(EventLoop &loop) : loop_(loop), listener_(socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK, 0)) {
@@ -112,5 +114,36 @@ class ScriptedServer {
     IoEvent event_;
     std::vector<std::unique_ptr<Client>> clients_;
 };
+
+// A configuration and shared memory with one node, which is a scripted server.
+struct ScriptedNode {
+    EventLoop loop;
+    ScriptedServer server{loop};
+    SharedState shared =
+        std::move(*SharedState::create({.workers = 1, .max_pool = 1, .sessions_per_worker = 1, .nodes = 1}));
+    Config config;
+    AddressBook addresses{loop, [](int) {}};
+
+    explicit ScriptedNode(std::deque<std::string> script) {
+        server.script = std::move(script);
+        config.backends.resize(1);
+        config.backends[0].hostname = "127.0.0.1";
+        config.backends[0].port = server.port;
+        config.backends[0].health_check_user = "health";
+        addresses.configure(config);
+    }
+};
+
+// Runs the event loop until `is_done` returns true, but at most for `limit`.
+template <class Condition> void run_loop(EventLoop &loop, std::chrono::milliseconds limit, Condition is_done) {
+    struct Limit {
+        bool over = false;
+        void end() { over = true; }
+    } state;
+    TimerEvent timer;
+    timer.arm<&Limit::end>(loop, limit, &state);
+    while (!state.over && !is_done() && loop.turn()) {
+    }
+}
 
 } // namespace pgbalancer::test

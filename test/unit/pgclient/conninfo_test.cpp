@@ -46,7 +46,7 @@ TEST(only_the_address_changes) {
 }
 
 // libpq's own reader, for keywords that it knows.
-TEST(as_libpq_reads_it) {
+TEST(connection_strings_are_parsed_as_libpq_does) {
     const char *const strings[] = {
         "",
         "  \n ",
@@ -111,14 +111,14 @@ TEST(as_libpq_reads_it) {
     assert_true(same);
 }
 
-TEST(what_is_no_connection_string_is_an_error) {
+TEST(a_malformed_connection_string_is_an_error) {
     const auto redirected = redirect_conninfo("host", {"new", 2});
     assert_false(redirected.operator bool());
     assert_string_equal(redirected.error().message.c_str(),
                         "primary_conninfo: missing \"=\" after \"host\" in connection info string");
 }
 
-TEST(addresses) {
+TEST(the_address_is_extracted) {
     const auto named = address_in("host=db port=7 hostaddr=10.0.0.1");
     const auto numeric = address_in("hostaddr=10.0.0.1");
     const auto none = address_in("");

@@ -1,4 +1,4 @@
-// What a server says of how far it has got.
+// The parser of a server's role, timeline and WAL positions.
 #include "pgclient/server_queries.h"
 
 #include <vector>
@@ -7,7 +7,7 @@
 
 using namespace pgbalancer;
 
-TEST(standings) {
+TEST(the_status_row_is_parsed) {
     const std::vector<std::string> row{"t", "50331648", "3", "t", "7300000000000000001", "f", "50331000", "t"};
     const auto standing = read_standing(row);
     assert_true(standing && standing->in_recovery && standing->receives && standing->may_promote);

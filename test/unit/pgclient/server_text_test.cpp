@@ -1,11 +1,11 @@
-// What libpq's text says about a server.
+// PostgreSQL's text formats: libpq's error messages, WAL positions, versions and synchronous_standby_names.
 #include "pgclient/server_text.h"
 
 #include "unit/test.h"
 
 using namespace pgbalancer;
 
-TEST(sqlstates) {
+TEST(the_sqlstate_is_found_and_classified) {
     const struct {
         const char *message;
         const char *sqlstate;
@@ -49,9 +49,6 @@ TEST(a_message_becomes_one_line) {
     assert_string_equal(nothing.c_str(), "");
 }
 
-// PART
-// Positions in the write-ahead log as text and as numbers.
-
 TEST(positions_are_read_as_postgresql_writes_them) {
     const struct {
         const char *text;
@@ -75,52 +72,30 @@ TEST(positions_are_read_as_postgresql_writes_them) {
     assert_string_equal(lsn_text(0x16B374D848).c_str(), "16/B374D848");
 }
 
-// PART
-// Versions of PostgreSQL as people write them.
-
-TEST(versions) {
+TEST(versions_convert_between_text_and_number) {
     struct {
         const char *text;
-        int32_t number; // 0: it is none
-        const char *name = "";
+        int32_t number;
+        const char *name;
     } const cases[] = {
-        {"16.4", 160004, "16.4"},
-        {"16", 160000, "16.0"},
-        {"9.6.24", 90624, "9.6.24"},
-        {"9.5", 90500, "9.5.0"},
-        {"", 0},
-        {"x", 0},
-        {"16.", 0},
-        {".4", 0},
-        {"16.4.1", 0},
-        {"16,4", 0},
-        {"-16", 0},
-        {"0.1", 0},
-        {"16.4 ", 0},
-        {"16.100", 0},
-        {"99999999999", 0},
-        {"9.6.2.4", 0},
-        {"16beta1", 0},
-    };
+        {"16.4", 160004, "16.4"}, {"16", 160000, "16.0"}, {"9.6.24", 90624, "9.6.24"}, {"9.5", 90500, "9.5.0"}};
+    for (const char *text : {"", "x", "16.", ".4", "16.4.1", "16,4", "-16", "0.1", "16.4 ", "16.100", "99999999999",
+                             "9.6.2.4", "16beta1"}) {
+        assert_false(version_number(text).has_value());
+    }
     for (const auto &[text, number, name] : cases) {
-        const std::optional<int32_t> version = version_number(text);
-        if (version.value_or(0) != number || (version && version_name(*version) != name)) {
+        if (version_number(text) != number || version_name(number) != name) {
             fail_msg("\"%s\"", text);
         }
     }
 }
 
-// PART
-// Which standbys satisfy a value of synchronous_standby_names.
-
-struct NamesCase {
-    const char *value;
-    uint32_t needed;
-    std::vector<std::string> names;
-};
-
 TEST(values_are_read_as_postgresql_reads_them) {
-    const std::vector<NamesCase> cases = {
+    const struct {
+        const char *value;
+        uint32_t needed;
+        std::vector<std::string> names;
+    } cases[] = {
         {"", 0, {}},
         {"  ", 0, {}},
         {"a", 1, {"a"}},
@@ -131,7 +106,7 @@ TEST(values_are_read_as_postgresql_reads_them) {
         {"ANY\t2\n(\"db-1\", \"a (b), \"\"c\"\"\")", 2, {"db-1", "a (b), \"c\""}},
         {"\"any\", \"not closed", 1, {"any", "not closed"}},
     };
-    for (const NamesCase &c : cases) {
+    for (const auto &c : cases) {
         const SynchronousNames parsed = parse_synchronous_names(c.value);
         if (parsed.needed != c.needed || parsed.names != c.names) {
             fail_msg("%s", c.value);
