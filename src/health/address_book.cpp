@@ -21,7 +21,7 @@ namespace {
 constexpr auto kPeriod = 10s;
 constexpr auto kSpacing = 1s; // least time between lookups; also the retry interval for an unresolved name
 
-bool needs_looking_up(const std::string &host) {
+bool needs_lookup(const std::string &host) {
     unsigned char address[sizeof(in6_addr)];
     const std::string plain = host.substr(0, host.find('%')); // an IPv6 address may name its interface
     return !host.empty() && host[0] != '/' && inet_pton(AF_INET, host.c_str(), address) != 1 &&
@@ -52,7 +52,7 @@ void AddressBook::configure(const Config &config) {
     }
     for (size_t i = 0; i < entries_.size(); i++) {
         Entry &entry = *entries_[i];
-        const bool wanted = !config.backends[i].removed && needs_looking_up(config.backends[i].hostname);
+        const bool wanted = !config.backends[i].removed && needs_lookup(config.backends[i].hostname);
         const bool is_new = wanted && (!entry.is_name || entry.host != config.backends[i].hostname);
         entry.host = config.backends[i].hostname;
         entry.is_name = wanted;
@@ -61,7 +61,7 @@ void AddressBook::configure(const Config &config) {
             entry.addresses.clear();
         }
         if (is_new) {
-            ask(entry);
+            resolve(entry);
         }
     }
     if (std::ranges::any_of(entries_, &Entry::is_name) && !period_.pending()) {
@@ -69,10 +69,10 @@ void AddressBook::configure(const Config &config) {
     }
 }
 
-void AddressBook::look_again(int node) {
+void AddressBook::resolve_again(int node) {
     Entry &entry = *entries_[static_cast<size_t>(node)];
     if (entry.is_name && monotonic_now() - entry.asked_at >= kSpacing) {
-        ask(entry);
+        resolve(entry);
     }
 }
 
@@ -94,17 +94,17 @@ void AddressBook::prefer(int node, const std::string &address) {
 void AddressBook::on_period() {
     for (const auto &entry : entries_) {
         if (entry->is_name && (entry->addresses.empty() || monotonic_now() - entry->asked_at >= kPeriod)) {
-            ask(*entry);
+            resolve(*entry);
         }
     }
 }
 
-void AddressBook::ask(Entry &entry) {
-    if (entry.asking) {
+void AddressBook::resolve(Entry &entry) {
+    if (entry.resolving) {
         names_.refresh(); // the name servers of the pending lookup may have been replaced
         return;
     }
-    entry.asking = true;
+    entry.resolving = true;
     entry.asked_at = monotonic_now();
     const auto done = [this, &entry, host = entry.host](const DnsClient::Addresses &answer) {
         on_answer(entry, host, answer);
@@ -122,7 +122,7 @@ void AddressBook::on_answer(Entry &entry, const std::string &host, const DnsClie
     } else {
         log_at(LogLevel::debug, "could not resolve host name {}: {}", entry.host, answer.error().message);
     }
-    entry.asking = false;
+    entry.resolving = false;
     if (host != entry.host) {
         return; // the entry's host changed during the lookup; on_period() resolves the new host
     }

@@ -29,7 +29,7 @@ class AddressBook {
     // Takes the host names from `config.backends`, whose indexes identify the nodes. Starts lookups for new names.
     void configure(const Config &config);
     // Resolves a failed node's name again, at most once per second, because the name may have moved to another server.
-    void look_again(int node);
+    void resolve_again(int node);
     // Puts `address`, at which the server has answered, first in the node's address list from now on.
     void prefer(int node, const std::string &address);
 
@@ -56,12 +56,12 @@ class AddressBook {
         std::string preferred;
         bool is_name = false;
         bool answered = false;
-        bool asking = false;
+        bool resolving = false;
         std::chrono::nanoseconds asked_at{0};
     };
     const Entry &entry(int node) const { return *entries_[static_cast<size_t>(node)]; }
     void on_period();
-    void ask(Entry &entry);
+    void resolve(Entry &entry);
     void on_answer(Entry &entry, const std::string &host, const DnsClient::Addresses &answer);
 
     EventLoop &loop_;

@@ -25,7 +25,7 @@ constexpr auto kWatchReopenSpacing = 1s;
 constexpr auto kWatchRefusedSpacing = 10s;
 
 // If more names than this have changed, all connections are renewed. Less than the size of SegmentShm::last_renewals.
-constexpr size_t kMostNames = 32;
+constexpr size_t kMaxChangedNames = 32;
 
 // Returns the pause after a query over `rows` rows. A row takes 1 to 2 µs, so the server uses at most 2 % of a CPU.
 constexpr std::chrono::microseconds pause_after(uint64_t rows) {
@@ -62,7 +62,7 @@ void publish_closed(const DefaultsByName &all, bool Defaults::*is_closed, NameKe
 // ---- The queries ----
 //
 // The queries cover the session defaults of roles and databases (ALTER ROLE|DATABASE … SET), their names and OIDs, and
-// the time of the last configuration reload. They also detect that role memberships have changed; kRoleMembersQuestion
+// the time of the last configuration reload. They also detect that role memberships have changed; kRoleMembersQuery
 // fetches the members.
 //
 // There are two steps, because the check runs constantly and there may be thousands of roles. The first step detects a
@@ -101,7 +101,7 @@ std::string grants_behind_default_roles() {
 uint64_t digest_of_sum(std::string_view sum) { return sum == "0" ? 0 : std::hash<std::string_view>{}(sum); }
 
 // The snapshot comparison does not depend on a row. The server evaluates it first, and reads no rows if it is false.
-std::string prepare_defaults_look() {
+std::string prepare_summary_query() {
     return fmt::format(
         "PREPARE pgbalancer_defaults(pg_catalog.text) AS "
         "SELECT n.snapshot, pg_catalog.pg_conf_load_time(), d.digest, d.rows "
@@ -116,14 +116,14 @@ std::string prepare_defaults_look() {
 }
 
 // Returns the statement of the first step. `snapshot` comes from the previous answer, and is empty if there is none.
-std::string defaults_look(const std::string &snapshot) {
+std::string summary_query(const std::string &snapshot) {
     // The snapshot text came from the server, so it is put into SQL only if it has a snapshot's characters.
     const bool plain = snapshot.find_first_not_of("0123456789:,") == std::string::npos;
     return fmt::format("EXECUTE pgbalancer_defaults('{}')", plain ? snapshot : "");
 }
 
 // A setting for a role in one database (ALTER ROLE … IN DATABASE) is counted under the role's name.
-std::string defaults_rows() {
+std::string defaults_query() {
     return fmt::format(
         "{}, holders(hash, role) AS (SELECT * FROM {} UNION SELECT h.hash, m.member FROM holders h "
         "JOIN pg_catalog.pg_auth_members m ON m.roleid OPERATOR(pg_catalog.=) h.role) "
@@ -146,16 +146,16 @@ std::string defaults_rows() {
 }
 
 // The two parsers take a result whose status is PGRES_TUPLES_OK. They return nullopt if the result is malformed.
-std::optional<DefaultsLook> read_defaults_look(const PGresult &answer) {
+std::optional<DefaultsSummary> parse_defaults_summary(const PGresult &answer) {
     const std::vector<std::string> row = result_single_row(answer);
     if (row.size() != 4 || row[0].empty()) {
         return std::nullopt;
     }
-    return DefaultsLook{
+    return DefaultsSummary{
         .snapshot = row[0], .configuration = row[1], .digest = row[2], .rows = number_or_zero<uint64_t>(row[3])};
 }
 
-std::optional<DefaultsByName> read_defaults_rows(const PGresult &answer) {
+std::optional<DefaultsByName> parse_defaults(const PGresult &answer) {
     constexpr int kColumns = 7;
     if (PQnfields(&answer) != kColumns) {
         return std::nullopt;
@@ -202,8 +202,8 @@ std::vector<ChangedDefaults> changed_defaults(const DefaultsByName &before, cons
 
 bool have_memberships_changed(const DefaultsByName &before, const DefaultsByName &now) {
     const auto of = [](const DefaultsByName &all) {
-        const auto everybody = all.find(std::string());
-        return everybody == all.end() ? 0 : everybody->second.memberships;
+        const auto for_all = all.find(std::string());
+        return for_all == all.end() ? 0 : for_all->second.memberships;
     };
     return of(before) != of(now);
 }
@@ -229,14 +229,14 @@ DefaultsWatch::DefaultsWatch(EventLoop &loop, SharedState &shared, const Address
 
 // Returns the node to query, or -1. Until a primary is known, any node can give the first answer. That answer is older
 // than the workers' first connections, and is later compared with the primary's.
-int DefaultsWatch::whom_to_ask() const {
+int DefaultsWatch::node_to_query() const {
     const int primary = shared_.primary_node();
     const auto nodes = static_cast<int>(config_.backends.size());
     return primary >= 0 ? (primary < nodes ? primary : -1) : known_ || nodes == 0 ? -1 : attempts_ % nodes;
 }
 
 void DefaultsWatch::follow_primary() {
-    const int node = whom_to_ask();
+    const int node = node_to_query();
     std::optional<NodeTarget> target;
     if (node >= 0) {
         target = addresses_.monitoring_target(node, config_);
@@ -286,7 +286,7 @@ void DefaultsWatch::on_open() {
 
 void DefaultsWatch::prepare() {
     fetching_ = false;
-    connection_.query(prepare_defaults_look(), monotonic_now() + timeout_, [this](const PGresult &result) {
+    connection_.query(prepare_summary_query(), monotonic_now() + timeout_, [this](const PGresult &result) {
         prepared_ = connection_.is_idle() && PQresultStatus(&result) == PGRES_COMMAND_OK;
         if (prepared_) {
             check_for_changes();
@@ -298,30 +298,31 @@ void DefaultsWatch::prepare() {
 
 void DefaultsWatch::check_for_changes() {
     fetching_ = false;
-    query(defaults_look(last_.snapshot), read_defaults_look);
+    query(summary_query(last_.snapshot), parse_defaults_summary);
 }
 
 void DefaultsWatch::fetch_defaults() {
     fetching_ = true;
-    query(defaults_rows(), read_defaults_rows);
+    query(defaults_query(), parse_defaults);
 }
 
 void DefaultsWatch::reject(const PGresult &result) {
-    complain(result_error(result));
+    log_error_once(result_error(result));
     connection_.close();
 }
 
-void DefaultsWatch::take(DefaultsLook look) {
-    complaint_.clear();
-    not_before_ = monotonic_now() + std::max<std::chrono::nanoseconds>(kWatchPause, pause_after(look.rows));
-    if (look.configuration != last_.configuration && !std::exchange(last_.configuration, look.configuration).empty()) {
+void DefaultsWatch::take(DefaultsSummary summary) {
+    last_error_.clear();
+    not_before_ = monotonic_now() + std::max<std::chrono::nanoseconds>(kWatchPause, pause_after(summary.rows));
+    if (summary.configuration != last_.configuration &&
+        !std::exchange(last_.configuration, summary.configuration).empty()) {
         shared_.renew(Renewal::configuration);
     }
-    last_.snapshot = std::move(look.snapshot);
-    if (look.digest.empty() || look.digest == last_.digest) {
+    last_.snapshot = std::move(summary.snapshot);
+    if (summary.digest.empty() || summary.digest == last_.digest) {
         return;
     }
-    last_.digest = std::move(look.digest);
+    last_.digest = std::move(summary.digest);
     fetch_defaults();
 }
 
@@ -338,7 +339,7 @@ void DefaultsWatch::take(DefaultsByName now) {
             // Skip new names that no pool uses, because some servers get new roles constantly.
             return one.is_new && !is_pooled(shared_, one.name);
         });
-        if (changed.size() > kMostNames) {
+        if (changed.size() > kMaxChangedNames) {
             changed = {{.name = {}, .other_role = true}};
         }
         for (const ChangedDefaults &one : changed) {
@@ -356,7 +357,7 @@ void DefaultsWatch::take(DefaultsByName now) {
     publish_closed(now, &Defaults::database_is_closed, shared_.closed_databases());
     known_ = std::move(now);
     shared_.note_defaults_digest(digest);
-    query(kRoleMembersQuestion, read_role_members);
+    query(kRoleMembersQuery, parse_role_members);
 }
 
 void DefaultsWatch::take(const RoleMembers &members) {
@@ -372,15 +373,15 @@ void DefaultsWatch::on_failure(const NodeConnection::Failure &failure) {
     attempts_++;
     // Log only refusals. The health check reports a server that does not answer.
     if (failure.is_refusal()) {
-        complain(tidy_message(failure.message));
+        log_error_once(tidy_message(failure.message));
     }
 }
 
-void DefaultsWatch::complain(const std::string &why) {
+void DefaultsWatch::log_error_once(const std::string &why) {
     not_before_ = monotonic_now() + kWatchRefusedSpacing;
-    if (why != complaint_) {
+    if (why != last_error_) {
         log_at(LogLevel::warning, "cannot detect changes to role and database settings on the server: {}", why);
-        complaint_ = why;
+        last_error_ = why;
     }
 }
 

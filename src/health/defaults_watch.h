@@ -37,7 +37,7 @@ struct Defaults {
 using DefaultsByName = std::unordered_map<std::string, Defaults>;
 
 // The result of the frequent query that only detects a change.
-struct DefaultsLook {
+struct DefaultsSummary {
     std::string snapshot;      // the query's transaction snapshot, as text
     std::string configuration; // the time at which the server last read its configuration
     std::string digest;        // hash of all rows; empty if no transaction has ended since the given snapshot
@@ -66,7 +66,7 @@ class DefaultsWatch {
 
   private:
     void on_period();
-    int whom_to_ask() const;
+    int node_to_query() const;
     void follow_primary();
     void on_open();
     void prepare();
@@ -74,10 +74,10 @@ class DefaultsWatch {
     void fetch_defaults();
     template <class Value> void query(const std::string &text, std::optional<Value> (*parse)(const PGresult &));
     void reject(const PGresult &result);
-    void take(DefaultsLook look);
+    void take(DefaultsSummary summary);
     void take(DefaultsByName now);
     void take(const RoleMembers &members);
-    void complain(const std::string &why);
+    void log_error_once(const std::string &why);
     void on_failure(const NodeConnection::Failure &failure);
 
     EventLoop &loop_;
@@ -90,9 +90,9 @@ class DefaultsWatch {
     bool fetching_ = false;                  // the last query was for the defaults or the memberships
     bool prepared_ = false;                  // the statement is prepared on this connection
     int attempts_ = 0; // number of failed or timed-out attempts; selects the next node while there is no primary
-    DefaultsLook last_;
+    DefaultsSummary last_;
     std::optional<DefaultsByName> known_;
-    std::string complaint_; // the last logged error, which is not logged again
+    std::string last_error_; // the last logged error, which is not logged again
     NodeConnection connection_;
     TimerEvent period_;
 };

@@ -20,10 +20,10 @@ using namespace std::chrono_literals;
 namespace {
 
 constexpr auto kTimeout = 3000ms;
-constexpr auto kPatience = 200ms; // how long to wait for the other URLs after the first good answer
-constexpr auto kHurry = 100ms;    // interval between rounds while nodes are changing
+constexpr auto kGracePeriod = 200ms;  // how long to wait for the other URLs after the first good answer
+constexpr auto kFastInterval = 100ms; // interval between rounds while nodes are changing
 // Without new answers, the last reported leader stays valid for this long.
-constexpr auto kTrust = 10s;
+constexpr auto kLeaderValidity = 10s;
 // Size limit for a response. One cluster member takes a few hundred bytes.
 constexpr size_t kMaxResponseBytes = 256 * 1024;
 
@@ -77,7 +77,7 @@ std::optional<DiscoveredNode> read_member(const Json &object) {
     return member;
 }
 
-MembersBody body_of(const PatroniAnswer &answer) {
+MembersBody body_of(const PatroniCluster &answer) {
     MembersBody body{};
     body.complete = answer.complete ? 1 : 0;
     body.leader = answer.leader;
@@ -93,20 +93,20 @@ MembersBody body_of(const PatroniAnswer &answer) {
 
 } // namespace
 
-Result<PatroniAnswer> read_patroni_answer(std::string_view body) {
+Result<PatroniCluster> parse_patroni_cluster(std::string_view body) {
     const auto document = Json::parse(body);
     const Json members = document ? document->member("members") : Json();
     if (!members.is_array()) {
         return Error{document ? "the answer has no list of members" : "the answer is not JSON"};
     }
-    PatroniAnswer answer;
+    PatroniCluster answer;
     int leaders = 0;
-    bool sound = members.size() <= kMostMembers;
+    bool all_valid = members.size() <= kMostMembers;
     for (size_t i = 0; i < std::min(members.size(), kMostMembers); i++) {
         const Json object = members.element(i);
         auto member = read_member(object);
         if (!member || std::ranges::find(answer.members, member->name, &DiscoveredNode::name) != answer.members.end()) {
-            sound = false;
+            all_valid = false;
             continue;
         }
         const std::string_view role = object.member("role").string().value_or("");
@@ -121,7 +121,7 @@ Result<PatroniAnswer> read_patroni_answer(std::string_view body) {
         }
         answer.members.push_back(std::move(*member));
     }
-    answer.complete = sound && leaders == 1;
+    answer.complete = all_valid && leaders == 1;
     answer.leader = leaders == 1 ? answer.leader : -1;
     return answer;
 }
@@ -318,65 +318,65 @@ void Discovery::configure(const Config &config) {
     urls_ = std::move(urls);
     access_ = access;
     timeline_ = 0;
-    asking_ = silent_ = false;
-    told_.clear();
+    in_round_ = silent_ = false;
+    last_sent_.clear();
     answered_at_ = monotonic_now();
     next_.disarm();
-    patience_.disarm();
+    grace_timer_.disarm();
     if (urls_.empty()) {
-        questions_.reset();
+        http_.reset();
         return;
     }
-    if (!questions_) {
-        questions_ = std::make_unique<ParallelHttp>(
-            loop_, [this](size_t server, const Result<std::string> &body) { on_http_answer(server, body); });
+    if (!http_) {
+        http_ = std::make_unique<ParallelHttp>(
+            loop_, [this](size_t server, const Result<std::string> &body) { on_response(server, body); });
     }
-    ask();
+    start_round();
 }
 
-void Discovery::hurry() {
-    again_ = asking_;
-    if (!asking_ && !soon_ && !urls_.empty()) {
+void Discovery::check_soon() {
+    again_ = in_round_;
+    if (!in_round_ && !soon_ && !urls_.empty()) {
         soon_ = true;
-        next_.arm<&Discovery::ask>(loop_, std::min<std::chrono::milliseconds>(kHurry, period_), this);
+        next_.arm<&Discovery::start_round>(loop_, std::min<std::chrono::milliseconds>(kFastInterval, period_), this);
     }
 }
 
-void Discovery::ask() {
-    asking_ = true;
+void Discovery::start_round() {
+    in_round_ = true;
     again_ = soon_ = false;
-    unheard_ = urls_.size();
-    refused_ = 0;
+    pending_urls_ = urls_.size();
+    failed_urls_ = 0;
     best_.reset();
-    complaint_.clear();
-    questions_->start(urls_, access_, kTimeout);
+    last_error_.clear();
+    http_->start(urls_, access_, kTimeout);
 }
 
-void Discovery::on_http_answer(size_t server, const Result<std::string> &body) {
-    unheard_--;
-    auto answer = body ? read_patroni_answer(*body) : Result<PatroniAnswer>(body.error());
+void Discovery::on_response(size_t server, const Result<std::string> &body) {
+    pending_urls_--;
+    auto answer = body ? parse_patroni_cluster(*body) : Result<PatroniCluster>(body.error());
     if (!answer) {
-        refused_++;
-        complaint_ = fmt::format("{}: {}", urls_[server], answer.error().message);
+        failed_urls_++;
+        last_error_ = fmt::format("{}: {}", urls_[server], answer.error().message);
     } else if (!best_ || (answer->complete && !best_->complete) ||
                (answer->complete == best_->complete && answer->timeline > best_->timeline)) {
         best_ = std::move(*answer);
     }
-    if (unheard_ == 0) {
+    if (pending_urls_ == 0) {
         conclude();
-    } else if (best_ && !patience_.pending()) {
-        patience_.arm<&Discovery::conclude>(loop_, kPatience, this);
+    } else if (best_ && !grace_timer_.pending()) {
+        grace_timer_.arm<&Discovery::conclude>(loop_, kGracePeriod, this);
     }
 }
 
 void Discovery::conclude() {
-    patience_.disarm();
-    const bool all = unheard_ == 0 && refused_ == 0;
-    questions_->stop();
-    asking_ = false;
+    grace_timer_.disarm();
+    const bool all = pending_urls_ == 0 && failed_urls_ == 0;
+    http_->stop();
+    in_round_ = false;
     if (best_ && best_->timeline != 0 && best_->timeline < timeline_ && !all) {
         best_.reset();
-        complaint_ = "the Patroni members that answered report an outdated timeline";
+        last_error_ = "the Patroni members that answered report an outdated timeline";
     }
     if (best_) {
         timeline_ = best_->timeline != 0 ? best_->timeline : timeline_;
@@ -384,35 +384,35 @@ void Discovery::conclude() {
         if (std::exchange(silent_, false)) {
             log_at(LogLevel::notice, "backend_discovery: Patroni answers again");
         }
-        tell(body_of(*best_));
+        send_if_changed(body_of(*best_));
     } else {
-        on_silence(complaint_);
+        on_no_answer(last_error_);
     }
     plan_next();
 }
 
-void Discovery::on_silence(const std::string &why) {
+void Discovery::on_no_answer(const std::string &why) {
     if (!std::exchange(silent_, true)) {
         log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: {}",
                why);
     }
-    if (monotonic_now() - answered_at_ >= kTrust) {
-        tell({.complete = 0, .leader = -1, .count = 0, .members = {}});
+    if (monotonic_now() - answered_at_ >= kLeaderValidity) {
+        send_if_changed({.complete = 0, .leader = -1, .count = 0, .members = {}});
     }
 }
 
-void Discovery::tell(const MembersBody &members) {
+void Discovery::send_if_changed(const MembersBody &members) {
     std::string bytes(reinterpret_cast<const char *>(&members), sizeof members);
-    if (bytes != told_ && send_members_(members)) {
-        told_ = std::move(bytes);
+    if (bytes != last_sent_ && send_members_(members)) {
+        last_sent_ = std::move(bytes);
     }
 }
 
 void Discovery::plan_next() {
     if (again_ || (best_ && (best_->leader < 0 || shared_.primary_node() < 0))) {
-        hurry();
+        check_soon();
     } else {
-        next_.arm<&Discovery::ask>(loop_, period_, this);
+        next_.arm<&Discovery::start_round>(loop_, period_, this);
     }
 }
 

@@ -21,7 +21,7 @@
 
 namespace pgbalancer {
 
-struct PatroniAnswer {
+struct PatroniCluster {
     std::vector<DiscoveredNode> members; // without node numbers; a member without a host has no server yet
     int leader = -1;                     // index in `members` of the member that takes writes; -1 if none does
     int64_t timeline = 0;                // the leader's timeline; 0 if unknown
@@ -31,7 +31,7 @@ struct PatroniAnswer {
 
 // Parses the response to Patroni's GET /cluster. Returns an error if `body` is not JSON with a list of members.
 // Everything is validated: the response may come from a Patroni that has lost its state store, or from another program.
-Result<PatroniAnswer> read_patroni_answer(std::string_view body);
+Result<PatroniCluster> parse_patroni_cluster(std::string_view body);
 
 struct HttpAccess {
     std::string user;
@@ -53,14 +53,14 @@ class Discovery {
     // Applies the discovery settings. Starts a round at once if the URLs, the credentials or the CA file have changed.
     void configure(const Config &config);
     // Starts the next round early. Called when a node's state changes, because the members' roles may have changed too.
-    void hurry();
+    void check_soon();
 
   private:
-    void ask();
-    void on_http_answer(size_t server, const Result<std::string> &body);
+    void start_round();
+    void on_response(size_t server, const Result<std::string> &body);
     void conclude();
-    void on_silence(const std::string &why);
-    void tell(const MembersBody &members);
+    void on_no_answer(const std::string &why);
+    void send_if_changed(const MembersBody &members);
     void plan_next();
 
     EventLoop &loop_;
@@ -69,20 +69,20 @@ class Discovery {
     std::vector<std::string> urls_;
     HttpAccess access_;
     std::chrono::milliseconds period_{0};
-    std::unique_ptr<ParallelHttp> questions_; // set while discovery URLs are configured
-    TimerEvent next_;                         // starts the next round
-    TimerEvent patience_;                     // ends the round without the URLs that have not answered yet
-    bool asking_ = false;
+    std::unique_ptr<ParallelHttp> http_; // set while discovery URLs are configured
+    TimerEvent next_;                    // starts the next round
+    TimerEvent grace_timer_;             // ends the round without the URLs that have not answered yet
+    bool in_round_ = false;
     bool again_ = false; // a node changed during this round, so its answers may be outdated
     bool soon_ = false;  // the next round is already scheduled early
-    size_t unheard_ = 0;
-    size_t refused_ = 0;
-    std::optional<PatroniAnswer> best_; // the best answer of this round
-    std::string complaint_;             // why a URL gave no usable answer in this round
-    int64_t timeline_ = 0;              // the timeline of the last accepted answer
+    size_t pending_urls_ = 0;
+    size_t failed_urls_ = 0;
+    std::optional<PatroniCluster> best_; // the best answer of this round
+    std::string last_error_;             // why a URL gave no usable answer in this round
+    int64_t timeline_ = 0;               // the timeline of the last accepted answer
     std::chrono::nanoseconds answered_at_{0};
     bool silent_ = false;
-    std::string told_; // bytes of the last MembersBody sent to the supervisor
+    std::string last_sent_; // bytes of the last MembersBody sent to the supervisor
 };
 
 } // namespace pgbalancer

@@ -28,11 +28,11 @@ namespace {
 using namespace std::chrono_literals;
 
 // The process reports that it is ready when every node has been checked once, or at the latest after this time.
-constexpr auto kFirstLook = 1000ms;
+constexpr auto kReadyTimeout = 1000ms;
 // The reply to a reload waits at most this long for test logins with the new settings.
-constexpr auto kReloadLogins = 2000ms;
-constexpr auto kReloadLook = 5ms;
-constexpr size_t kMostReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
+constexpr auto kReloadLoginTimeout = 2000ms;
+constexpr auto kReloadPollInterval = 5ms;
+constexpr size_t kMaxReloadBytes = 400; // limit for the login problems, so that they fit into the reply to a reload
 
 // Everything that examines one node. PositionSampler, DefaultsWatch and Discovery serve all nodes together.
 struct NodeMonitors {
@@ -56,7 +56,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
 
     int run() {
         forget_libpq_environment();
-        first_look_.arm<&Health::say_ready>(loop_, kFirstLook, this);
+        ready_timer_.arm<&Health::report_ready>(loop_, kReadyTimeout, this);
         check_nodes();
         sample_positions();
         defaults_.emplace(loop_, shared_, addresses_, config_);
@@ -68,25 +68,25 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
     bool report(int node) override {
         NodeObservation seen;
         if (shared_.read_observation(node, seen) && seen.outcome == ProbeOutcome::failed) {
-            addresses_.look_again(node);
+            addresses_.resolve_again(node);
         }
-        discovery_.hurry();
+        discovery_.check_soon();
         for (const auto &[index, monitors] : nodes_) {
-            monitors->history.hurry();
+            monitors->history.check_soon();
         }
         return control_.send_body(ControlType::node_report, NodeBody{.node = node});
     }
 
     void on_check_concluded() override {
         if (std::ranges::all_of(nodes_, [](const auto &node) { return node.second->checker.concluded(); })) {
-            say_ready();
+            report_ready();
         }
     }
 
-    void say_ready() {
-        if (!ready_said_ && control_.send(ControlType::ready)) {
-            ready_said_ = true;
-            first_look_.disarm();
+    void report_ready() {
+        if (!ready_reported_ && control_.send(ControlType::ready)) {
+            ready_reported_ = true;
+            ready_timer_.disarm();
         }
     }
 
@@ -120,7 +120,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
                 monitors.checker.configure(config_);
                 monitors.history.configure();
                 monitors.logins.configure(config_);
-                monitors.conditions.ask_again();
+                monitors.conditions.query_again();
             } else {
                 nodes_.emplace(index,
                                std::make_unique<NodeMonitors>(loop_, shared_, addresses_, config_, index, *this));
@@ -134,7 +134,7 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
             monitors.checker.configure(config_);
             monitors.checker.suspect();
             monitors.logins.configure(config_);
-            monitors.conditions.ask_again();
+            monitors.conditions.query_again();
         }
         if (positions_) {
             positions_->configure(config_);
@@ -162,8 +162,8 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
 
     void answer_reloads() {
         const auto tries = [](const auto &node) { return node.second->checker.tries_new_settings(); };
-        if (std::ranges::any_of(nodes_, tries) && monotonic_now() - reloaded_at_ < kReloadLogins) {
-            reload_look_.arm<&Health::answer_reloads>(loop_, kReloadLook, this);
+        if (std::ranges::any_of(nodes_, tries) && monotonic_now() - reloaded_at_ < kReloadLoginTimeout) {
+            reload_timer_.arm<&Health::answer_reloads>(loop_, kReloadPollInterval, this);
             return;
         }
         const std::string problems = login_problems();
@@ -189,14 +189,14 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
         }
         return nodes.empty()
                    ? nodes
-                   : shortened(fmt::format("pgbalancer cannot log in to {}: {}", nodes, reason), kMostReloadBytes);
+                   : shortened(fmt::format("pgbalancer cannot log in to {}: {}", nodes, reason), kMaxReloadBytes);
     }
 
     Config config_;
     SharedState &shared_;
     EventLoop loop_;
     ControlChannel control_;
-    TimerEvent first_look_;
+    TimerEvent ready_timer_;
     AddressBook addresses_{loop_, [this](int index) { on_addresses_changed(index); }};
     std::map<int, std::unique_ptr<NodeMonitors>> nodes_; // by index in config_.backends; lacks removed nodes
     std::optional<PositionSampler> positions_;
@@ -206,8 +206,8 @@ class Health final : public NodeChecker::Owner, private ControlLoop {
                          }};
     int reloads_ = 0; // number of reload requests not yet answered
     std::chrono::nanoseconds reloaded_at_{0};
-    TimerEvent reload_look_;
-    bool ready_said_ = false;
+    TimerEvent reload_timer_;
+    bool ready_reported_ = false;
 };
 
 } // namespace

@@ -84,7 +84,7 @@ bool is_checkpoint(std::string_view hex) {
 
 uint64_t next_needed(const StandbyWal &standby) { return std::max(standby.replayed_lsn, standby.received_lsn); }
 
-std::string standby_wal_question() {
+std::string standby_wal_query() {
     return fmt::format(
         "{}SELECT replayed, received, (SELECT {} FROM pg_control_checkpoint()), "
         "(SELECT max(substr(name, 1, 8)) FROM files), {}), current_setting('primary_conninfo'), "
@@ -95,8 +95,8 @@ std::string standby_wal_question() {
         lsn_number("pg_last_wal_replay_lsn()"), lsn_number("pg_last_wal_receive_lsn()"));
 }
 
-// Parses the result of standby_wal_question(). Returns nullopt if `row` is malformed or the server is not a standby.
-std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row) {
+// Parses the result of standby_wal_query(). Returns nullopt if `row` is malformed or the server is not a standby.
+std::optional<StandbyWal> parse_standby_wal(std::span<const std::string> row) {
     if (row.size() != kOwnColumns || number_or_zero<uint64_t>(row[kOwnReplayed]) == 0) {
         return std::nullopt;
     }
@@ -112,7 +112,7 @@ std::optional<StandbyWal> read_standby_wal(std::span<const std::string> row) {
 }
 
 // Returns the query for the primary. Its parameters come from primary_wal_values().
-std::string primary_wal_question() {
+std::string primary_wal_query() {
     return fmt::format("{}SELECT {}, {}{}, {}, {}, EXISTS (SELECT{}), "
                        "EXISTS (SELECT FROM pg_replication_slots WHERE slot_name::text = $4::text) "
                        "FROM sizes, (SELECT {} AS own FROM pg_control_checkpoint()) last WHERE NOT pg_is_in_recovery()",
@@ -145,7 +145,7 @@ std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<co
         !standby.last_bytes.empty() && standby.last_bytes.find(row[kSourceLastBytes]) == std::string::npos;
     const bool other_record = !row[kSourceRecord].empty() && !is_checkpoint(row[kSourceRecord]);
     return WalComparison{.differs = standby.replayed_lsn > flushed || (readable && (other_bytes || other_record)),
-                         .level = standby.replayed_lsn == flushed,
+                         .caught_up = standby.replayed_lsn == flushed,
                          .wal_gone = next_needed(standby) < flushed && row[kSourceHasSegment] == "f",
                          .slot_missing = !standby.slot.empty() && row[kSourceHasSlot] == "f"};
 }
@@ -177,7 +177,7 @@ void HistoryEvidence::take_positions(const NodePosition &standby, const NodePosi
         marked_us_ = now_us;
     }
     if (standby.lsn == primary.flushed_lsn && standby.lsn % kSmallestSegmentBytes != 0) {
-        level_us_ = now_us;
+        caught_up_us_ = now_us;
     }
     take_replay(standby.lsn, standby.received_lsn);
 }
@@ -185,7 +185,7 @@ void HistoryEvidence::take_positions(const NodePosition &standby, const NodePosi
 void HistoryEvidence::take_comparison(const StandbyWal &standby, const WalComparison &comparison, int64_t now_us) {
     file_timeline_ = standby.timeline;
     diverged_ = diverged_ || comparison.differs;
-    level_us_ = comparison.level ? now_us : level_us_;
+    caught_up_us_ = comparison.caught_up ? now_us : caught_up_us_;
     take_replay(standby.replayed_lsn, standby.received_lsn);
 }
 
@@ -193,7 +193,7 @@ void HistoryEvidence::take_comparison(const StandbyWal &standby, const WalCompar
 void HistoryEvidence::take_replay(uint64_t replayed_lsn, uint64_t received_lsn) {
     if (received_lsn != 0) {
         first_lsn_ = first_lsn_ == 0 ? replayed_lsn : first_lsn_;
-        moves_ = moves_ || replayed_lsn > first_lsn_;
+        has_advanced_ = has_advanced_ || replayed_lsn > first_lsn_;
     }
 }
 
@@ -201,12 +201,12 @@ HistoryVerdict HistoryEvidence::verdict() const {
     if (diverged_) {
         return HistoryVerdict::diverged;
     }
-    const bool level = level_us_ != 0;
+    const bool caught_up = caught_up_us_ != 0;
     if (checked_timeline_ == timeline_ || file_timeline_ == timeline_ || checked_timeline_ == 0 || timeline_ == 0) {
-        return level || moves_ ? HistoryVerdict::follows : HistoryVerdict::same_number;
+        return caught_up || has_advanced_ ? HistoryVerdict::follows : HistoryVerdict::same_number;
     }
-    return level && checked_timeline_ < timeline_ && file_timeline_ == 0 ? HistoryVerdict::follows
-                                                                         : HistoryVerdict::unknown;
+    return caught_up && checked_timeline_ < timeline_ && file_timeline_ == 0 ? HistoryVerdict::follows
+                                                                             : HistoryVerdict::unknown;
 }
 
 // ---- HistoryChecker ----
@@ -216,12 +216,12 @@ HistoryChecker::HistoryChecker(EventLoop &loop, const SharedState &shared, const
     : loop_(loop), shared_(shared), addresses_(addresses), config_(config), index_(index), checker_(checker),
       connection_(
           loop, "pgbalancer history", [this](const auto &) { end_comparison(); }, kWalComparisonOptions) {
-    period_.arm<&HistoryChecker::look>(loop_, kHistoryPeriod, this, true);
+    period_.arm<&HistoryChecker::poll>(loop_, kHistoryPeriod, this, true);
 }
 
-void HistoryChecker::hurry() { soon_.arm<&HistoryChecker::look>(loop_, std::chrono::microseconds(0), this); }
+void HistoryChecker::check_soon() { soon_.arm<&HistoryChecker::poll>(loop_, std::chrono::microseconds(0), this); }
 
-void HistoryChecker::look() {
+void HistoryChecker::poll() {
     const int primary = shared_.primary_node();
     const NodeObservation &seen = checker_.observation();
     NodeObservation source;
@@ -234,7 +234,7 @@ void HistoryChecker::look() {
     }
     // NodeChecker clears seen.history when the standby may have been restarted, which also causes a new start here.
     if (seen.history.primary != primary || seen.history.timeline != source.timeline) {
-        begin_anew(primary, source.timeline);
+        restart_evidence(primary, source.timeline);
     }
     evidence_.take_checks(seen, source);
     NodePosition own;
@@ -247,14 +247,14 @@ void HistoryChecker::look() {
         compared_timeline_ = seen.timeline;
         compared_receiving_ = seen.receiving;
         deadline_ = monotonic_now() + config_.backends[static_cast<size_t>(index_)].health_check_timeout;
-        query(index_, standby_wal_question(), {}, [this](const auto &row) { on_standby_row(row); });
+        query(index_, standby_wal_query(), {}, [this](const auto &row) { on_standby_row(row); });
     }
     // Equal positions may be a coincidence, so the verdict stays unknown until the first WAL comparison has ended.
     history_.verdict = may_compare && compared_us_ == 0 ? HistoryVerdict::unknown : evidence_.verdict();
     checker_.note_history(history_);
 }
 
-void HistoryChecker::begin_anew(int primary, uint32_t timeline) {
+void HistoryChecker::restart_evidence(int primary, uint32_t timeline) {
     connection_.close();
     history_ = {.primary = primary, .timeline = timeline};
     evidence_ = HistoryEvidence(timeline, monotonic_now_us());
@@ -271,7 +271,7 @@ bool HistoryChecker::comparison_is_due(const NodeObservation &seen) const {
     }
     const int64_t now_us = monotonic_now_us();
     if (verdict == HistoryVerdict::follows) {
-        return now_us - std::max(compared_us_, evidence_.level_us()) >= kLongestComparisonPauseUs;
+        return now_us - std::max(compared_us_, evidence_.caught_up_us()) >= kLongestComparisonPauseUs;
     }
     // Compare often at first and then less often, because a standby usually follows a new primary within a moment.
     return now_us - compared_us_ >= std::min((compared_us_ - evidence_.began_us()) / 4, kLongestComparisonPauseUs);
@@ -292,12 +292,12 @@ void HistoryChecker::query(int node, const std::string &text, const std::vector<
 }
 
 void HistoryChecker::on_standby_row(const std::vector<std::string> &row) {
-    const std::optional<StandbyWal> standby = read_standby_wal(row);
+    const std::optional<StandbyWal> standby = parse_standby_wal(row);
     if (!standby) {
         end_comparison();
         return;
     }
-    query(history_.primary, primary_wal_question(), primary_wal_values(*standby),
+    query(history_.primary, primary_wal_query(), primary_wal_values(*standby),
           [this, wal = *standby](const auto &primary_row) {
               if (const auto comparison = compare_wal(wal, primary_row)) {
                   evidence_.take_comparison(wal, *comparison, monotonic_now_us());
@@ -310,7 +310,7 @@ void HistoryChecker::on_standby_row(const std::vector<std::string> &row) {
 void HistoryChecker::end_comparison() {
     connection_.close();
     compared_us_ = monotonic_now_us();
-    hurry();
+    check_soon();
 }
 
 void HistoryChecker::note_hindrance(const StandbyWal &standby, const WalComparison &comparison) {

@@ -43,12 +43,12 @@ struct StandbyWal {
 };
 
 struct WalComparison {
-    bool differs = false;  // the standby has replayed WAL that the primary has not written
-    bool level = false;    // the standby has replayed exactly what the primary has flushed
-    bool wal_gone = false; // the primary has removed the segment that the standby needs next
+    bool differs = false;   // the standby has replayed WAL that the primary has not written
+    bool caught_up = false; // the standby has replayed exactly what the primary has flushed
+    bool wal_gone = false;  // the primary has removed the segment that the standby needs next
     bool slot_missing = false;
 };
-// Compares the standby's WAL with the result of primary_wal_question(). Returns nullopt if `row` is malformed.
+// Compares the standby's WAL with the result of primary_wal_query(). Returns nullopt if `row` is malformed.
 std::optional<WalComparison> compare_wal(const StandbyWal &standby, std::span<const std::string> row);
 
 // HistoryEvidence decides from all observations whether a standby is on the primary's WAL history. Pure.
@@ -69,7 +69,7 @@ class HistoryEvidence {
     HistoryVerdict verdict() const;
     int64_t began_us() const { return began_us_; }
     // Returns when the standby was last seen at the primary's position, or 0 if it never was.
-    int64_t level_us() const { return level_us_; }
+    int64_t caught_up_us() const { return caught_up_us_; }
 
   private:
     void take_replay(uint64_t replayed_lsn, uint64_t received_lsn);
@@ -82,8 +82,8 @@ class HistoryEvidence {
     uint64_t marked_lsn_ = 0;       // the standby had replayed this much at marked_us_
     int64_t marked_us_ = 0;
     uint64_t first_lsn_ = 0; // the standby's replay position when it first had a receive position
-    int64_t level_us_ = 0;
-    bool moves_ = false; // the standby has replayed beyond first_lsn_
+    int64_t caught_up_us_ = 0;
+    bool has_advanced_ = false; // the standby has replayed beyond first_lsn_
     bool diverged_ = false;
 };
 
@@ -94,15 +94,15 @@ class HistoryChecker {
                    int index, NodeChecker &checker);
 
     // Re-evaluates the standby in the next turn of the event loop. Called when a health check reports a change.
-    void hurry();
+    void check_soon();
     // Call this after a reload. It retries the WAL comparison even if the user lacked the privilege before.
     void configure() { forbidden_ = false; }
 
   private:
     using OnRow = std::function<void(const std::vector<std::string> &)>;
 
-    void look();
-    void begin_anew(int primary, uint32_t timeline);
+    void poll();
+    void restart_evidence(int primary, uint32_t timeline);
     bool comparison_is_due(const NodeObservation &seen) const;
     void query(int node, const std::string &text, const std::vector<std::string> &values, const OnRow &on_row);
     void on_standby_row(const std::vector<std::string> &row);

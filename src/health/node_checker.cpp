@@ -20,16 +20,16 @@ namespace {
 // The short check interval for a starting server and for a missing primary, which may be restarting. Clients are
 // waiting for such a server.
 constexpr auto kAwaitedPeriod = 200ms;
-constexpr int kMostDoublings = 16;
-constexpr auto kSuspicionSpacing = 100ms;
+constexpr int kMaxDoublings = 16;
+constexpr auto kFailureReportSpacing = 100ms;
 constexpr auto kLoginPeriod = 10s;
 constexpr auto kLookupInterval = 10ms;
 
-constexpr const char *kPlainQuestion = "SELECT pg_catalog.pg_is_in_recovery()";
+constexpr const char *kRecoveryQuery = "SELECT pg_catalog.pg_is_in_recovery()";
 // A standby's timeline is the newest of three: that of its last restartpoint, of the WAL replayed since, and of the WAL
 // being received (if the user may see it). Any user may call the pg_control functions unless that was revoked. A server
 // that has left recovery does not return to it, so the CASE cannot fail.
-constexpr const char *kQuestion =
+constexpr const char *kProbeQuery =
     "SELECT pg_catalog.pg_is_in_recovery(), s.system_identifier, "
     "CASE WHEN pg_catalog.pg_is_in_recovery() THEN NULL "
     "ELSE pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()) END, "
@@ -73,7 +73,7 @@ NodeProbeResult refused(const NodeConnection::Failure &failure) {
     // TLS has failed, or the postmaster cannot fork. Neither has a SQLSTATE.
     if (result.outcome == ProbeOutcome::failed && failure.answered) {
         result.outcome = ProbeOutcome::alive;
-        result.admits_nobody = true;
+        result.refuses_all_users = true;
     }
     result.is_full = has_too_many_connections(failure.message);
     result.login_unanswered = result.outcome == ProbeOutcome::failed && failure.accepted;
@@ -107,21 +107,21 @@ NodeProbeResult answered(const PGresult &answer, int server_version) {
 
 // ---- Policy ----
 
-CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool missed, const CheckSettings &settings) {
+CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool writes_wait, const CheckSettings &settings) {
     if (outcome == ProbeOutcome::failed && retries < settings.max_retries) {
         const auto longest = std::max(settings.period, settings.retry_delay);
         return {.concluded = false,
-                .next_in = std::min(settings.retry_delay * (1 << std::min(retries, kMostDoublings)), longest)};
+                .next_in = std::min(settings.retry_delay * (1 << std::min(retries, kMaxDoublings)), longest)};
     }
-    if (outcome == ProbeOutcome::starting || (outcome == ProbeOutcome::failed && missed)) {
+    if (outcome == ProbeOutcome::starting || (outcome == ProbeOutcome::failed && writes_wait)) {
         return {.concluded = true, .next_in = std::min<std::chrono::milliseconds>(settings.period, kAwaitedPeriod)};
     }
     return {.concluded = true, .next_in = settings.period};
 }
 
-std::chrono::milliseconds delay_of_suspicion(std::chrono::nanoseconds since_last_check) {
+std::chrono::milliseconds delay_after_failure_report(std::chrono::nanoseconds since_last_check) {
     const auto passed = std::chrono::duration_cast<std::chrono::milliseconds>(since_last_check);
-    return std::max<std::chrono::milliseconds>(kSuspicionSpacing - passed, 0ms);
+    return std::max<std::chrono::milliseconds>(kFailureReportSpacing - passed, 0ms);
 }
 
 bool login_is_due(const LoginRecord &record, bool suspected) {
@@ -130,8 +130,8 @@ bool login_is_due(const LoginRecord &record, bool suspected) {
 
 bool refuses_logins(const LoginRecord &record, int max_retries) { return record.failures > max_retries; }
 
-ProbeOutcome outcome_of_silence(bool answers_others) {
-    return answers_others ? ProbeOutcome::alive : ProbeOutcome::failed;
+ProbeOutcome outcome_of_unanswered_login(bool answers_other_connections) {
+    return answers_other_connections ? ProbeOutcome::alive : ProbeOutcome::failed;
 }
 
 // ---- NodeProbe ----
@@ -155,7 +155,7 @@ void NodeProbe::start(const NodeTarget &target, std::chrono::milliseconds timeou
 void NodeProbe::on_first_turn() {
     if (connection_.is_idle()) {
         kept_ = true;
-        ask();
+        send_query();
     } else {
         connect();
     }
@@ -163,18 +163,18 @@ void NodeProbe::on_first_turn() {
 
 void NodeProbe::connect() {
     kept_ = false;
-    connection_.open(target_, deadline_, [this] { ask(); });
+    connection_.open(target_, deadline_, [this] { send_query(); });
 }
 
-void NodeProbe::ask() {
-    connection_.query(plain_ ? kPlainQuestion : kQuestion, deadline_,
+void NodeProbe::send_query() {
+    connection_.query(plain_ ? kRecoveryQuery : kProbeQuery, deadline_,
                       [this](const PGresult &answer) { on_query_result(answer); });
 }
 
 void NodeProbe::on_query_result(const PGresult &answer) {
     if (result_sqlstate(answer) == kInsufficientPrivilege && !plain_ && connection_.is_idle()) {
         plain_ = true;
-        ask();
+        send_query();
         return;
     }
     NodeProbeResult result = answered(answer, connection_.server_version());
@@ -291,7 +291,7 @@ void NodeChecker::suspect() {
     if (probe_.running()) {
         suspected_again_ = true;
     } else if (retries_ == 0) {
-        next_.arm<&NodeChecker::begin_probe>(loop_, delay_of_suspicion(monotonic_now() - check_ended_), this);
+        next_.arm<&NodeChecker::begin_probe>(loop_, delay_after_failure_report(monotonic_now() - check_ended_), this);
     }
 }
 
@@ -398,23 +398,23 @@ void NodeChecker::on_login_tried(const std::string &refusal, bool is_full) {
 }
 
 // Returns true if the server has answered on other, existing connections since the last probe began.
-bool NodeChecker::answers_others() const {
+bool NodeChecker::answers_other_connections() const {
     NodePosition position;
     const auto began_us = std::chrono::duration_cast<std::chrono::microseconds>(probe_began_).count();
     return shared_.answers(index_) > answers_before_ ||
            (shared_.read_position(index_, position) && position.sampled_monotonic_us > began_us);
 }
 
-NodeProbeResult NodeChecker::weigh(NodeProbeResult result) {
+NodeProbeResult NodeChecker::apply_login_state(NodeProbeResult result) {
     if (result.login_unanswered) {
-        result.outcome = outcome_of_silence(answers_others());
+        result.outcome = outcome_of_unanswered_login(answers_other_connections());
     }
     if (result.new_connection || result.outcome == ProbeOutcome::failed) {
         login_.close();
         login_tried_ = monotonic_now();
         failed_logins_ = 0;
         observation_.refuses_logins =
-            (result.login_unanswered || result.admits_nobody) && result.outcome == ProbeOutcome::alive;
+            (result.login_unanswered || result.refuses_all_users) && result.outcome == ProbeOutcome::alive;
         observation_.is_full = result.is_full || (refused_ && refused_->is_full);
     }
     if (observation_.refuses_logins && !result.error.empty()) {
@@ -430,7 +430,7 @@ void NodeChecker::on_probe_result(const NodeProbeResult &seen) {
         return;
     }
     const bool known = seen.outcome == ProbeOutcome::answered || seen.outcome == ProbeOutcome::starting;
-    const NodeProbeResult result = weigh(refused_ && !known && target_ != 0 ? *refused_ : seen);
+    const NodeProbeResult result = apply_login_state(refused_ && !known && target_ != 0 ? *refused_ : seen);
     tried_ = trying_;
     const auto now = monotonic_now();
     const int primary = shared_.primary_node();
@@ -508,13 +508,13 @@ void NodeChecker::conclude(const NodeProbeResult &result) {
 // Writes the observation to shared memory, and notifies the owner if it has changed.
 void NodeChecker::publish() {
     shared_.publish_observation(index_, observation_);
-    const bool news =
+    const bool changed =
         awaited_ || !checked_ || observation_.outcome != reported_.outcome ||
         observation_.in_recovery != reported_.in_recovery || !(observation_.address == reported_.address) ||
         observation_.system_identifier != reported_.system_identifier || observation_.timeline != reported_.timeline ||
         observation_.receiving != reported_.receiving || observation_.last_error != reported_.last_error ||
         observation_.refuses_logins != reported_.refuses_logins || observation_.history != reported_.history;
-    if (news && owner_.report(index_)) {
+    if (changed && owner_.report(index_)) {
         reported_ = observation_;
     }
 }

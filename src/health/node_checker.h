@@ -31,13 +31,13 @@ struct CheckPlan {
     std::chrono::milliseconds next_in{0};
 };
 
-// `retries` counts the attempts of this check after the first. `missed` is true if the node is the primary or there is
-// no primary, so that clients may be unable to write until the node answers.
-CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool missed, const CheckSettings &settings);
+// `retries` counts the attempts of this check after the first. `writes_wait` is true if the node is the primary or
+// there is no primary, so that clients may be unable to write until the node answers.
+CheckPlan plan_after_probe(ProbeOutcome outcome, int retries, bool writes_wait, const CheckSettings &settings);
 
 // Returns how soon to check a node after a connection to it has failed elsewhere. The delay merges a burst of such
 // reports into one check.
-std::chrono::milliseconds delay_of_suspicion(std::chrono::nanoseconds since_last_check);
+std::chrono::milliseconds delay_after_failure_report(std::chrono::nanoseconds since_last_check);
 
 // The results of test logins over new connections, made while the persistent connection still works.
 struct LoginRecord {
@@ -50,8 +50,8 @@ bool login_is_due(const LoginRecord &record, bool suspected);
 bool refuses_logins(const LoginRecord &record, int max_retries);
 
 // Classifies an unanswered login when the check has no open connection. If the server still answers on other
-// connections (`answers_others`), it is alive and only accepts no new ones.
-ProbeOutcome outcome_of_silence(bool answers_others);
+// connections (`answers_other_connections`), it is alive and only accepts no new ones.
+ProbeOutcome outcome_of_unanswered_login(bool answers_other_connections);
 
 struct NodeProbeResult {
     ProbeOutcome outcome = ProbeOutcome::none;
@@ -66,7 +66,7 @@ struct NodeProbeResult {
     std::string error = {};             // set for every outcome except `answered`
     bool new_connection = false;        // the probe used, or failed to open, a new connection
     bool login_unanswered = false;      // with `failed`: the login timed out, or was closed without a server's error
-    bool admits_nobody = false;         // with `alive`: the login failed for a reason that holds for every user
+    bool refuses_all_users = false;     // with `alive`: the login failed for a reason that holds for every user
     bool is_full = false;               // with `alive`: too many connections
 };
 
@@ -89,7 +89,7 @@ class NodeProbe {
 
   private:
     void connect();
-    void ask();
+    void send_query();
     void on_first_turn();
     void on_query_result(const PGresult &answer);
     void on_failure(const NodeConnection::Failure &failure);
@@ -153,8 +153,8 @@ class NodeChecker {
     void on_login_tried(const std::string &refusal, bool is_full = false);
     bool try_another_address(const NodeProbeResult &result);
     void use_found_address();
-    bool answers_others() const;
-    NodeProbeResult weigh(NodeProbeResult result);
+    bool answers_other_connections() const;
+    NodeProbeResult apply_login_state(NodeProbeResult result);
     void count(const NodeProbeResult &result, std::chrono::microseconds duration);
     void conclude(const NodeProbeResult &result);
     void publish();

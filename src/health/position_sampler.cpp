@@ -23,7 +23,7 @@ namespace {
 // ---- The query for the details that monitoring shows ----
 
 // This query needs only CONNECT. Members of pg_monitor see more about the server's WAL receivers.
-const char *const kDetailsQuestion =
+const char *const kDetailsQuery =
     "SELECT (1000000 OPERATOR(pg_catalog.*) "
     "pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time()))::pg_catalog.int8, "
     "(SELECT pg_catalog.bool_or(s.pending_restart) FROM pg_catalog.pg_settings s), "
@@ -51,7 +51,7 @@ enum DetailsColumn {
 };
 
 // Parses the result, whose status must be PGRES_TUPLES_OK. Returns empty details if the result is malformed.
-NodeDetails read_details_answer(const PGresult &answer) {
+NodeDetails parse_details(const PGresult &answer) {
     NodeDetails details;
     const int rows = PQntuples(&answer);
     if (rows < 1 || PQnfields(&answer) != kDetailsColumns) {
@@ -87,7 +87,7 @@ NodeDetails read_details_answer(const PGresult &answer) {
 //
 // A server that has left recovery does not return to it, so no branch of these CASEs can fail. The primary's flush
 // position is read last. So a standby missing from the senders has confirmed no commit beyond that position.
-const char *const kPreparePositionQuestion =
+const char *const kPreparePositionQuery =
     "PREPARE pgbalancer_positions AS "
     "SELECT p.in_recovery, p.inserted, p.wal_file, p.replayed, p.received, p.replay_age, p.page, p.segment, "
     "w.pid, w.status, w.received_tli, r.application_name, r.state, r.sync_state, p.synchronous, "
@@ -107,7 +107,7 @@ const char *const kPreparePositionQuestion =
     "pg_catalog.current_setting('synchronous_standby_names') AS synchronous) p "
     "LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true "
     "LEFT JOIN pg_catalog.pg_stat_replication r ON true";
-const char *const kPositionQuestion = "EXECUTE pgbalancer_positions";
+const char *const kPositionQuery = "EXECUTE pgbalancer_positions";
 
 enum Column {
     kInRecovery,
@@ -183,7 +183,7 @@ SynchronousSet::Members synchronous_members(const SharedState &shared) {
 
 } // namespace
 
-std::optional<PositionSample> read_position_answer(const PGresult &answer) {
+std::optional<PositionSample> parse_position(const PGresult &answer) {
     const int rows = PQntuples(&answer);
     if (rows < 1 || PQnfields(&answer) != kColumns) {
         return std::nullopt;
@@ -246,7 +246,7 @@ void PositionLink::configure(std::optional<NodeTarget> target, std::chrono::mill
     }
 }
 
-void PositionLink::ask() {
+void PositionLink::sample_position() {
     const auto now = monotonic_now();
     // The timeout is checked here and not by a deadline, so a late answer still counts until the next sample is due.
     if (connection_.is_busy()) {
@@ -259,7 +259,7 @@ void PositionLink::ask() {
         return;
     }
     if (connection_.is_idle()) {
-        question();
+        send_query();
     } else if (opened_ == 0ns || now - opened_ >= kReopenSpacing) {
         began_ = opened_ = now;
         connection_.open(*target_, NodeConnection::kNoDeadline, [this] { prepare(); });
@@ -268,23 +268,23 @@ void PositionLink::ask() {
 
 void PositionLink::prepare() {
     details_due_ = settings_due_ = 0ns;
-    connection_.query(kPreparePositionQuestion, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
+    connection_.query(kPreparePositionQuery, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
         if (PQresultStatus(&answer) == PGRES_COMMAND_OK && connection_.is_idle()) {
-            question();
+            send_query();
         } else {
             on_position_answer(answer); // reports the error
         }
     });
 }
 
-void PositionLink::question() {
+void PositionLink::send_query() {
     began_ = monotonic_now();
     asked_us_ = std::chrono::duration_cast<std::chrono::microseconds>(began_).count();
     if (began_ >= settings_due_) {
-        connection_.query(kSettingsQuestion, NodeConnection::kNoDeadline,
+        connection_.query(kSettingsQuery, NodeConnection::kNoDeadline,
                           [this](const PGresult &answer) { on_settings_answer(answer); });
     } else {
-        connection_.query(kPositionQuestion, NodeConnection::kNoDeadline,
+        connection_.query(kPositionQuery, NodeConnection::kNoDeadline,
                           [this](const PGresult &answer) { on_position_answer(answer); });
     }
 }
@@ -294,38 +294,38 @@ void PositionLink::on_settings_answer(const PGresult &answer) {
         owner_.on_position_lost(node_);
         return;
     }
-    ServerSettings settings = read_settings_answer(answer);
+    ServerSettings settings = parse_server_settings(answer);
     settings_due_ = monotonic_now() + (settings.refusal.empty() ? kSettingsSpacing : kRefusedSpacing);
     owner_.on_settings(node_, std::move(settings), asked_us_);
-    question();
+    send_query();
 }
 
 // Called right after a position has arrived, so that the details query does not delay the next position.
 // The details query is repeated even after an error, because a missing privilege may be granted later.
-void PositionLink::ask_details() {
+void PositionLink::query_details() {
     const auto now = monotonic_now();
     if (connection_.is_idle() && now >= details_due_) {
         details_due_ = now + kDetailsSpacing;
         began_ = now;
-        connection_.query(kDetailsQuestion, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
+        connection_.query(kDetailsQuery, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
             const bool has_rows = PQresultStatus(&answer) == PGRES_TUPLES_OK;
-            owner_.on_details(node_, has_rows ? read_details_answer(answer) : NodeDetails{});
+            owner_.on_details(node_, has_rows ? parse_details(answer) : NodeDetails{});
         });
     }
 }
 
 void PositionLink::on_position_answer(const PGresult &answer) {
-    auto sample = PQresultStatus(&answer) == PGRES_TUPLES_OK ? read_position_answer(answer) : std::nullopt;
+    auto sample = PQresultStatus(&answer) == PGRES_TUPLES_OK ? parse_position(answer) : std::nullopt;
     if (sample) {
-        complaint_.clear();
+        last_error_.clear();
         sample->asked_us = asked_us_;
         owner_.on_position(node_, *sample);
-        ask_details();
+        query_details();
         return;
     }
     const std::string_view sqlstate = result_sqlstate(answer);
     if (sqlstate.empty() || classify_refusal(sqlstate) == ProbeOutcome::alive) {
-        complain(result_error(answer));
+        log_error_once(result_error(answer));
     }
     connection_.close();
     owner_.on_position_lost(node_);
@@ -334,17 +334,17 @@ void PositionLink::on_position_answer(const PGresult &answer) {
 void PositionLink::on_failure(const NodeConnection::Failure &failure) {
     // Log only refusals. The health check reports a server that does not answer.
     if (failure.is_refusal()) {
-        complain(tidy_message(failure.message));
+        log_error_once(tidy_message(failure.message));
     }
     owner_.on_position_lost(node_);
 }
 
-void PositionLink::complain(std::string why) {
-    if (why == complaint_) {
+void PositionLink::log_error_once(std::string why) {
+    if (why == last_error_) {
         not_before_ = monotonic_now() + kRefusedSpacing;
     } else {
         log_at(LogLevel::warning, "node {}: could not read the replication position: {}", id_, why);
-        complaint_ = std::move(why);
+        last_error_ = std::move(why);
     }
 }
 
@@ -395,7 +395,7 @@ void PositionSampler::configure(const Config &config) {
 void PositionSampler::on_period() {
     note_primary();
     for (const auto &link : links_) {
-        link->ask();
+        link->sample_position();
     }
 }
 
@@ -433,8 +433,8 @@ void PositionSampler::note_synchronous(PositionSample sample) {
     }
     const SynchronousDoubt doubt = synchronous_.doubt();
     shared_.note_synchronous_doubt(doubt);
-    if (doubt != SynchronousDoubt::none && doubt != told_doubt_) {
-        told_doubt_ = doubt;
+    if (doubt != SynchronousDoubt::none && doubt != logged_doubt_) {
+        logged_doubt_ = doubt;
         log_at(LogLevel::warning, "{}", warning_of(doubt).data());
     }
 }
@@ -447,7 +447,7 @@ void PositionSampler::on_settings(int node, ServerSettings settings, int64_t ask
 
 void PositionSampler::on_position_lost(int node) {
     note_primary();
-    settings_.lose(node);
+    settings_.forget(node);
     table_.forget(node);
     publish();
     shared_.publish_details(node, {});

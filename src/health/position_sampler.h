@@ -25,7 +25,7 @@
 namespace pgbalancer {
 
 // Parses the rows of the position query into all fields except asked_us. Returns nullopt if they are malformed.
-std::optional<PositionSample> read_position_answer(const PGresult &answer);
+std::optional<PositionSample> parse_position(const PGresult &answer);
 
 // PositionLink is the connection that repeatedly queries one server's WAL position.
 //
@@ -59,17 +59,17 @@ class PositionLink {
     // Sets the server to query. With nullopt, no server is queried.
     void configure(std::optional<NodeTarget> target, std::chrono::milliseconds timeout);
     // Sends the query unless one is pending, and connects first if necessary. The answer arrives in on_position().
-    void ask();
+    void sample_position();
 
   private:
     void on_failure(const NodeConnection::Failure &failure);
     void prepare();
-    void question();
+    void send_query();
     void on_position_answer(const PGresult &answer);
-    void ask_details();
+    void query_details();
     void on_settings_answer(const PGresult &answer);
     void close();
-    void complain(std::string why);
+    void log_error_once(std::string why);
 
     int node_;
     int id_;
@@ -82,7 +82,7 @@ class PositionLink {
     int64_t asked_us_ = 0;
     std::chrono::nanoseconds details_due_{0};
     std::chrono::nanoseconds settings_due_{0};
-    std::string complaint_; // the last logged error, which is not logged again
+    std::string last_error_; // the last logged error, which is not logged again
     NodeConnection connection_;
 };
 
@@ -114,7 +114,7 @@ class PositionSampler final : private PositionLink::Owner {
     PositionTable table_;
     SynchronousSet synchronous_;
     SettingsComparison settings_;
-    SynchronousDoubt told_doubt_ = SynchronousDoubt::none; // the last doubt that was logged
+    SynchronousDoubt logged_doubt_ = SynchronousDoubt::none; // the last doubt that was logged
     std::vector<NodePosition> published_;
     std::vector<bool> nosync_; // by node index: whether backend_tagsN has nosync
     std::vector<std::unique_ptr<PositionLink>> links_;

@@ -103,7 +103,7 @@ void PositionTable::take_standby(int node, const PositionSample &sample) {
                .receiver_pid = sample.receiver_pid,
                .former_receiver_pid = standby.receiver_pid,
                .replay_age_us = sample.replay_age_us,
-               .level_until_us = standby.level_until_us};
+               .caught_up_until_us = standby.caught_up_until_us};
 }
 
 void PositionTable::forget(int node) {
@@ -155,7 +155,7 @@ void PositionTable::compare() {
         const bool awaits_rest = awaits_end_of_record(standby);
         const uint64_t replayed = awaits_rest ? end : standby.lsn;
         if (follows_primary(more)) {
-            more.level_until_us = std::max(more.level_until_us, flushes_.time_of(replayed));
+            more.caught_up_until_us = std::max(more.caught_up_until_us, flushes_.time_of(replayed));
             standby.timeline = timeline_;
             standby.fresh_until_us = std::max(standby.fresh_until_us, history_.time_of(standby.lsn));
             standby.received_until_us =
@@ -187,8 +187,8 @@ int64_t PositionTable::delay_of(const NodePosition &standby, const Standby &more
     if (more.replay_age_us >= 0) {
         delay_us = more.replay_age_us + latest_us - standby.sampled_monotonic_us;
     }
-    if (more.level_until_us != 0) {
-        const int64_t bound_us = std::max<int64_t>(latest_us - more.level_until_us, 0);
+    if (more.caught_up_until_us != 0) {
+        const int64_t bound_us = std::max<int64_t>(latest_us - more.caught_up_until_us, 0);
         delay_us = delay_us < 0 ? bound_us : std::min(delay_us, bound_us);
     }
     return delay_us;
@@ -228,8 +228,9 @@ void SynchronousSet::take(int primary, const PositionSample &sample,
         present_ = now;
         changed_lsn_ = sample.flushed_lsn;
     }
-    const auto level = std::ranges::count_if(flushed, [this](uint64_t lsn) { return lsn != 0 && lsn >= changed_lsn_; });
-    if (static_cast<uint64_t>(level) >= now.members.num_sync) {
+    const auto caught_up =
+        std::ranges::count_if(flushed, [this](uint64_t lsn) { return lsn != 0 && lsn >= changed_lsn_; });
+    if (static_cast<uint64_t>(caught_up) >= now.members.num_sync) {
         members_ = now.members;
         return;
     }

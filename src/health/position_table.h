@@ -110,7 +110,7 @@ class PositionTable {
         int32_t former_receiver_pid = 0; // receiver_pid of the previous sample
         int64_t replay_age_us = -1;
         // The standby has replayed all that the primary had flushed at this time; 0 if unknown.
-        int64_t level_until_us = 0;
+        int64_t caught_up_until_us = 0;
     };
     NodePosition &position(int node) { return positions_[static_cast<size_t>(node)]; }
     void take_primary(const PositionSample &sample);

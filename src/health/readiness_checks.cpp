@@ -18,9 +18,9 @@ namespace {
 // The interval between rounds is long, because the server logs each refused login.
 constexpr auto kRoundPeriod = 10s;
 // How often to look for a change of any node's role or status. A change outdates the answers and starts a new round.
-constexpr auto kLookPeriod = 1s;
+constexpr auto kLoginPollInterval = 1s;
 
-constexpr auto kConditionsLook = 250ms;
+constexpr auto kConditionsPollInterval = 250ms;
 constexpr auto kConditionsPeriod = 10s;
 constexpr auto kWaitingCommitsPeriod = 1s;
 constexpr auto kCostlyConditionsPeriod = 5min;
@@ -51,11 +51,11 @@ void LoginChecker::configure(const Config &config) {
     shared_.publish_logins(index_, result_);
     current_ = attempts_.size();
     began_ = 0ns;
-    period_.arm<&LoginChecker::look>(loop_, kLookPeriod, this, true);
-    look();
+    period_.arm<&LoginChecker::poll>(loop_, kLoginPollInterval, this, true);
+    poll();
 }
 
-void LoginChecker::look() {
+void LoginChecker::poll() {
     if (addresses_.lookup(index_) == NodeTarget::Lookup::pending) {
         return; // configure() is called when the lookup ends
     }
@@ -80,9 +80,9 @@ void LoginChecker::try_next() {
 
 void LoginChecker::on_open() {
     const NeededLogin &needed = attempts_[current_];
-    if (needed.operates()) {
+    if (needed.is_for_operations()) {
         connection_.query(kStandingQuestion, deadline_, [this](const PGresult &result) { on_status(result); });
-    } else if (needed.asks_passwords()) {
+    } else if (needed.uses_auth_query()) {
         const auto on_result = [this](const PGresult &result) {
             if (check_result(result)) {
                 conclude({.verdict = LoginVerdict::accepted});
@@ -99,12 +99,12 @@ bool LoginChecker::check_result(const PGresult &result) {
     if (PQresultStatus(&result) == PGRES_TUPLES_OK && connection_.is_idle()) {
         return true;
     }
-    conclude(judge_error(attempts_[current_], result_primary_error(&result)));
+    conclude(classify_query_error(attempts_[current_], result_primary_error(&result)));
     return false;
 }
 
 void LoginChecker::on_status(const PGresult &result) {
-    if (judge_error(attempts_[current_], result_primary_error(&result)).verdict == LoginVerdict::powerless) {
+    if (classify_query_error(attempts_[current_], result_primary_error(&result)).verdict == LoginVerdict::powerless) {
         result_.standing_monotonic_us = 0; // a failover could not read the server's position either
     }
     if (!check_result(result)) {
@@ -118,22 +118,22 @@ void LoginChecker::on_status(const PGresult &result) {
         query_rights();
         return;
     }
-    connection_.query(kTimelinesQuestion, deadline_, [this](const PGresult &timelines) {
+    connection_.query(kTimelinesQuery, deadline_, [this](const PGresult &timelines) {
         if (connection_.is_idle()) {
             note_timelines(timelines);
             query_rights();
         } else {
-            conclude(judge_error(attempts_[current_], result_primary_error(&timelines)));
+            conclude(classify_query_error(attempts_[current_], result_primary_error(&timelines)));
         }
     });
 }
 
 void LoginChecker::query_rights() {
-    connection_.query(right_to_configure_question(connection_.server_version()), deadline_,
+    connection_.query(configure_privilege_query(connection_.server_version()), deadline_,
                       [this](const PGresult &result) {
                           if (check_result(result)) {
                               const bool may_configure = result_single_row(result) == std::vector<std::string>{"t"};
-                              conclude(judge_rights(config_, may_configure, result_.standing.may_promote));
+                              conclude(check_failover_privileges(config_, may_configure, result_.standing.may_promote));
                           }
                       });
 }
@@ -151,7 +151,7 @@ void LoginChecker::note_timelines(const PGresult &answer) {
     history.timeline = result_.standing.timeline;
     const Rows rows = PQresultStatus(&answer) == PGRES_TUPLES_OK ? result_rows(answer) : Rows();
     for (auto row = rows.rbegin(); row != rows.rend() && history.count < history.ends.size(); ++row) {
-        history.ends[history.count++] = read_timeline_end(*row);
+        history.ends[history.count++] = parse_timeline_end(*row);
     }
     shared_.publish_timelines(history);
 }
@@ -166,7 +166,7 @@ void LoginChecker::conclude(const LoginOpinion &opinion) {
     const auto &[state, error, is_silent] = opinion;
     connection_.close();
     const NeededLogin &attempt = attempts_[current_];
-    if (attempt.operates() && state == LoginVerdict::refused) {
+    if (attempt.is_for_operations() && state == LoginVerdict::refused) {
         result_.standing_monotonic_us = 0;
     }
     if (state != LoginVerdict::unknown) {
@@ -206,10 +206,10 @@ ConditionWatch::ConditionWatch(EventLoop &loop, SharedState &shared, const Addre
       connection_(
           loop, "pgbalancer conditions", [this](const auto &) { commits_wait_ = false; },
           "-c search_path=pg_catalog,pg_temp") {
-    period_.arm<&ConditionWatch::look>(loop_, kConditionsLook, this, true);
+    period_.arm<&ConditionWatch::poll>(loop_, kConditionsPollInterval, this, true);
 }
 
-void ConditionWatch::ask_again() {
+void ConditionWatch::query_again() {
     connection_.close();
     asked_at_ = 0ns;
     costly_asked_at_ = 0ns;
@@ -229,7 +229,7 @@ std::optional<LoginPurpose> ConditionWatch::working_login() const {
     return std::nullopt;
 }
 
-void ConditionWatch::look() {
+void ConditionWatch::poll() {
     const auto passed = monotonic_now() - asked_at_;
     const bool busy = !connection_.is_closed();
     const bool due = asked_at_ == 0ns || passed >= kConditionsPeriod ||

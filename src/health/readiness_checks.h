@@ -34,7 +34,7 @@ class LoginChecker {
     void configure(const Config &config);
 
   private:
-    void look();
+    void poll();
     void try_next();
     void on_open();
     void on_status(const PGresult &result);
@@ -71,10 +71,10 @@ class ConditionWatch {
     ConditionWatch(EventLoop &loop, SharedState &shared, const AddressBook &addresses, const Config &config, int index);
 
     // Makes the next query due at once. Call it after the configuration or the node's addresses have changed.
-    void ask_again();
+    void query_again();
 
   private:
-    void look();
+    void poll();
     std::optional<LoginPurpose> working_login() const;
     void log_changes();
     void send_query();

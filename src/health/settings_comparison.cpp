@@ -13,8 +13,8 @@ namespace pgbalancer {
 namespace {
 
 // These limits keep the remark within the size of NodeShm::settings_remark.
-constexpr size_t kMostNamedSettings = 3;
-constexpr size_t kMostValueBytes = 100;
+constexpr size_t kMaxNamedSettings = 3;
+constexpr size_t kMaxValueBytes = 100;
 
 std::string normal_time_zone(std::string_view value) {
     constexpr std::string_view kUtc[] = {"utc",  "uct",   "universal", "zulu",     "gmt",
@@ -84,19 +84,19 @@ std::string settings_remark(const ServerSettings &standby, const ServerSettings 
         const bool own = !standby.refusal.empty();
         return fmt::format("gets no reads: {} settings cannot be read: {} (let sr_check_user read pg_settings)",
                            own ? "its" : "the primary's",
-                           shortened((own ? standby : primary).refusal, 2 * kMostValueBytes));
+                           shortened((own ? standby : primary).refusal, 2 * kMaxValueBytes));
     }
     std::string text;
     size_t count = 0;
     for (const std::string &name : names) {
-        if (normal_value(standby, name) != normal_value(primary, name) && ++count <= kMostNamedSettings) {
+        if (normal_value(standby, name) != normal_value(primary, name) && ++count <= kMaxNamedSettings) {
             text += fmt::format("{}{} is '{}' here and '{}' on the primary", text.empty() ? "" : ", ", name,
-                                shortened(standby.values.at(name), kMostValueBytes),
-                                shortened(primary.values.at(name), kMostValueBytes));
+                                shortened(standby.values.at(name), kMaxValueBytes),
+                                shortened(primary.values.at(name), kMaxValueBytes));
         }
     }
-    if (count > kMostNamedSettings) {
-        text += fmt::format(", and {} more", count - kMostNamedSettings);
+    if (count > kMaxNamedSettings) {
+        text += fmt::format(", and {} more", count - kMaxNamedSettings);
     }
     return count == 0 ? "" : fmt::format("gets no reads: {} (give both servers the same value, and reload them)", text);
 }
@@ -105,7 +105,7 @@ std::string settings_remark(const ServerSettings &standby, const ServerSettings 
 
 // Custom settings are not in pg_settings. They need no comparison: current_setting() of one goes to the primary, unless
 // the session has set it. client_encoding is left out, because a reload does not change it in an open connection.
-const char *const kSettingsQuestion =
+const char *const kSettingsQuery =
     "SELECT s.name, s.setting, s.source FROM pg_catalog.pg_settings s WHERE s.name OPERATOR(pg_catalog.=) ANY ('{"
     // How values are read and written as text
     "TimeZone, DateStyle, IntervalStyle, timezone_abbreviations, extra_float_digits, bytea_output, "
@@ -115,7 +115,7 @@ const char *const kSettingsQuestion =
     // Which rows a statement can see
     "row_security, gin_fuzzy_search_limit, lo_compat_privileges, restrict_nonsystem_relation_kind}')";
 
-ServerSettings read_settings_answer(const PGresult &answer) {
+ServerSettings parse_server_settings(const PGresult &answer) {
     ServerSettings settings;
     if (PQresultStatus(&answer) != PGRES_TUPLES_OK || PQnfields(&answer) != 3) {
         settings.refusal = result_error(answer);
@@ -151,7 +151,7 @@ void SettingsComparison::take(int node, ServerSettings settings, int64_t asked_u
     }
 }
 
-void SettingsComparison::lose(int node) {
+void SettingsComparison::forget(int node) {
     Node &lost = nodes_[static_cast<size_t>(node)];
     lost.lost = true;
     if (node != primary_ && lost.settings) {

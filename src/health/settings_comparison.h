@@ -29,9 +29,9 @@ struct ServerSettings {
 };
 
 // By default any role may run this query. The connection must not set any of these settings, not even search_path.
-extern const char *const kSettingsQuestion;
+extern const char *const kSettingsQuery;
 // Parses the result. If the result is an error, its text is returned in `refusal`.
-ServerSettings read_settings_answer(const PGresult &answer);
+ServerSettings parse_server_settings(const PGresult &answer);
 
 // A node is given by its index in Config::backends.
 class SettingsComparison {
@@ -42,7 +42,7 @@ class SettingsComparison {
     // Stores the node's settings. `asked_us` is the monotonic time just before the query was sent.
     void take(int node, ServerSettings settings, int64_t asked_us);
     // Forgets a disconnected standby's settings. The primary's stay, so that standbys serve reads during a failover.
-    void lose(int node);
+    void forget(int node);
     // Call this when the primary has changed, or when the same primary has returned after an outage.
     void follow(int primary);
 

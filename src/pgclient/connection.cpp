@@ -258,7 +258,7 @@ LoginAttempt log_in(const BackendConfig &server, const ServerLogin &login, std::
     if (target.password_socket.empty()) {
         return log_in("", connect_options(target, target.password), timeout);
     }
-    const auto issued = await_password(target.password_socket, target.password_request(), timeout);
+    const auto issued = wait_for_password(target.password_socket, target.password_request(), timeout);
     if (!issued) {
         return {.problem = issued.error().message};
     }

@@ -25,10 +25,10 @@ ServerLogin with_password_source(const Config &config, ServerLogin login) {
     return login;
 }
 
-constexpr size_t kLargestPacket = 65536;
+constexpr size_t kMaxPacketBytes = 65536;
 constexpr size_t kDigits = 20;
 // The request is sent up to this many times, because the process that runs the command may exit and be replaced.
-constexpr int kMostAttempts = 3;
+constexpr int kMaxPasswordAttempts = 3;
 
 constexpr char kIssued = 'p';
 constexpr char kRefused = 'e';
@@ -110,13 +110,13 @@ LoginOpinion judge_refusal(std::string_view message, bool needs_password) {
             .is_silent = !answers};
 }
 
-LoginOpinion judge_error(const NeededLogin &needed, const Error &error) {
+LoginOpinion classify_query_error(const NeededLogin &needed, const Error &error) {
     // The operator writes auth_query, so any class 42 error counts there. Otherwise only a missing privilege counts.
-    const bool forbidden = error.sqlstate.starts_with(needed.asks_passwords() ? "42" : "42501");
+    const bool forbidden = error.sqlstate.starts_with(needed.uses_auth_query() ? "42" : "42501");
     return {.verdict = forbidden ? LoginVerdict::powerless : LoginVerdict::unknown, .reason = error.message};
 }
 
-LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_promote) {
+LoginOpinion check_failover_privileges(const Config &config, bool may_configure, bool may_promote) {
     if (!may_promote && config.failover_command.empty()) {
         return {.verdict = LoginVerdict::powerless, .reason = "the user lacks the privilege to promote a standby"};
     }
@@ -128,27 +128,27 @@ LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_pro
 }
 
 LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
-                       std::chrono::milliseconds patience) {
-    LoginAttempt attempt = log_in(backend, needed.login, patience);
+                       std::chrono::milliseconds timeout) {
+    LoginAttempt attempt = log_in(backend, needed.login, timeout);
     if (!attempt.problem.empty()) {
         return judge_refusal(attempt.problem, attempt.needs_password);
     }
     const int server_version = PQserverVersion(attempt.connection.get());
     const ServerLink server(std::move(attempt.connection), {});
-    if (needed.asks_passwords()) {
+    if (needed.uses_auth_query()) {
         const auto rows = server.query(config.auth_query, {needed.login.user});
-        return rows ? LoginOpinion{.verdict = LoginVerdict::accepted} : judge_error(needed, rows.error());
+        return rows ? LoginOpinion{.verdict = LoginVerdict::accepted} : classify_query_error(needed, rows.error());
     }
-    if (!needed.operates()) {
+    if (!needed.is_for_operations()) {
         return {.verdict = LoginVerdict::accepted};
     }
     const auto status_rows = server.query(kStandingQuestion);
-    const auto right = status_rows ? server.query(right_to_configure_question(server_version)) : status_rows;
+    const auto right = status_rows ? server.query(configure_privilege_query(server_version)) : status_rows;
     if (!right) {
-        return judge_error(needed, right.error());
+        return classify_query_error(needed, right.error());
     }
     const auto status = status_rows->empty() ? std::nullopt : read_standing(status_rows->front());
-    return judge_rights(config, *right == Rows{{"t"}}, status && status->may_promote);
+    return check_failover_privileges(config, *right == Rows{{"t"}}, status && status->may_promote);
 }
 
 // ---- password_command ----
@@ -236,7 +236,7 @@ void AskedPassword::send() {
 
 std::optional<Result<IssuedPassword>> AskedPassword::read() {
     if (fd_) {
-        std::vector<char, WipingAllocator<char>> packet(kLargestPacket);
+        std::vector<char, WipingAllocator<char>> packet(kMaxPacketBytes);
         ssize_t n = -1;
         do {
             n = recv(fd_.get(), packet.data(), packet.size(), MSG_DONTWAIT);
@@ -250,7 +250,7 @@ std::optional<Result<IssuedPassword>> AskedPassword::read() {
             return answer ? std::move(*answer)
                           : command_error("failed: the process that runs the command sent an invalid reply");
         }
-        if (attempts_ < kMostAttempts) {
+        if (attempts_ < kMaxPasswordAttempts) {
             send();
             return fd_ ? std::nullopt : std::optional<Result<IssuedPassword>>(command_error(problem_));
         }
@@ -260,11 +260,11 @@ std::optional<Result<IssuedPassword>> AskedPassword::read() {
     return command_error(problem_);
 }
 
-Result<IssuedPassword> await_password(const std::string &socket, const PasswordQuestion &question,
-                                      std::chrono::milliseconds patience) {
+Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &question,
+                                         std::chrono::milliseconds timeout) {
     AskedPassword asked;
     asked.ask(socket, question);
-    const auto deadline = monotonic_now() + patience;
+    const auto deadline = monotonic_now() + timeout;
     for (;;) {
         if (auto answer = asked.read()) {
             return std::move(*answer);

@@ -13,16 +13,16 @@ namespace {
 
 enum TimelineColumn : size_t { kEndedTimeline, kEndLsn, kEndTime, kEndReason, kTimelineColumns };
 
-enum StandingColumn : size_t {
-    kStandingInRecovery,
-    kStandingReceived,
-    kStandingTimeline,
-    kStandingReceives,
-    kStandingSystemIdentifier,
-    kStandingMayHaveMore,
-    kStandingReplayed,
-    kStandingMayPromote,
-    kStandingColumns
+enum ServerStatusColumn : size_t {
+    kStatusInRecovery,
+    kStatusReceived,
+    kStatusTimeline,
+    kStatusReceives,
+    kStatusSystemIdentifier,
+    kStatusMayHaveMore,
+    kStatusReplayed,
+    kStatusMayPromote,
+    kStatusColumns
 };
 
 } // namespace
@@ -44,7 +44,7 @@ const char *const kStandingQuestion =
     "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
 
 // Each line of the history file has a timeline, its end LSN and a reason. The next timeline's file gives the end time.
-const char *const kTimelinesQuestion =
+const char *const kTimelinesQuery =
     "WITH now AS (SELECT substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) AS tli), "
     "ends AS (SELECT n, split_part(line, E'\\t', 1)::int8 AS tli, split_part(line, E'\\t', 2)::pg_lsn AS lsn, "
     "split_part(line, E'\\t', 3) AS reason FROM now, regexp_split_to_table("
@@ -58,20 +58,20 @@ const char *const kTimelinesQuestion =
     "reason FROM files ORDER BY n DESC LIMIT 64";
 
 std::optional<ServerStanding> read_standing(std::span<const std::string> row) {
-    if (row.size() != kStandingColumns || (row[kStandingInRecovery] != "t" && row[kStandingInRecovery] != "f")) {
+    if (row.size() != kStatusColumns || (row[kStatusInRecovery] != "t" && row[kStatusInRecovery] != "f")) {
         return std::nullopt;
     }
-    return ServerStanding{.in_recovery = row[kStandingInRecovery] == "t",
-                          .receives = row[kStandingReceives] == "t",
-                          .may_have_more = row[kStandingMayHaveMore] == "t",
-                          .may_promote = row[kStandingMayPromote] == "t",
-                          .timeline = number_or_zero<uint32_t>(row[kStandingTimeline]),
-                          .system_identifier = number_or_zero<uint64_t>(row[kStandingSystemIdentifier]),
-                          .received_lsn = number_or_zero<uint64_t>(row[kStandingReceived]),
-                          .replayed_lsn = number_or_zero<uint64_t>(row[kStandingReplayed])};
+    return ServerStanding{.in_recovery = row[kStatusInRecovery] == "t",
+                          .receives = row[kStatusReceives] == "t",
+                          .may_have_more = row[kStatusMayHaveMore] == "t",
+                          .may_promote = row[kStatusMayPromote] == "t",
+                          .timeline = number_or_zero<uint32_t>(row[kStatusTimeline]),
+                          .system_identifier = number_or_zero<uint64_t>(row[kStatusSystemIdentifier]),
+                          .received_lsn = number_or_zero<uint64_t>(row[kStatusReceived]),
+                          .replayed_lsn = number_or_zero<uint64_t>(row[kStatusReplayed])};
 }
 
-TimelineEnd read_timeline_end(std::span<const std::string> row) {
+TimelineEnd parse_timeline_end(std::span<const std::string> row) {
     TimelineEnd end;
     if (row.size() == kTimelineColumns) {
         end.timeline = number_or_zero<uint32_t>(row[kEndedTimeline]);
@@ -83,19 +83,19 @@ TimelineEnd read_timeline_end(std::span<const std::string> row) {
 }
 
 // Before version 15, ALTER SYSTEM was for superusers alone.
-const char *right_to_configure_question(int server_version) {
+const char *configure_privilege_query(int server_version) {
     return server_version < 150000 ? "SELECT pg_catalog.current_setting('is_superuser') = 'on'"
                                    : "SELECT pg_catalog.has_parameter_privilege('primary_conninfo', 'ALTER SYSTEM') "
                                      "AND pg_catalog.has_parameter_privilege('primary_slot_name', 'ALTER SYSTEM') "
                                      "AND pg_catalog.has_function_privilege('pg_catalog.pg_reload_conf()', 'EXECUTE')";
 }
 
-const char *const kRoleMembersQuestion = "SELECT r.rolname, r.rolname FROM pg_catalog.pg_roles r UNION "
-                                         "SELECT u.rolname, r.rolname FROM pg_catalog.pg_auth_members m "
-                                         "JOIN pg_catalog.pg_roles u ON u.oid OPERATOR(pg_catalog.=) m.member "
-                                         "JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) m.roleid";
+const char *const kRoleMembersQuery = "SELECT r.rolname, r.rolname FROM pg_catalog.pg_roles r UNION "
+                                      "SELECT u.rolname, r.rolname FROM pg_catalog.pg_auth_members m "
+                                      "JOIN pg_catalog.pg_roles u ON u.oid OPERATOR(pg_catalog.=) m.member "
+                                      "JOIN pg_catalog.pg_roles r ON r.oid OPERATOR(pg_catalog.=) m.roleid";
 
-std::optional<RoleMembers> read_role_members(const PGresult &answer) {
+std::optional<RoleMembers> parse_role_members(const PGresult &answer) {
     if (PQnfields(&answer) != 2) {
         return std::nullopt;
     }
@@ -119,9 +119,9 @@ Result<RoleMembers> ask_role_members(const Config &config) {
             why = tidy_message(attempt.problem);
             continue;
         }
-        const LibpqAnswer result(PQexec(attempt.connection.get(), kRoleMembersQuestion));
+        const LibpqAnswer result(PQexec(attempt.connection.get(), kRoleMembersQuery));
         if (auto members =
-                PQresultStatus(result.get()) == PGRES_TUPLES_OK ? read_role_members(*result) : std::nullopt) {
+                PQresultStatus(result.get()) == PGRES_TUPLES_OK ? parse_role_members(*result) : std::nullopt) {
             return std::move(*members);
         }
         why = tidy_message(attempt.connection.error());

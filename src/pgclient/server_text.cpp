@@ -18,7 +18,7 @@ bool is_sqlstate(std::string_view text) {
 }
 
 constexpr int32_t kFirstOfTwoParts = 10; // before PostgreSQL 10, a major version had two numbers
-constexpr int32_t kMostMajor = 999;
+constexpr int32_t kMaxMajorVersion = 999;
 
 } // namespace
 
@@ -75,7 +75,7 @@ std::optional<int32_t> version_number(std::string_view text) {
     for (bool more = true; more; count++) {
         more = text.find('.') != std::string_view::npos;
         const auto part = parse_number<int32_t>(take_until(text, '.'));
-        if (count == parts.size() || !part || *part < 0 || *part > (count == 0 ? kMostMajor : 99)) {
+        if (count == parts.size() || !part || *part < 0 || *part > (count == 0 ? kMaxMajorVersion : 99)) {
             return std::nullopt;
         }
         parts[count] = *part;

@@ -31,7 +31,7 @@ std::string name_of_server(const ServerAddress &server) {
 }
 
 // Finds out how the cluster stores clients' passwords. Does nothing unless the login is a superuser.
-void look_at_passwords(GivenCluster &cluster) {
+void inspect_passwords(GivenCluster &cluster) {
     const auto kinds = cluster.primary.query(
         "SELECT coalesce(bool_or(rolpassword LIKE 'md5%'), false) FROM pg_catalog.pg_authid WHERE rolcanlogin");
     if (!kinds || !cluster.members.front().asked_by_superuser) {
@@ -50,22 +50,22 @@ class ClusterSearch {
   public:
     ClusterSearch(GivenLogin &login, const Config &present) : login_(login), present_(present) {}
 
-    Status ask_named() {
+    Status inspect_named() {
         std::vector<ServerAddress> places = login_.servers();
         for (size_t i = 0; i < places.size(); i++) {
             auto link = login_.open(places[i]);
-            auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
-            if (!portrait) {
-                problems_ += fmt::format("\n  {}: {}", name_of_server(places[i]), portrait.error().message);
-                note_silence(places[i], portrait.error());
+            auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            if (!info) {
+                problems_ += fmt::format("\n  {}: {}", name_of_server(places[i]), info.error().message);
+                note_if_unreachable(places[i], info.error());
                 continue;
             }
-            if (!seen_.empty() && seen_.front().portrait.cluster != portrait->cluster) {
+            if (!seen_.empty() && seen_.front().info.cluster != info->cluster) {
                 return make_error("{} belongs to a different cluster than {}", name_of_server(places[i]),
-                                  name_of_server(seen_.front().portrait.address));
+                                  name_of_server(seen_.front().info.address));
             }
-            const ServerAddress source = portrait->source;
-            add(std::move(*link), std::move(*portrait));
+            const ServerAddress source = info->source;
+            add(std::move(*link), std::move(*info));
             if (i + 1 == places.size() && !source.host.empty() && primary() == seen_.end()) {
                 places.push_back(source);
             }
@@ -76,7 +76,7 @@ class ClusterSearch {
 
     // Examines the configured nodes. If no named server could be examined, does so only if every named server is silent
     // and is a configured node, because the other nodes then belong to its cluster.
-    void ask_configured() {
+    void inspect_configured() {
         const auto is_silent = [&](const ServerAddress &named) {
             return std::ranges::find(silent_, named, &SilentServer::address) != silent_.end();
         };
@@ -88,9 +88,9 @@ class ClusterSearch {
         for (const BackendConfig &backend : present_.backends) {
             const ServerAddress address{.host = backend.hostname, .port = backend.port};
             auto link = is_silent(address) ? Result<ServerLink>(Error{}) : open(backend);
-            auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
-            if (portrait && (seen_.empty() || seen_.front().portrait.cluster == portrait->cluster)) {
-                add(std::move(*link), std::move(*portrait));
+            auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
+            if (info && (seen_.empty() || seen_.front().info.cluster == info->cluster)) {
+                add(std::move(*link), std::move(*info));
             }
         }
     }
@@ -104,33 +104,33 @@ class ClusterSearch {
             return clear.error();
         }
         GivenCluster cluster;
-        cluster.members.push_back(present->portrait);
+        cluster.members.push_back(present->info);
         cluster.primary = std::move(present->link);
         for (Seen &one : seen_) {
-            const bool is_former = !one.portrait.in_recovery && one.portrait.timeline < present->portrait.timeline;
-            if (one.portrait.in_recovery || is_former) {
-                (is_former ? cluster.former : cluster.members).push_back(std::move(one.portrait));
+            const bool is_former = !one.info.in_recovery && one.info.timeline < present->info.timeline;
+            if (one.info.in_recovery || is_former) {
+                (is_former ? cluster.former : cluster.members).push_back(std::move(one.info));
             }
         }
         cluster.silent = std::move(silent_);
-        cluster.manager = cluster_manager_at(cluster.primary);
-        look_at_passwords(cluster);
+        cluster.manager = detect_cluster_manager(cluster.primary);
+        inspect_passwords(cluster);
         return cluster;
     }
 
   private:
     struct Seen {
-        ServerPortrait portrait;
+        ServerPortrait info;
         ServerLink link;
     };
 
-    void add(ServerLink link, ServerPortrait portrait) {
-        if (std::ranges::none_of(seen_, [&](const Seen &one) { return one.portrait.instance == portrait.instance; })) {
-            seen_.push_back({.portrait = std::move(portrait), .link = std::move(link)});
+    void add(ServerLink link, ServerPortrait info) {
+        if (std::ranges::none_of(seen_, [&](const Seen &one) { return one.info.instance == info.instance; })) {
+            seen_.push_back({.info = std::move(info), .link = std::move(link)});
         }
     }
 
-    void note_silence(const ServerAddress &server, const Error &error) {
+    void note_if_unreachable(const ServerAddress &server, const Error &error) {
         if (classify_refusal(error.sqlstate) != ProbeOutcome::alive) {
             silent_.push_back({.address = server, .reason = error.message});
         }
@@ -145,7 +145,7 @@ class ClusterSearch {
     // Tries the given login first, and then pgbalancer's configured logins.
     Result<ServerLink> open(const BackendConfig &backend) {
         const ServerAddress address{.host = backend.hostname, .port = backend.port};
-        auto link = login_.open_unasked(address);
+        auto link = login_.open_without_prompt(address);
         for (const LoginPurpose purpose : {LoginPurpose::operations, LoginPurpose::health}) {
             if (link || classify_refusal(link.error().sqlstate) != ProbeOutcome::alive) {
                 break;
@@ -156,7 +156,7 @@ class ClusterSearch {
             }
         }
         if (!link) {
-            note_silence(address, link.error());
+            note_if_unreachable(address, link.error());
         }
         return link;
     }
@@ -165,8 +165,7 @@ class ClusterSearch {
     std::vector<Seen>::iterator primary() {
         auto found = seen_.end();
         for (auto one = seen_.begin(); one != seen_.end(); ++one) {
-            if (!one->portrait.in_recovery &&
-                (found == seen_.end() || one->portrait.timeline > found->portrait.timeline)) {
+            if (!one->info.in_recovery && (found == seen_.end() || one->info.timeline > found->info.timeline)) {
                 found = one;
             }
         }
@@ -175,18 +174,18 @@ class ClusterSearch {
 
     Status check_choice(const Seen &present) const {
         for (size_t i = 0; i < seen_.size(); i++) {
-            const ServerPortrait &other = seen_[i].portrait;
+            const ServerPortrait &other = seen_[i].info;
             if (other.in_recovery || &seen_[i] == &present) {
                 continue;
             }
-            if (other.timeline == present.portrait.timeline && i < named_) {
-                return make_error("both {} and {} are primaries", name_of_server(present.portrait.address),
+            if (other.timeline == present.info.timeline && i < named_) {
+                return make_error("both {} and {} are primaries", name_of_server(present.info.address),
                                   name_of_server(other.address));
             }
-            if (other.asked_by_superuser && !present.portrait.asked_by_superuser) {
+            if (other.asked_by_superuser && !present.info.asked_by_superuser) {
                 return make_error("{} has replaced {} as the primary, but does not accept this login as a superuser; "
                                   "give the new primary in the connection string",
-                                  name_of_server(present.portrait.address), name_of_server(other.address));
+                                  name_of_server(present.info.address), name_of_server(other.address));
             }
         }
         return Ok{};
@@ -195,13 +194,13 @@ class ClusterSearch {
     GivenLogin &login_;
     const Config &present_;
     std::vector<Seen> seen_; // one entry per server
-    size_t named_ = 0;       // the first named_ entries of seen_ come from ask_named()
+    size_t named_ = 0;       // the first named_ entries of seen_ come from inspect_named()
     std::vector<SilentServer> silent_;
     std::string problems_;
 };
 
 // Returns the ports of the other servers on this machine that have a socket in one of this server's directories.
-std::set<uint16_t> ports_beside(const ServerPortrait &server) {
+std::set<uint16_t> other_local_ports(const ServerPortrait &server) {
     constexpr std::string_view kSocket = ".s.PGSQL.";
     std::set<uint16_t> ports;
     for (const std::string &directory : server.socket_directories) {
@@ -219,26 +218,27 @@ std::set<uint16_t> ports_beside(const ServerPortrait &server) {
 }
 
 // Whether a known standby has this application_name. Its address may differ from the one that the primary reports.
-bool is_known_by_name(const std::vector<ServerPortrait> &members, const ReplicaSign &replica) {
+bool is_known_by_name(const std::vector<ServerPortrait> &members, const ReplicaRow &replica) {
     return std::ranges::any_of(members, [&](const ServerPortrait &member) {
         return member.in_recovery && member.application_name == replica.name;
     });
 }
 
 // Returns the server at `place`, or an error if it is unreachable or belongs to another cluster.
-Result<ServerPortrait> look_there(const ServerAddress &place, const std::string &cluster, const OpenServer &open) {
+Result<ServerPortrait> inspect_candidate(const ServerAddress &place, const std::string &cluster,
+                                         const OpenServer &open) {
     const auto link = open(place);
-    auto portrait = link ? portray(*link) : Result<ServerPortrait>(link.error());
-    if (portrait && portrait->cluster != cluster) {
+    auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
+    if (info && info->cluster != cluster) {
         return make_error("a server of another cluster answers on port {}", place.port);
     }
-    return portrait;
+    return info;
 }
 
 size_t ignore_body(const char *, size_t size, size_t count, void *) noexcept { return size * count; }
 
 // Whether Patroni answers at `url`. Only Patroni has the path /patroni, and it returns 200 in any server state.
-bool answers(const std::string &url) {
+bool patroni_answers(const std::string &url) {
     const CHandle<CURL, curl_easy_cleanup> curl(curl_easy_init());
     curl_easy_setopt(curl.get(), CURLOPT_URL, (url + "/patroni").c_str());
     curl_easy_setopt(curl.get(), CURLOPT_PROXY, "");
@@ -253,10 +253,10 @@ bool answers(const std::string &url) {
 
 Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present) {
     ClusterSearch search(login, present);
-    if (Status named = search.ask_named(); !named) {
+    if (Status named = search.inspect_named(); !named) {
         return named.error();
     }
-    search.ask_configured();
+    search.inspect_configured();
     return search.finish();
 }
 
@@ -285,12 +285,12 @@ ServerAddress quickest_way(const ServerPortrait &server) {
     return is_quicker ? ServerAddress{.host = *there, .port = server.address.port} : server.address;
 }
 
-std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, const ReplicaSign &replica) {
+std::vector<ServerAddress> candidate_addresses(const ServerPortrait &reporter, const ReplicaRow &replica) {
     const bool beside =
         replica.host.empty() || names_own_machine(replica.host) || replica.host == reporter.address.host;
     std::vector<ServerAddress> places;
     if (beside) { // the standby runs on the reporter's machine, so use the reporter's address, not a loopback one
-        for (const uint16_t port : reporter.is_here ? ports_beside(reporter) : std::set<uint16_t>()) {
+        for (const uint16_t port : reporter.is_here ? other_local_ports(reporter) : std::set<uint16_t>()) {
             places.push_back({.host = reporter.address.host, .port = port});
         }
         return places;
@@ -307,7 +307,7 @@ Membership find_members(std::vector<ServerPortrait> known, const OpenServer &ope
     // Standbys may have standbys of their own, so the list grows during the loop.
     for (size_t i = 0; i < found.members.size(); i++) {
         const ServerPortrait reporter = found.members[i];
-        for (const ReplicaSign &replica : reporter.replicas) {
+        for (const ReplicaRow &replica : reporter.replicas) {
             bool reached = false;
             HiddenMember hidden{.place = {.host = replica.host.empty() ? reporter.address.host : replica.host},
                                 .name = replica.name,
@@ -317,8 +317,8 @@ Membership find_members(std::vector<ServerPortrait> known, const OpenServer &ope
                 found.hidden.push_back(std::move(hidden));
                 continue;
             }
-            for (const ServerAddress &place : places_of_replica(reporter, replica)) {
-                auto member = look_there(place, reporter.cluster, open);
+            for (const ServerAddress &place : candidate_addresses(reporter, replica)) {
+                auto member = inspect_candidate(place, reporter.cluster, open);
                 if (!member) {
                     // Keep an earlier refusal: a server that refuses is more likely the standby than a silent port is.
                     const bool refuses = !find_sqlstate(hidden.reason).empty();
@@ -343,7 +343,7 @@ std::string find_patroni(const std::vector<std::string> &hosts) {
     std::string urls;
     for (const std::string &host : std::set(hosts.begin(), hosts.end())) {
         const std::string url = "http://" + host_and_port(host, kPatroniPort);
-        if (!host.starts_with('/') && answers(url)) {
+        if (!host.starts_with('/') && patroni_answers(url)) {
             urls += (urls.empty() ? "patroni:" : ",") + url;
         }
     }

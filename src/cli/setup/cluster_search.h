@@ -61,7 +61,7 @@ using OpenServer = std::function<Result<ServerLink>(const ServerAddress &)>;
 Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open);
 
 // Returns the addresses at which a standby of `reporter` may listen. Reads socket directories on this machine.
-std::vector<ServerAddress> places_of_replica(const ServerPortrait &reporter, const ReplicaSign &replica);
+std::vector<ServerAddress> candidate_addresses(const ServerPortrait &reporter, const ReplicaRow &replica);
 
 // Looks for Patroni's REST API on these hosts. Returns a value for backend_discovery, or an empty string if no host
 // answers on Patroni's default port.

@@ -67,13 +67,13 @@ void add_missing_directories(const Config &config, std::span<const ServerPortrai
     }
 }
 
-void avoid_taken(const PresentConfiguration &present, const char *parameter, uint16_t port, const std::string &address,
-                 DraftPart &part) {
-    constexpr uint16_t kMostTries = 100;
+void draft_free_port(const PresentConfiguration &present, const char *parameter, uint16_t port,
+                     const std::string &address, DraftPart &part) {
+    constexpr uint16_t kMaxTries = 100;
     if (present.says(parameter) || listen_tcp(port, address)) {
         return;
     }
-    for (uint16_t next = port + 1; next < port + kMostTries; next++) {
+    for (uint16_t next = port + 1; next < port + kMaxTries; next++) {
         if (listen_tcp(next, address)) {
             part.settings.emplace_back(parameter, std::to_string(next));
             return;
@@ -300,8 +300,8 @@ DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner 
 DraftPart draft_free_ports(const PresentConfiguration &present) {
     DraftPart part{.comment = "The default port was already in use."};
     const Config &config = present.config;
-    avoid_taken(present, "port", config.port, "localhost", part);
-    avoid_taken(present, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);
+    draft_free_port(present, "port", config.port, "localhost", part);
+    draft_free_port(present, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);
     return part;
 }
 

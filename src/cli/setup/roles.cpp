@@ -30,15 +30,15 @@ CREATE OR REPLACE FUNCTION pgbalancer.login(name) RETURNS TABLE (login name, pas
 REVOKE ALL ON FUNCTION pgbalancer.login(name) FROM PUBLIC;
 )";
 
-constexpr auto kTrialPatience = 5s;
-constexpr auto kReplayPatience = 5s;
-constexpr auto kReplayLook = 20ms;
+constexpr auto kTestLoginTimeout = 5s;
+constexpr auto kReplayTimeout = 5s;
+constexpr auto kReplayPollInterval = 20ms;
 
-const char *const kUsersQuestion =
+const char *const kRoleUsersQuery =
     "SELECT coalesce(pg_catalog.host(a.client_addr), 'this server''s machine') FROM pg_catalog.pg_stat_activity a "
     "WHERE a.usename IN ($1, $2) LIMIT 1";
 
-const char *const kFreeNameQuestion =
+const char *const kUnusedRoleNameQuery =
     "WITH in_use AS (SELECT usename, backend_type = 'walsender' AS by_standby FROM pg_catalog.pg_stat_activity) "
     "SELECT $1 || n FROM pg_catalog.generate_series(2, 1000) n "
     "WHERE (SELECT pg_catalog.bool_and(by_standby) FROM in_use WHERE usename IN ($1, $1 || '_admin')) "
@@ -59,7 +59,7 @@ std::string role_script(const RoleNeeds &needs) {
     if (!needs.admin.empty()) {
         script += login_role(needs.admin, "LOGIN SUPERUSER", needs.admin_verifier);
     }
-    if (needs.asks_passwords) {
+    if (needs.uses_auth_query) {
         script += kPasswordFunction;
         script += fmt::format("GRANT USAGE ON SCHEMA pgbalancer TO {0};\n"
                               "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO {0};\n",
@@ -73,7 +73,7 @@ RoleNeeds role_needs(const Config &config, const OwnRoles &own) {
     if (config.health_check_user == own.user) {
         needs.user = own.user;
         needs.user_verifier = format_verifier(new_verifier(config.health_check_password));
-        needs.asks_passwords = config.auth_user == own.user && config.auth_query == kPasswordFunctionQuery;
+        needs.uses_auth_query = config.auth_user == own.user && config.auth_query == kPasswordFunctionQuery;
     }
     if (config.cluster_admin_user == own.admin()) {
         needs.admin = own.admin();
@@ -85,7 +85,7 @@ RoleNeeds role_needs(const Config &config, const OwnRoles &own) {
 bool accepts_all(const Config &config, const ServerAddress &server) {
     return std::ranges::all_of(config.backends, [&](const BackendConfig &backend) {
         const auto works = [&](const NeededLogin &needed) {
-            return try_login(config, backend, needed, kTrialPatience).verdict == LoginVerdict::accepted;
+            return try_login(config, backend, needed, kTestLoginTimeout).verdict == LoginVerdict::accepted;
         };
         return backend.hostname != server.host || backend.port != server.port ||
                std::ranges::all_of(needed_logins(config, backend), works);
@@ -93,13 +93,13 @@ bool accepts_all(const Config &config, const ServerAddress &server) {
 }
 
 std::string name_free_of_standbys(const ServerLink &primary, const std::string &user) {
-    const auto other = primary.query(kFreeNameQuestion, {user});
+    const auto other = primary.query(kUnusedRoleNameQuery, {user});
     return other && !other->empty() ? other->front().front() : user;
 }
 
 Status provide_roles(const ServerLink &primary, const RoleNeeds &needs, Passwords passwords) {
     if (passwords == Passwords::made_now) {
-        const auto others = primary.query(kUsersQuestion, {needs.user, needs.admin});
+        const auto others = primary.query(kRoleUsersQuery, {needs.user, needs.admin});
         if (others && !others->empty()) {
             return make_error("another pgbalancer, at {}, uses the role \"{}\", whose password is not known here. "
                               "Copy that pgbalancer.conf to this machine, or create separate roles with --role=NAME",
@@ -118,7 +118,7 @@ void await_replicas(const ServerLink &primary) {
     if (!written) {
         return;
     }
-    const auto deadline = monotonic_now() + kReplayPatience;
+    const auto deadline = monotonic_now() + kReplayTimeout;
     while (monotonic_now() < deadline) {
         const auto behind = primary.query(
             "SELECT FROM pg_catalog.pg_stat_replication WHERE state = 'streaming' AND replay_lsn < $1::pg_lsn",
@@ -126,7 +126,7 @@ void await_replicas(const ServerLink &primary) {
         if (!behind || behind->empty()) {
             return;
         }
-        std::this_thread::sleep_for(kReplayLook);
+        std::this_thread::sleep_for(kReplayPollInterval);
     }
 }
 

@@ -21,9 +21,9 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr auto kLoginPatience = 5s;
-constexpr uint16_t kUsualPort = 5432;
-constexpr const char *kUsualDatabase = "postgres";
+constexpr auto kInitLoginTimeout = 5s;
+constexpr uint16_t kDefaultServerPort = 5432;
+constexpr const char *kDefaultDatabase = "postgres";
 constexpr const char *kNoPassword = "28P01"; // also used when libpq itself reports a missing password
 
 using Options = CHandle<PQconninfoOption, PQconninfoFree>;
@@ -51,17 +51,17 @@ std::vector<ServerAddress> servers_in(const Options &options) {
     std::string_view hosts = host_list;
     std::string_view ports = port_list;
     std::vector<ServerAddress> servers;
-    uint16_t port = kUsualPort;
+    uint16_t port = kDefaultServerPort;
     do { // a single port applies to all hosts
         const std::string host(trimmed(take_until(hosts, ',')));
-        port = ports.empty() ? port : parse_number<uint16_t>(take_until(ports, ',')).value_or(kUsualPort);
+        port = ports.empty() ? port : parse_number<uint16_t>(take_until(ports, ',')).value_or(kDefaultServerPort);
         servers.push_back({.host = host, .port = port});
     } while (!hosts.empty());
     return servers;
 }
 
 // Removes the connection string from libpq's error message, because the string may contain a password.
-std::string without_quote(std::string message, const std::string &conninfo) {
+std::string without_conninfo(std::string message, const std::string &conninfo) {
     const size_t at = conninfo.empty() ? std::string::npos : message.find(conninfo);
     return at == std::string::npos ? message : message.replace(at, conninfo.size(), "…");
 }
@@ -87,7 +87,7 @@ Status GivenLogin::check() const {
     const Options options(PQconninfoParse(conninfo_.c_str(), &message));
     const CHandle<char, PQfreemem> owned(message);
     return options != nullptr || message == nullptr ? Status(Ok{})
-                                                    : Error{tidy_message(without_quote(message, conninfo_))};
+                                                    : Error{tidy_message(without_conninfo(message, conninfo_))};
 }
 
 GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
@@ -95,19 +95,19 @@ GivenLogin::GivenLogin(std::string conninfo, AskPassword ask_password)
     const Options options = effective_options(conninfo_);
     servers_ = servers_in(options);
     own_database_ = value_of(options, "dbname");
-    const Options said(PQconninfoParse(conninfo_.c_str(), nullptr));
+    const Options given(PQconninfoParse(conninfo_.c_str(), nullptr));
     // Servers rarely have a role named root, so root logs in as postgres unless a user is given.
-    if (geteuid() == 0 && value_of(said, "user").empty() && value_of(options, "service").empty() &&
+    if (geteuid() == 0 && value_of(given, "user").empty() && value_of(options, "service").empty() &&
         getenv("PGUSER") == nullptr) {
         user_ = "postgres";
     }
     for (const char *keyword : {"sslmode", "sslrootcert", "sslcrl", "sslcert", "sslkey"}) {
-        if (std::string value = value_of(said, keyword); !value.empty()) {
+        if (std::string value = value_of(given, keyword); !value.empty()) {
             tls_.push_back({.keyword = keyword, .value = std::move(value)});
         }
     }
     // With sslrootcert=system, libpq's default sslmode is verify-full.
-    if (value_of(said, "sslrootcert") == kSystemAuthorities && value_of(said, "sslmode").empty()) {
+    if (value_of(given, "sslrootcert") == kSystemAuthorities && value_of(given, "sslmode").empty()) {
         tls_.push_back({.keyword = "sslmode", .value = "verify-full"});
     }
 }
@@ -120,16 +120,16 @@ LoginAttempt GivenLogin::attempt(const ServerAddress &server, const std::string 
                    {"password", std::string(password_.view())},
                    {"dbname", database},
                    {"application_name", "pgbalancer init"}},
-                  kLoginPatience);
+                  kInitLoginTimeout);
 }
 
 Result<ServerLink> GivenLogin::open(const ServerAddress &server) {
-    LoginAttempt tried = attempt(server, kUsualDatabase);
+    LoginAttempt tried = attempt(server, kDefaultDatabase);
     // Try the local socket: packages create a superuser that has no password and logs in by peer authentication. Do so
     // after a wrong password, too, because PGPASSWORD may be meant for another user.
     const bool is_refused = tried.needs_password || find_sqlstate(tried.problem) == kNoPassword;
     if (is_refused && password_.empty() && is_here(server.host)) {
-        if (auto link = open_unasked({.host = DEFAULT_PGSOCKET_DIR, .port = server.port})) {
+        if (auto link = open_without_prompt({.host = DEFAULT_PGSOCKET_DIR, .port = server.port})) {
             return link;
         }
     }
@@ -139,13 +139,13 @@ Result<ServerLink> GivenLogin::open(const ServerAddress &server) {
             return Error{.message = password.error().message, .sqlstate = kNoPassword};
         }
         password_ = std::move(*password);
-        tried = attempt(server, kUsualDatabase);
+        tried = attempt(server, kDefaultDatabase);
     }
     return finish(server, std::move(tried));
 }
 
-Result<ServerLink> GivenLogin::open_unasked(const ServerAddress &server) {
-    return finish(server, attempt(server, kUsualDatabase));
+Result<ServerLink> GivenLogin::open_without_prompt(const ServerAddress &server) {
+    return finish(server, attempt(server, kDefaultDatabase));
 }
 
 Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt tried) {
@@ -157,7 +157,7 @@ Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt 
         const passwd *account = getpwnam(PQuser(tried.connection.get())); // peer authentication needs this account
         if (account != nullptr) {
             if (const BorrowedAccount borrowed(account->pw_uid, account->pw_gid); borrowed) {
-                tried = attempt(server, kUsualDatabase);
+                tried = attempt(server, kDefaultDatabase);
             }
         }
     }
@@ -172,7 +172,7 @@ Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt 
 namespace {
 
 // Reads restricted settings from pg_settings, which omits what the user may not see. current_setting() would fail.
-const char *const kPortraitQuestion =
+const char *const kServerInfoQuery =
     "SELECT pg_catalog.pg_is_in_recovery(), (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
     "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
     "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr(), "
@@ -185,7 +185,7 @@ const char *const kPortraitQuestion =
     "ELSE pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 1, 8) END "
     "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
 
-enum PortraitColumn : size_t {
+enum ServerInfoColumn : size_t {
     kInRecovery,
     kCluster,
     kInstance,
@@ -201,20 +201,19 @@ enum PortraitColumn : size_t {
 };
 
 // Lists the standbys, without backup tools and logical subscribers. An unprivileged user gets rows without details.
-const char *const kReplicasQuestion =
+const char *const kReplicasQuery =
     "SELECT pg_catalog.host(r.client_addr), r.application_name FROM pg_catalog.pg_stat_replication r "
     "LEFT JOIN pg_catalog.pg_replication_slots s ON s.active_pid = r.pid "
     "WHERE s.slot_type IS DISTINCT FROM 'logical' AND coalesce(r.state, 'streaming') IN ('streaming', 'catchup') "
     "AND coalesce(r.application_name, '') !~ '^(pg_basebackup|pg_receivewal|barman|pgbackrest)' ORDER BY 1, 2";
 
 // Tests whether all users can log in and replicate over the socket by password. Debian's default uses peer instead.
-const char *const kSocketRulesQuestion =
-    "SELECT bool_and(auth_method IN ('scram-sha-256', 'md5', 'password', 'trust')) "
-    "AND bool_or('all' = ANY (database) AND 'all' = ANY (user_name)) "
-    "AND bool_or('replication' = ANY (database) AND 'all' = ANY (user_name)) "
-    "FROM pg_catalog.pg_hba_file_rules WHERE type = 'local' AND error IS NULL";
+const char *const kSocketRulesQuery = "SELECT bool_and(auth_method IN ('scram-sha-256', 'md5', 'password', 'trust')) "
+                                      "AND bool_or('all' = ANY (database) AND 'all' = ANY (user_name)) "
+                                      "AND bool_or('replication' = ANY (database) AND 'all' = ANY (user_name)) "
+                                      "FROM pg_catalog.pg_hba_file_rules WHERE type = 'local' AND error IS NULL";
 
-const char *const kManagerQuestion =
+const char *const kManagerQuery =
     "SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'Patroni%') "
     "THEN 'Patroni' "
     "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = 'pgautofailover_replicator') "
@@ -242,40 +241,40 @@ std::string name_in(const std::string &conninfo) {
 } // namespace
 
 Result<ServerPortrait> portray(const ServerLink &link) {
-    const auto answer = link.query(kPortraitQuestion);
-    const auto replicas = answer ? link.query(kReplicasQuestion) : answer;
+    const auto answer = link.query(kServerInfoQuery);
+    const auto replicas = answer ? link.query(kReplicasQuery) : answer;
     if (!replicas) {
         return replicas.error();
     }
     const std::vector<std::string> &row = answer->front();
-    ServerPortrait portrait{.address = link.address(),
-                            .cluster = row[kCluster],
-                            .instance = row[kCluster] + " " + row[kInstance],
-                            .timeline = number_or_zero<uint32_t>(row[kTimeline], 16),
-                            .in_recovery = row[kInRecovery] == "t",
-                            .is_here = row[kIsHere] == "t",
-                            .asked_by_superuser = row[kBySuperuser] == "t",
-                            .data_directory = row[kDataDirectory],
-                            .listen_addresses = row[kListenAddresses],
-                            .socket_directories = {},
-                            .source = {.host = row[kSenderHost], .port = number_or_zero<uint16_t>(row[kSenderPort])},
-                            .application_name = name_in(row[kReceiverConninfo]),
-                            .replicas = {}};
+    ServerPortrait info{.address = link.address(),
+                        .cluster = row[kCluster],
+                        .instance = row[kCluster] + " " + row[kInstance],
+                        .timeline = number_or_zero<uint32_t>(row[kTimeline], 16),
+                        .in_recovery = row[kInRecovery] == "t",
+                        .is_here = row[kIsHere] == "t",
+                        .asked_by_superuser = row[kBySuperuser] == "t",
+                        .data_directory = row[kDataDirectory],
+                        .listen_addresses = row[kListenAddresses],
+                        .socket_directories = {},
+                        .source = {.host = row[kSenderHost], .port = number_or_zero<uint16_t>(row[kSenderPort])},
+                        .application_name = name_in(row[kReceiverConninfo]),
+                        .replicas = {}};
     for (std::string_view rest = row[kSocketDirectories]; !rest.empty();) {
-        portrait.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
+        info.socket_directories.emplace_back(trimmed(take_until(rest, ',')));
     }
-    if (portrait.is_here && portrait.asked_by_superuser) { // only a superuser may read pg_hba_file_rules
-        const auto rules = link.query(kSocketRulesQuestion);
-        portrait.sockets_for_all = rules && rules->front().front() == "t";
+    if (info.is_here && info.asked_by_superuser) { // only a superuser may read pg_hba_file_rules
+        const auto rules = link.query(kSocketRulesQuery);
+        info.sockets_for_all = rules && rules->front().front() == "t";
     }
     for (const std::vector<std::string> &replica : *replicas) {
-        portrait.replicas.push_back({.host = replica[0], .name = replica[1]});
+        info.replicas.push_back({.host = replica[0], .name = replica[1]});
     }
-    return portrait;
+    return info;
 }
 
-std::string cluster_manager_at(const ServerLink &link) {
-    const auto answer = link.query(kManagerQuestion);
+std::string detect_cluster_manager(const ServerLink &link) {
+    const auto answer = link.query(kManagerQuery);
     return answer ? answer->front().front() : std::string();
 }
 

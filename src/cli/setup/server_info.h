@@ -51,7 +51,7 @@ class GivenLogin {
     // Logs in, and prompts for a password if needed. An error has the SQLSTATE if the server sent one.
     Result<ServerLink> open(const ServerAddress &server);
     // Like open(), but never prompts for a password. Used for servers that the user has not named.
-    Result<ServerLink> open_unasked(const ServerAddress &server);
+    Result<ServerLink> open_without_prompt(const ServerAddress &server);
 
   private:
     LoginAttempt attempt(const ServerAddress &server, const std::string &database) const;
@@ -67,7 +67,7 @@ class GivenLogin {
 };
 
 // A standby that receives WAL from the server, as pg_stat_replication shows it.
-struct ReplicaSign {
+struct ReplicaRow {
     std::string host; // as the server sees it; empty for a Unix-domain socket
     std::string name; // the standby's application_name
 };
@@ -87,12 +87,12 @@ struct ServerPortrait {
     bool sockets_for_all = false; // the local socket admits all users with a password, also for replication
     ServerAddress source;         // a standby's upstream server; the host is empty if there is none
     std::string application_name; // a standby's name on its upstream server
-    std::vector<ReplicaSign> replicas;
+    std::vector<ReplicaRow> replicas;
 };
 
 Result<ServerPortrait> portray(const ServerLink &link);
 // Returns the name of the tool that chooses the primary, such as "Patroni", or an empty string if none is detected.
-std::string cluster_manager_at(const ServerLink &link);
+std::string detect_cluster_manager(const ServerLink &link);
 
 // Decides whether two addresses lead to the same server. Resolves host names, but does not connect.
 bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other);

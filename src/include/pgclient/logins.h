@@ -42,8 +42,8 @@ struct NeededLogin {
     ServerLogin login;
     std::vector<LoginPurpose> purposes;
 
-    bool operates() const { return purposes.back() == LoginPurpose::operations; }
-    bool asks_passwords() const { return purposes.back() == LoginPurpose::passwords; }
+    bool is_for_operations() const { return purposes.back() == LoginPurpose::operations; }
+    bool uses_auth_query() const { return purposes.back() == LoginPurpose::passwords; }
 };
 std::vector<NeededLogin> needed_logins(const Config &config, const BackendConfig &backend);
 
@@ -55,13 +55,13 @@ struct LoginOpinion {
 // Classifies a failed login by libpq's error text.
 LoginOpinion judge_refusal(std::string_view message, bool needs_password);
 // Classifies the error of a test query that ran after a successful login.
-LoginOpinion judge_error(const NeededLogin &needed, const Error &error);
+LoginOpinion classify_query_error(const NeededLogin &needed, const Error &error);
 // Decides whether the login for operations has the privileges that a failover needs.
-LoginOpinion judge_rights(const Config &config, bool may_configure, bool may_promote);
+LoginOpinion check_failover_privileges(const Config &config, bool may_configure, bool may_promote);
 
 // Tries the login and runs the test queries for its purposes. Blocks, so it is only for command-line tools.
 LoginOpinion try_login(const Config &config, const BackendConfig &backend, const NeededLogin &needed,
-                       std::chrono::milliseconds patience);
+                       std::chrono::milliseconds timeout);
 
 // ---- password_command ----
 //
@@ -114,8 +114,8 @@ class AskedPassword {
     int attempts_ = 0;
 };
 
-// Requests the password and blocks for at most `patience`. Only for processes that may block.
-Result<IssuedPassword> await_password(const std::string &socket, const PasswordQuestion &question,
-                                      std::chrono::milliseconds patience);
+// Requests the password and blocks for at most `timeout`. Only for processes that may block.
+Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &question,
+                                         std::chrono::milliseconds timeout);
 
 } // namespace pgbalancer

@@ -20,17 +20,17 @@ extern const char *const kStandingQuestion;
 std::optional<ServerStanding> read_standing(std::span<const std::string> row);
 
 // The query for a primary's timeline history. The user must be allowed to read the server's files.
-extern const char *const kTimelinesQuestion;
-// Parses one result row of kTimelinesQuestion, given as the text of each column.
-TimelineEnd read_timeline_end(std::span<const std::string> row);
+extern const char *const kTimelinesQuery;
+// Parses one result row of kTimelinesQuery, given as the text of each column.
+TimelineEnd parse_timeline_end(std::span<const std::string> row);
 
 // Returns SQL that tests whether the current user may point a standby to another primary.
-const char *right_to_configure_question(int server_version);
+const char *configure_privilege_query(int server_version);
 
 // The query for a server's role memberships. It needs no privilege other than CONNECT.
-extern const char *const kRoleMembersQuestion;
+extern const char *const kRoleMembersQuery;
 // Parses the result, whose status must be PGRES_TUPLES_OK. Returns nullopt if it has the wrong number of columns.
-std::optional<RoleMembers> read_role_members(const PGresult &answer);
+std::optional<RoleMembers> parse_role_members(const PGresult &answer);
 
 // Queries the nodes in turn, as sr_check_user (see login_for()), until one answers. Blocks up to 3 s for each login,
 // and without a limit for the query. So a process that runs an event loop must not call it.

@@ -14,11 +14,11 @@ using namespace pgbalancer;
 constexpr const char *kPath = "/etc/pgbalancer/pgbalancer.conf";
 
 ServerPortrait server(const char *host, uint16_t port, const char *name = "") {
-    ServerPortrait portrait;
-    portrait.address = {.host = host, .port = port};
-    portrait.application_name = name;
-    portrait.in_recovery = name[0] != '\0';
-    return portrait;
+    ServerPortrait info;
+    info.address = {.host = host, .port = port};
+    info.application_name = name;
+    info.in_recovery = name[0] != '\0';
+    return info;
 }
 
 std::string drafted(const std::string &text, const std::vector<ServerPortrait> &members,
@@ -78,16 +78,16 @@ TEST(a_loopback_address_is_for_this_machine_alone) {
 // A primary sees where a standby comes from, and not where it listens.
 TEST(standbys_are_looked_for_where_they_may_be) {
     ServerPortrait primary = server("db1", 5434);
-    const std::vector<ServerAddress> elsewhere = places_of_replica(primary, {.host = "192.0.2.2", .name = "s2"});
+    const std::vector<ServerAddress> elsewhere = candidate_addresses(primary, {.host = "192.0.2.2", .name = "s2"});
     assert_true(elsewhere == std::vector<ServerAddress>({{"192.0.2.2", 5434}, {"192.0.2.2", 5432}}));
     // On the primary's own machine, which is another than this one.
-    assert_true(places_of_replica(primary, {.host = "127.0.0.1", .name = "s2"}).empty());
-    assert_true(places_of_replica(primary, {.host = "", .name = "s2"}).empty());
+    assert_true(candidate_addresses(primary, {.host = "127.0.0.1", .name = "s2"}).empty());
+    assert_true(candidate_addresses(primary, {.host = "", .name = "s2"}).empty());
 }
 
 TEST(the_role_script_creates_only_the_needed_roles) {
     const std::string all = role_script(
-        {.user = "u", .user_verifier = "SCRAM-1", .admin = "a", .admin_verifier = "SCRAM-2", .asks_passwords = true});
+        {.user = "u", .user_verifier = "SCRAM-1", .admin = "a", .admin_verifier = "SCRAM-2", .uses_auth_query = true});
     assert_true(has(all, "ALTER ROLE \"u\" LOGIN PASSWORD 'SCRAM-1'") && has(all, "ALTER ROLE \"a\" LOGIN SUPERUSER") &&
                 has(all, "GRANT EXECUTE ON FUNCTION pgbalancer.login(name) TO \"u\""));
     const std::string least = role_script({.user = "u", .user_verifier = "SCRAM-1", .admin = {}, .admin_verifier = {}});

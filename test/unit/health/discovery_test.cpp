@@ -11,7 +11,7 @@ using namespace pgbalancer;
 
 // "a=10.0.0.1:5432* b=10.0.0.2:5433 | 3 complete": the leader has a star, the number is its timeline.
 std::string text_of(std::string_view body) {
-    const auto answer = read_patroni_answer(body);
+    const auto answer = parse_patroni_cluster(body);
     if (!answer) {
         return "error: " + answer.error().message;
     }
@@ -93,6 +93,6 @@ TEST(too_many_members_make_a_response_incomplete) {
     for (int i = 0; i < 1000; i++) {
         body += R"(, {"name": "m)" + std::to_string(i) + R"(", "role": "replica", "host": "h"})";
     }
-    const auto answer = read_patroni_answer(body + "]}");
+    const auto answer = parse_patroni_cluster(body + "]}");
     assert_true(answer && answer->members.size() == kMostMembers && !answer->complete);
 }

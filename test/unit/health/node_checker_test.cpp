@@ -25,7 +25,7 @@ TEST(the_next_probe_is_planned_by_the_outcome) {
         CheckSettings settings;
         bool concluded;
         std::chrono::milliseconds next_in;
-        bool missed = false;
+        bool writes_wait = false;
     } cases[] = {
         {"fine", ProbeOutcome::answered, 0, kNoRetries, true, 2000ms},
         {"fine after a retry", ProbeOutcome::answered, 1, kRetries, true, 2000ms},
@@ -42,7 +42,7 @@ TEST(the_next_probe_is_planned_by_the_outcome) {
         {"starts, but we look more often anyway", ProbeOutcome::starting, 0, kHasty, true, 100ms},
     };
     for (const auto &c : cases) {
-        const CheckPlan plan = plan_after_probe(c.outcome, c.retries, c.missed, c.settings);
+        const CheckPlan plan = plan_after_probe(c.outcome, c.retries, c.writes_wait, c.settings);
         if (plan.concluded != c.concluded || plan.next_in != c.next_in) {
             fail_msg("%s: %s, next in %lld ms", c.what, plan.concluded ? "concluded" : "retry",
                      static_cast<long long>(plan.next_in.count()));
@@ -51,10 +51,10 @@ TEST(the_next_probe_is_planned_by_the_outcome) {
 }
 
 TEST(a_burst_of_failure_reports_causes_one_check) {
-    assert_int_equal(delay_of_suspicion(0ms).count(), 100);
-    assert_int_equal(delay_of_suspicion(40ms).count(), 60);
-    assert_int_equal(delay_of_suspicion(100ms).count(), 0);
-    assert_int_equal(delay_of_suspicion(24h).count(), 0);
+    assert_int_equal(delay_after_failure_report(0ms).count(), 100);
+    assert_int_equal(delay_after_failure_report(40ms).count(), 60);
+    assert_int_equal(delay_after_failure_report(100ms).count(), 0);
+    assert_int_equal(delay_after_failure_report(24h).count(), 0);
 }
 
 TEST(a_test_login_is_due_periodically_and_after_failures) {
@@ -76,8 +76,8 @@ TEST(a_test_login_is_due_periodically_and_after_failures) {
             fail_msg("%s", c.what);
         }
     }
-    assert_true(outcome_of_silence(false) == ProbeOutcome::failed);
-    assert_true(outcome_of_silence(true) == ProbeOutcome::alive);
+    assert_true(outcome_of_unanswered_login(false) == ProbeOutcome::failed);
+    assert_true(outcome_of_unanswered_login(true) == ProbeOutcome::alive);
 }
 
 struct ProbeFixture {

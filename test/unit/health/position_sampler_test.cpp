@@ -44,9 +44,7 @@ LibpqAnswer make_result(const std::vector<Values> &rows, int columns = 18) {
     return result;
 }
 
-std::optional<PositionSample> parse(const std::vector<Values> &rows) {
-    return read_position_answer(*make_result(rows));
-}
+std::optional<PositionSample> parse(const std::vector<Values> &rows) { return parse_position(*make_result(rows)); }
 
 Values with(Values values, size_t column, const char *value) {
     values[column] = value;
@@ -128,7 +126,7 @@ TEST(malformed_results_are_rejected) {
         {"nonsense for an age", make_result({with(kStandby, 5, "old")})},
     };
     for (const auto &c : cases) {
-        if (read_position_answer(*c.result)) {
+        if (parse_position(*c.result)) {
             fail_msg("%s was taken for an answer", c.what);
         }
     }
@@ -179,10 +177,10 @@ struct Fixture : PositionLink::Owner {
     void run(std::chrono::milliseconds duration) {
         TimerEvent period;
         period.arm<&Fixture::on_period>(loop, 10ms, this, true);
-        link.ask();
+        link.sample_position();
         run_loop(loop, duration, [] { return false; });
     }
-    void on_period() { link.ask(); }
+    void on_period() { link.sample_position(); }
 };
 
 TEST(queries_follow_each_other_on_one_connection) {

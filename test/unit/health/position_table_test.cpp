@@ -92,7 +92,7 @@ TEST(a_standby_is_fresh_up_to_a_sample_it_has_replayed) {
     c.table.take(1, standby_at(999, 11));
     const int64_t behind = c.fresh(1);
     c.table.take(1, standby_at(1000, 21));
-    const int64_t level = c.fresh(1);
+    const int64_t caught_up = c.fresh(1);
     // Something is written at 25.
     c.table.take(0, primary_at(1500, 30));
     c.table.take(1, standby_at(1400, 31));
@@ -100,7 +100,7 @@ TEST(a_standby_is_fresh_up_to_a_sample_it_has_replayed) {
     c.table.take(1, standby_at(1500, 41));
     const int64_t after_the_write = c.fresh(1);
     assert_int_equal(behind, 0);
-    assert_int_equal(level, 10);
+    assert_int_equal(caught_up, 10);
     assert_int_equal(before_the_write, 10);
     assert_int_equal(after_the_write, 30);
     assert_int_equal(c.fresh(2), 0);
