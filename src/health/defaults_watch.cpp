@@ -80,8 +80,8 @@ constexpr const char *kMembershipHash = "pg_catalog.hashtextextended(m::pg_catal
 // SQL for the privileges to set parameters, which decide whether startup values are allowed. pg_parameter_acl (6243)
 // exists only from PostgreSQL 15 on, so its grantees are read from pg_shdepend, which every version has.
 constexpr const char *kParameterGrants =
-    "(SELECT pg_catalog.hashtextextended(g::pg_catalog.text, 0) AS hash, g.refobjid FROM pg_catalog.pg_shdepend "
-    "g WHERE g.dbid OPERATOR(pg_catalog.=) 0 AND g.classid OPERATOR(pg_catalog.=) 6243) p";
+    "(SELECT pg_catalog.hashtextextended(g::pg_catalog.text, 0) AS hash, g.refobjid FROM pg_catalog.pg_shdepend g "
+    "WHERE g.dbid OPERATOR(pg_catalog.=) 0 AND g.classid OPERATOR(pg_catalog.=) 6243) p";
 
 // Whether a default for `role` takes effect depends on the grants that lead from the login role to that role, and on
 // its name. Gives (member, role, hash) for every grant that a login role with such a default can reach.

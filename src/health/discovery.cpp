@@ -136,7 +136,6 @@ struct CurlRequest {
             abort();
         }
         set(CURLOPT_URL, url.c_str());
-        set(CURLOPT_PRIVATE, this);
         set(CURLOPT_PROXY, "");
         set(CURLOPT_NOSIGNAL, 1L);
 #if LIBCURL_VERSION_NUM >= 0x075700
@@ -386,18 +385,18 @@ void Discovery::conclude() {
         }
         send_if_changed(body_of(*best_));
     } else {
-        on_no_answer(last_error_);
+        if (!std::exchange(silent_, true)) {
+            log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: {}",
+                   last_error_);
+        }
+        if (monotonic_now() - answered_at_ >= kLeaderValidity) {
+            send_if_changed({.complete = 0, .leader = -1, .count = 0, .members = {}});
+        }
     }
-    plan_next();
-}
-
-void Discovery::on_no_answer(const std::string &why) {
-    if (!std::exchange(silent_, true)) {
-        log_at(LogLevel::warning, "backend_discovery: no usable answer from Patroni; keeping the current nodes: {}",
-               why);
-    }
-    if (monotonic_now() - answered_at_ >= kLeaderValidity) {
-        send_if_changed({.complete = 0, .leader = -1, .count = 0, .members = {}});
+    if (again_ || (best_ && (best_->leader < 0 || shared_.primary_node() < 0))) {
+        check_soon();
+    } else {
+        next_.arm<&Discovery::start_round>(loop_, period_, this);
     }
 }
 
@@ -405,14 +404,6 @@ void Discovery::send_if_changed(const MembersBody &members) {
     std::string bytes(reinterpret_cast<const char *>(&members), sizeof members);
     if (bytes != last_sent_ && send_members_(members)) {
         last_sent_ = std::move(bytes);
-    }
-}
-
-void Discovery::plan_next() {
-    if (again_ || (best_ && (best_->leader < 0 || shared_.primary_node() < 0))) {
-        check_soon();
-    } else {
-        next_.arm<&Discovery::start_round>(loop_, period_, this);
     }
 }
 

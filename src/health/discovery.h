@@ -59,9 +59,7 @@ class Discovery {
     void start_round();
     void on_response(size_t server, const Result<std::string> &body);
     void conclude();
-    void on_no_answer(const std::string &why);
     void send_if_changed(const MembersBody &members);
-    void plan_next();
 
     EventLoop &loop_;
     const SharedState &shared_;

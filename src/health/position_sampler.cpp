@@ -20,6 +20,28 @@ using namespace std::chrono_literals;
 
 namespace {
 
+constexpr auto kReopenSpacing = 1s;
+constexpr auto kRefusedSpacing = 10s;
+constexpr auto kDetailsSpacing = 2s;
+constexpr auto kSettingsSpacing = 1s;
+constexpr std::chrono::milliseconds kShortestPeriod = 10ms;
+
+std::vector<std::string> application_names(const Config &config) {
+    std::vector<std::string> names;
+    for (const BackendConfig &backend : config.backends) {
+        names.push_back(backend.removed ? std::string() : backend.application_name);
+    }
+    return names;
+}
+
+SynchronousSet::Members synchronous_members(const SharedState &shared) {
+    SynchronousSet::Members members{.nodes = {}, .num_sync = shared.num_sync()};
+    for (int i = 0; i < shared.node_count(); i++) {
+        members.nodes.push_back(shared.is_synchronous(i));
+    }
+    return members;
+}
+
 // ---- The query for the details that monitoring shows ----
 
 // This query needs only CONNECT. Members of pg_monitor see more about the server's WAL receivers.
@@ -50,11 +72,11 @@ enum DetailsColumn {
     kDetailsColumns
 };
 
-// Parses the result, whose status must be PGRES_TUPLES_OK. Returns empty details if the result is malformed.
+// Returns empty details if the result is an error or malformed.
 NodeDetails parse_details(const PGresult &answer) {
     NodeDetails details;
     const int rows = PQntuples(&answer);
-    if (rows < 1 || PQnfields(&answer) != kDetailsColumns) {
+    if (PQresultStatus(&answer) != PGRES_TUPLES_OK || rows < 1 || PQnfields(&answer) != kDetailsColumns) {
         return details;
     }
     const auto text = [&answer](int row, DetailsColumn column) { return result_value(answer, row, column); };
@@ -156,30 +178,6 @@ class Row {
     int row_;
     bool good_ = true;
 };
-
-// ---- Intervals, and helpers of PositionSampler ----
-
-constexpr auto kReopenSpacing = 1s;
-constexpr auto kRefusedSpacing = 10s;
-constexpr auto kDetailsSpacing = 2s;
-constexpr auto kSettingsSpacing = 1s;
-constexpr std::chrono::milliseconds kShortestPeriod = 10ms;
-
-std::vector<std::string> application_names(const Config &config) {
-    std::vector<std::string> names;
-    for (const BackendConfig &backend : config.backends) {
-        names.push_back(backend.removed ? std::string() : backend.application_name);
-    }
-    return names;
-}
-
-SynchronousSet::Members synchronous_members(const SharedState &shared) {
-    SynchronousSet::Members members{.nodes = {}, .num_sync = shared.num_sync()};
-    for (int i = 0; i < shared.node_count(); i++) {
-        members.nodes.push_back(shared.is_synchronous(i));
-    }
-    return members;
-}
 
 } // namespace
 
@@ -307,10 +305,8 @@ void PositionLink::query_details() {
     if (connection_.is_idle() && now >= details_due_) {
         details_due_ = now + kDetailsSpacing;
         began_ = now;
-        connection_.query(kDetailsQuery, NodeConnection::kNoDeadline, [this](const PGresult &answer) {
-            const bool has_rows = PQresultStatus(&answer) == PGRES_TUPLES_OK;
-            owner_.on_details(node_, has_rows ? parse_details(answer) : NodeDetails{});
-        });
+        connection_.query(kDetailsQuery, NodeConnection::kNoDeadline,
+                          [this](const PGresult &answer) { owner_.on_details(node_, parse_details(answer)); });
     }
 }
 

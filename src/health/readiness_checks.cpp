@@ -7,7 +7,7 @@
 #include "pgclient/server_text.h"
 #include "shm/names.h"
 
-#include <algorithm>
+#include <utility>
 
 namespace pgbalancer {
 
@@ -41,10 +41,9 @@ LoginChecker::LoginChecker(EventLoop &loop, SharedState &shared, const AddressBo
 void LoginChecker::configure(const Config &config) {
     config_ = config;
     connection_.close();
-    const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
-    attempts_ = needed_logins(config_, backend);
+    attempts_ = needed_logins(config_, backend());
     for (const LoginPurpose purpose : kLoginPurposes) {
-        if (!needs_login(purpose, config_, backend)) {
+        if (!needs_login(purpose, config_, backend())) {
             result_.of(purpose) = {};
         }
     }
@@ -73,9 +72,8 @@ void LoginChecker::try_next() {
     if (current_ == attempts_.size()) {
         return;
     }
-    const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
-    deadline_ = monotonic_now() + backend.health_check_timeout;
-    connection_.open(addresses_.target(index_, backend, attempts_[current_].login), deadline_, [this] { on_open(); });
+    deadline_ = monotonic_now() + backend().health_check_timeout;
+    connection_.open(addresses_.target(index_, backend(), attempts_[current_].login), deadline_, [this] { on_open(); });
 }
 
 void LoginChecker::on_open() {
@@ -115,27 +113,27 @@ void LoginChecker::on_status(const PGresult &result) {
         result_.standing_monotonic_us = monotonic_now_us();
     }
     if (knows_timelines()) {
-        query_rights();
+        query_privileges();
         return;
     }
     connection_.query(kTimelinesQuery, deadline_, [this](const PGresult &timelines) {
         if (connection_.is_idle()) {
             note_timelines(timelines);
-            query_rights();
+            query_privileges();
         } else {
             conclude(classify_query_error(attempts_[current_], result_primary_error(&timelines)));
         }
     });
 }
 
-void LoginChecker::query_rights() {
-    connection_.query(configure_privilege_query(connection_.server_version()), deadline_,
-                      [this](const PGresult &result) {
-                          if (check_result(result)) {
-                              const bool may_configure = result_single_row(result) == std::vector<std::string>{"t"};
-                              conclude(check_failover_privileges(config_, may_configure, result_.standing.may_promote));
-                          }
-                      });
+void LoginChecker::query_privileges() {
+    const char *text = configure_privilege_query(connection_.server_version());
+    connection_.query(text, deadline_, [this](const PGresult &result) {
+        if (check_result(result)) {
+            const bool may_configure = result_single_row(result) == std::vector<std::string>{"t"};
+            conclude(check_failover_privileges(config_, may_configure, result_.standing.may_promote));
+        }
+    });
 }
 
 // Returns true if the timeline history need not be read. Only the primary's history counts, and timeline 1 has none.
@@ -185,9 +183,8 @@ void LoginChecker::note(LoginPurpose purpose, LoginVerdict state, const std::str
     LoginResult &known = result_.of(purpose);
     LoginResult now{.state = state, .error = {}};
     now.error.set(shortened(error, now.error.kMost));
-    const BackendConfig &node = config_.backends[static_cast<size_t>(index_)];
-    const std::string login =
-        fmt::format("node {} ({}:{}): the login of {}", node.id, node.hostname, node.port, name_of(purpose));
+    const std::string login = fmt::format("node {} ({}:{}): the login of {}", backend().id, backend().hostname,
+                                          backend().port, name_of(purpose));
     if (now.is_bad() && (known.state != now.state || !(known.error == now.error))) {
         log_at(LogLevel::warning, "{} {}: {}", login,
                state == LoginVerdict::refused ? "is refused" : "cannot run a needed query", now.error.bytes);
@@ -241,9 +238,8 @@ void ConditionWatch::poll() {
     }
     asked_at_ = monotonic_now();
     nodes_generation_ = shared_.nodes_generation();
-    const BackendConfig &backend = config_.backends[static_cast<size_t>(index_)];
     connection_.close(); // abandons a query that has not been answered for a whole period
-    connection_.open(addresses_.target(index_, backend, login_for(*purpose, config_, backend)),
+    connection_.open(addresses_.target(index_, backend(), login_for(*purpose, config_, backend())),
                      NodeConnection::kNoDeadline, [this] { send_query(); });
 }
 
@@ -254,16 +250,16 @@ void ConditionWatch::send_query() {
                         (asked_as_superuser_ && !was_superuser);
     costly_asked_at_ = costly ? asked_at_ : costly_asked_at_;
     const QuestionScope scope{.superuser = connection_.is_superuser(), .costly = costly};
-    connection_.query(conditions_question(config_.backends[static_cast<size_t>(index_)], scope),
-                      NodeConnection::kNoDeadline, [this](const PGresult &result) { on_result(result); });
+    connection_.query(conditions_question(backend(), scope), NodeConnection::kNoDeadline,
+                      [this](const PGresult &result) { on_result(result); });
 }
 
 void ConditionWatch::on_result(const PGresult &result) {
     connection_.close();
     if (PQresultStatus(&result) != PGRES_TUPLES_OK || PQnfields(&result) != 2) {
         if (!std::exchange(failure_logged_, true)) {
-            log_at(LogLevel::warning, "could not read the settings of node {}: {}",
-                   config_.backends[static_cast<size_t>(index_)].id, tidy_message(PQresultErrorMessage(&result)));
+            log_at(LogLevel::warning, "could not read the settings of node {}: {}", backend().id,
+                   tidy_message(PQresultErrorMessage(&result)));
         }
         return;
     }
@@ -282,7 +278,6 @@ void ConditionWatch::on_result(const PGresult &result) {
 }
 
 void ConditionWatch::log_changes() {
-    const int id = config_.backends[static_cast<size_t>(index_)].id;
     std::map<std::string_view, std::string> now;
     commits_wait_ = false;
     for (const Problem &problem : find_problems(last_answers(shared_, config_))) {
@@ -292,13 +287,13 @@ void ConditionWatch::log_changes() {
         commits_wait_ = commits_wait_ || problem.prevents(kHindersCommits);
         now[problem.condition] = problem.message;
         if (logged_[problem.condition] != problem.message) {
-            log_at(problem.prevents(kDegradesHealth) ? LogLevel::warning : LogLevel::notice, "node {}: {}", id,
-                   problem.text());
+            log_at(problem.prevents(kDegradesHealth) ? LogLevel::warning : LogLevel::notice, "node {}: {}",
+                   backend().id, problem.text());
         }
     }
     for (const auto &[condition, message] : logged_) {
         if (!now.contains(condition)) {
-            log_at(LogLevel::notice, "node {}: problem resolved: {}", id, message);
+            log_at(LogLevel::notice, "node {}: problem resolved: {}", backend().id, message);
         }
     }
     logged_ = std::move(now);

@@ -34,11 +34,12 @@ class LoginChecker {
     void configure(const Config &config);
 
   private:
+    const BackendConfig &backend() const { return config_.backends[static_cast<size_t>(index_)]; }
     void poll();
     void try_next();
     void on_open();
     void on_status(const PGresult &result);
-    void query_rights();
+    void query_privileges();
     bool check_result(const PGresult &result);
     bool knows_timelines() const;
     void note_timelines(const PGresult &answer);
@@ -74,6 +75,7 @@ class ConditionWatch {
     void query_again();
 
   private:
+    const BackendConfig &backend() const { return config_.backends[static_cast<size_t>(index_)]; }
     void poll();
     std::optional<LoginPurpose> working_login() const;
     void log_changes();

@@ -3,12 +3,12 @@
 #include "common/clock.h"
 #include "common/number_text.h"
 #include "common/private_socket.h"
+#include "common/words.h"
 #include "pgclient/connection.h"
 #include "pgclient/server_queries.h"
 #include "pgclient/server_text.h"
 
 #include <algorithm>
-#include <array>
 #include <cerrno>
 #include <poll.h>
 #include <sys/socket.h>
@@ -18,20 +18,20 @@ namespace pgbalancer {
 
 namespace {
 
+constexpr size_t kMaxPacketBytes = 65536;
+constexpr size_t kDigits = 20; // IssuedPassword::number in a reply, with leading zeros
+// The request is sent up to this many times, because the process that runs the command may exit and be replaced.
+constexpr int kMaxPasswordAttempts = 3;
+// The first byte of a reply.
+constexpr char kIssued = 'p';
+constexpr char kRefused = 'e';
+
 ServerLogin with_password_source(const Config &config, ServerLogin login) {
     if (asks_password_command(config, login_name(login.user), login.password)) {
         login.password_socket = password_socket(config.work_dir);
     }
     return login;
 }
-
-constexpr size_t kMaxPacketBytes = 65536;
-constexpr size_t kDigits = 20;
-// The request is sent up to this many times, because the process that runs the command may exit and be replaced.
-constexpr int kMaxPasswordAttempts = 3;
-
-constexpr char kIssued = 'p';
-constexpr char kRefused = 'e';
 
 Error command_error(std::string_view why) {
     return {.message = "password_command " + std::string(why), .sqlstate = "28000"};
@@ -154,29 +154,21 @@ LoginOpinion try_login(const Config &config, const BackendConfig &backend, const
 // ---- password_command ----
 
 std::string PasswordQuestion::text() const {
+    // Each field ends with a zero byte.
     return fmt::format("{1}{0}{2}{0}{3}{0}{4}{0}{5}{0}", '\0', refused, port, user, host, database);
 }
 
 std::optional<PasswordQuestion> PasswordQuestion::parse(std::string_view text) {
-    std::array<std::string_view, 5> parts;
-    for (std::string_view &part : parts) {
-        const size_t end = text.find('\0');
-        if (end == std::string_view::npos) {
-            return std::nullopt;
-        }
-        part = text.substr(0, end);
-        text.remove_prefix(end + 1);
-    }
-    const auto refused = parse_number<uint64_t>(parts[0]);
-    const auto port = parse_number<uint16_t>(parts[1]);
-    if (!text.empty() || !refused || !port) {
+    if (std::ranges::count(text, '\0') != 5 || !text.ends_with('\0')) {
         return std::nullopt;
     }
-    return PasswordQuestion{.user = std::string(parts[2]),
-                            .host = std::string(parts[3]),
-                            .port = *port,
-                            .database = std::string(parts[4]),
-                            .refused = *refused};
+    const auto field = [&text] { return std::string(take_until(text, '\0')); };
+    const auto refused = parse_number<uint64_t>(field());
+    const auto port = parse_number<uint16_t>(field());
+    if (!refused || !port) {
+        return std::nullopt;
+    }
+    return PasswordQuestion{.user = field(), .host = field(), .port = *port, .database = field(), .refused = *refused};
 }
 
 SecretText IssuedPassword::text() const {
@@ -211,9 +203,9 @@ bool asks_password_command(const Config &config, std::string_view user, std::str
            (users.empty() || std::ranges::find(users, user) != users.end());
 }
 
-void AskedPassword::ask(const std::string &socket, const PasswordQuestion &question) {
+void AskedPassword::ask(const std::string &socket, const PasswordQuestion &request) {
     socket_ = socket;
-    question_ = question.text();
+    request_ = request.text();
     attempts_ = 0;
     problem_.clear();
     send();
@@ -228,7 +220,7 @@ void AskedPassword::send() {
         return;
     }
     fd_ = std::move(*connected);
-    if (::send(fd_.get(), question_.data(), question_.size(), MSG_NOSIGNAL | MSG_DONTWAIT) < 0) {
+    if (::send(fd_.get(), request_.data(), request_.size(), MSG_NOSIGNAL | MSG_DONTWAIT) < 0) {
         problem_ = "could not be run: the user, host or database name is too long";
         fd_.reset();
     }
@@ -260,10 +252,10 @@ std::optional<Result<IssuedPassword>> AskedPassword::read() {
     return command_error(problem_);
 }
 
-Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &question,
+Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &request,
                                          std::chrono::milliseconds timeout) {
     AskedPassword asked;
-    asked.ask(socket, question);
+    asked.ask(socket, request);
     const auto deadline = monotonic_now() + timeout;
     for (;;) {
         if (auto answer = asked.read()) {

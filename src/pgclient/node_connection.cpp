@@ -67,7 +67,7 @@ void NodeConnection::on_password_timeout() {
 // reports that refusal instead.
 void NodeConnection::log_in_without_password(std::string problem) {
     if (!command_login_->refusal.message.empty()) {
-        close_with(std::move(command_login_->refusal));
+        close_with(Failure(command_login_->refusal)); // a copy, because closing destroys command_login_
         return;
     }
     command_login_->problem = std::move(problem);
@@ -213,9 +213,8 @@ void NodeConnection::enter(Stage stage, Deadline deadline) {
     stage_ = stage;
     deadline_timer_.disarm();
     if (deadline != kNoDeadline) {
-        const auto left = std::max(deadline - monotonic_now(), Deadline::zero());
-        deadline_timer_.arm<&NodeConnection::on_deadline>(loop_, std::chrono::ceil<std::chrono::microseconds>(left),
-                                                          this);
+        const auto left = std::chrono::ceil<std::chrono::microseconds>(deadline - monotonic_now());
+        deadline_timer_.arm<&NodeConnection::on_deadline>(loop_, std::max(left, std::chrono::microseconds(0)), this);
     }
 }
 
@@ -234,11 +233,10 @@ void NodeConnection::fail() {
     if (failure.needs_password && command_login_ != nullptr) {
         failure.message = command_login_->problem;
     }
-    close_with(std::move(failure));
+    close_with(failure);
 }
 
-// Takes `failure` by value, because close() destroys the state that it may come from.
-void NodeConnection::close_with(Failure failure) { // NOLINT(performance-unnecessary-value-param)
+void NodeConnection::close_with(const Failure &failure) {
     close();
     on_failure_(failure);
 }

@@ -48,26 +48,26 @@ void inspect_passwords(GivenCluster &cluster) {
 
 class ClusterSearch {
   public:
-    ClusterSearch(GivenLogin &login, const Config &present) : login_(login), present_(present) {}
+    ClusterSearch(GivenLogin &login, const Config &config) : login_(login), config_(config) {}
 
     Status inspect_named() {
-        std::vector<ServerAddress> places = login_.servers();
-        for (size_t i = 0; i < places.size(); i++) {
-            auto link = login_.open(places[i]);
+        std::vector<ServerAddress> addresses = login_.servers();
+        for (size_t i = 0; i < addresses.size(); i++) {
+            auto link = login_.open(addresses[i]);
             auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
             if (!info) {
-                problems_ += fmt::format("\n  {}: {}", name_of_server(places[i]), info.error().message);
-                note_if_unreachable(places[i], info.error());
+                problems_ += fmt::format("\n  {}: {}", name_of_server(addresses[i]), info.error().message);
+                note_if_unreachable(addresses[i], info.error());
                 continue;
             }
             if (!seen_.empty() && seen_.front().info.cluster != info->cluster) {
-                return make_error("{} belongs to a different cluster than {}", name_of_server(places[i]),
+                return make_error("{} belongs to a different cluster than {}", name_of_server(addresses[i]),
                                   name_of_server(seen_.front().info.address));
             }
             const ServerAddress source = info->source;
             add(std::move(*link), std::move(*info));
-            if (i + 1 == places.size() && !source.host.empty() && primary() == seen_.end()) {
-                places.push_back(source);
+            if (i + 1 == addresses.size() && !source.host.empty() && primary() == seen_.end()) {
+                addresses.push_back(source);
             }
         }
         named_ = seen_.size();
@@ -85,7 +85,7 @@ class ClusterSearch {
             })) {
             return;
         }
-        for (const BackendConfig &backend : present_.backends) {
+        for (const BackendConfig &backend : config_.backends) {
             const ServerAddress address{.host = backend.hostname, .port = backend.port};
             auto link = is_silent(address) ? Result<ServerLink>(Error{}) : open(backend);
             auto info = link ? portray(*link) : Result<ServerPortrait>(link.error());
@@ -96,18 +96,18 @@ class ClusterSearch {
     }
 
     Result<GivenCluster> finish() {
-        const auto present = primary();
-        if (present == seen_.end()) {
+        const auto current = primary();
+        if (current == seen_.end()) {
             return make_error("could not reach a primary:{}", problems_);
         }
-        if (const Status clear = check_choice(*present); !clear) {
+        if (const Status clear = check_choice(*current); !clear) {
             return clear.error();
         }
         GivenCluster cluster;
-        cluster.members.push_back(present->info);
-        cluster.primary = std::move(present->link);
+        cluster.members.push_back(current->info);
+        cluster.primary = std::move(current->link);
         for (Seen &one : seen_) {
-            const bool is_former = !one.info.in_recovery && one.info.timeline < present->info.timeline;
+            const bool is_former = !one.info.in_recovery && one.info.timeline < current->info.timeline;
             if (one.info.in_recovery || is_former) {
                 (is_former ? cluster.former : cluster.members).push_back(std::move(one.info));
             }
@@ -137,7 +137,7 @@ class ClusterSearch {
     }
 
     bool is_configured(const ServerAddress &named) const {
-        return std::ranges::any_of(present_.backends, [&](const BackendConfig &backend) {
+        return std::ranges::any_of(config_.backends, [&](const BackendConfig &backend) {
             return lead_to_one_server(named, {.host = backend.hostname, .port = backend.port});
         });
     }
@@ -150,7 +150,7 @@ class ClusterSearch {
             if (link || classify_refusal(link.error().sqlstate) != ProbeOutcome::alive) {
                 break;
             }
-            LoginAttempt attempt = log_in(backend, login_for(purpose, present_, backend), kConfiguredLoginTimeout);
+            LoginAttempt attempt = log_in(backend, login_for(purpose, config_, backend), kConfiguredLoginTimeout);
             if (attempt.problem.empty()) {
                 link = ServerLink(std::move(attempt.connection), address);
             }
@@ -172,27 +172,27 @@ class ClusterSearch {
         return found;
     }
 
-    Status check_choice(const Seen &present) const {
+    Status check_choice(const Seen &current) const {
         for (size_t i = 0; i < seen_.size(); i++) {
             const ServerPortrait &other = seen_[i].info;
-            if (other.in_recovery || &seen_[i] == &present) {
+            if (other.in_recovery || &seen_[i] == &current) {
                 continue;
             }
-            if (other.timeline == present.info.timeline && i < named_) {
-                return make_error("both {} and {} are primaries", name_of_server(present.info.address),
+            if (other.timeline == current.info.timeline && i < named_) {
+                return make_error("both {} and {} are primaries", name_of_server(current.info.address),
                                   name_of_server(other.address));
             }
-            if (other.asked_by_superuser && !present.info.asked_by_superuser) {
+            if (other.asked_by_superuser && !current.info.asked_by_superuser) {
                 return make_error("{} has replaced {} as the primary, but does not accept this login as a superuser; "
                                   "give the new primary in the connection string",
-                                  name_of_server(present.info.address), name_of_server(other.address));
+                                  name_of_server(current.info.address), name_of_server(other.address));
             }
         }
         return Ok{};
     }
 
     GivenLogin &login_;
-    const Config &present_;
+    const Config &config_;
     std::vector<Seen> seen_; // one entry per server
     size_t named_ = 0;       // the first named_ entries of seen_ come from inspect_named()
     std::vector<SilentServer> silent_;
@@ -251,8 +251,8 @@ bool patroni_answers(const std::string &url) {
 
 } // namespace
 
-Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present) {
-    ClusterSearch search(login, present);
+Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &config) {
+    ClusterSearch search(login, config);
     if (Status named = search.inspect_named(); !named) {
         return named.error();
     }
@@ -288,18 +288,18 @@ ServerAddress quickest_way(const ServerPortrait &server) {
 std::vector<ServerAddress> candidate_addresses(const ServerPortrait &reporter, const ReplicaRow &replica) {
     const bool beside =
         replica.host.empty() || names_own_machine(replica.host) || replica.host == reporter.address.host;
-    std::vector<ServerAddress> places;
+    std::vector<ServerAddress> addresses;
     if (beside) { // the standby runs on the reporter's machine, so use the reporter's address, not a loopback one
         for (const uint16_t port : reporter.is_here ? other_local_ports(reporter) : std::set<uint16_t>()) {
-            places.push_back({.host = reporter.address.host, .port = port});
+            addresses.push_back({.host = reporter.address.host, .port = port});
         }
-        return places;
+        return addresses;
     }
-    places.push_back({.host = replica.host, .port = reporter.address.port});
+    addresses.push_back({.host = replica.host, .port = reporter.address.port});
     if (reporter.address.port != kPostgresPort) {
-        places.push_back({.host = replica.host, .port = kPostgresPort});
+        addresses.push_back({.host = replica.host, .port = kPostgresPort});
     }
-    return places;
+    return addresses;
 }
 
 Membership find_members(std::vector<ServerPortrait> known, const OpenServer &open) {

@@ -32,7 +32,7 @@ struct GivenCluster {
 
 // Finds the primary and the known members. A named standby leads to its primary. So does a former primary, running or
 // not, if the configured servers show a later failover.
-Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &present);
+Result<GivenCluster> look_at_cluster(GivenLogin &login, const Config &config);
 
 // Returns an address for roles other than the user's login. A socket is replaced by TCP if the server listens on
 // TCP, because pg_hba.conf has other rules for sockets.

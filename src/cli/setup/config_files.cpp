@@ -67,10 +67,10 @@ void add_missing_directories(const Config &config, std::span<const ServerPortrai
     }
 }
 
-void draft_free_port(const PresentConfiguration &present, const char *parameter, uint16_t port,
+void draft_free_port(const PresentConfiguration &existing, const char *parameter, uint16_t port,
                      const std::string &address, DraftPart &part) {
     constexpr uint16_t kMaxTries = 100;
-    if (present.says(parameter) || listen_tcp(port, address)) {
+    if (existing.says(parameter) || listen_tcp(port, address)) {
         return;
     }
     for (uint16_t next = port + 1; next < port + kMaxTries; next++) {
@@ -99,24 +99,24 @@ Result<PresentConfiguration> understand_configuration(const std::string &path, s
         .path = path, .text = std::move(text), .config = std::move(*load.config), .sources = std::move(load.sources)};
 }
 
-DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft) {
+DraftPart draft_nodes(const PresentConfiguration &existing, const NodeDraft &draft) {
     DraftPart part{.comment = "The servers of the cluster."};
     if (!draft.manager.empty()) {
         part.comment += fmt::format("\nThe primary is chosen by {}. pgbalancer follows that choice and never promotes "
                                     "a standby (DISALLOW_TO_FAILOVER).",
                                     draft.manager);
     }
-    const bool manages = manages_servers(present, draft.manager);
+    const bool manages = manages_servers(existing, draft.manager);
     if (manages) {
-        add_missing_directories(present.config, draft.members, part);
-        add_missing_directories(present.config, draft.former, part);
+        add_missing_directories(existing.config, draft.members, part);
+        add_missing_directories(existing.config, draft.former, part);
     }
     int number = 0;
     for (const ServerPortrait &member : draft.members) {
-        if (has_node(present.config, member.address)) {
+        if (has_node(existing.config, member.address)) {
             continue;
         }
-        while (present.says(fmt::format("backend_hostname{}", number))) {
+        while (existing.says(fmt::format("backend_hostname{}", number))) {
             number++;
         }
         const std::string n = std::to_string(number++);
@@ -143,30 +143,30 @@ DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draf
     return part;
 }
 
-DraftPart draft_commands(const PresentConfiguration &present, const std::string &program) {
+DraftPart draft_commands(const PresentConfiguration &existing, const std::string &program) {
     DraftPart part{.comment = "The commands that recover, demote and restart a server; see pgbalancer-server(8).\nWith "
                               "auto_recovery = on, an old primary that comes back is recovered without a request.",
                    .settings = {{"recovery_command", server_command(program, "recover")},
                                 {"restart_command", server_command(program, "restart")}}};
-    if (!present.config.switchover_via_sql) {
+    if (!existing.config.switchover_via_sql) {
         part.settings.emplace_back("demote_command", server_command(program, "%a"));
     }
     return part;
 }
 
-bool manages_servers(const PresentConfiguration &present, const std::string &manager) {
-    const std::vector<BackendConfig> &nodes = present.config.backends;
-    return manager.empty() && present.config.backend_discovery.empty() &&
+bool manages_servers(const PresentConfiguration &existing, const std::string &manager) {
+    const std::vector<BackendConfig> &nodes = existing.config.backends;
+    return manager.empty() && existing.config.backend_discovery.empty() &&
            (nodes.empty() || std::ranges::any_of(nodes, &BackendConfig::allow_to_failover));
 }
 
-Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts) {
-    std::string text = present.text;
+Result<std::string> with_parts(const PresentConfiguration &existing, const std::vector<DraftPart> &parts) {
+    std::string text = existing.text;
     text += text.empty() || text.ends_with('\n') ? "" : "\n";
     for (const DraftPart &part : parts) {
         std::string lines;
         for (const auto &[name, value] : part.settings) {
-            if (present.says(name)) {
+            if (existing.says(name)) {
                 continue;
             }
             const auto line = configuration_line(name, value);
@@ -181,16 +181,16 @@ Result<std::string> with_parts(const PresentConfiguration &present, const std::v
         }
         text += lines.empty() ? "" : (text.empty() ? "" : "\n") + comment + lines;
     }
-    const ConfigLoad load = load_config_text(text, present.path);
+    const ConfigLoad load = load_config_text(text, existing.path);
     return load.config ? Result<std::string>(std::move(text)) : Error{errors_in(load)};
 }
 
-DraftPart draft_logins(const PresentConfiguration &present, const OwnRoles &own, bool operates) {
+DraftPart draft_logins(const PresentConfiguration &existing, const OwnRoles &own, bool needs_admin) {
     DraftPart part{.comment = "How pgbalancer itself logs in to the servers."};
-    if (!present.says("health_check_user")) {
+    if (!existing.says("health_check_user")) {
         part.settings = {{"health_check_user", own.user}, {"health_check_password", own.user_password}};
     }
-    if (!present.says("cluster_admin_user") && operates) {
+    if (!existing.says("cluster_admin_user") && needs_admin) {
         part.settings.emplace_back("cluster_admin_user", own.admin());
         part.settings.emplace_back("cluster_admin_password", own.admin_password);
     }
@@ -221,12 +221,12 @@ DraftPart draft_server_tls(const std::vector<ConninfoOption> &options) {
 }
 
 // Drafts client authentication. Adds nothing if the configuration already sets pool_passwd, auth_user or pool_hba_file.
-DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own, ClientPasswords passwords) {
+DraftPart draft_clients(const PresentConfiguration &existing, const OwnRoles &own, ClientPasswords passwords) {
     DraftPart part;
-    if (present.says("pool_passwd") || present.says("auth_user") || present.says("pool_hba_file")) {
+    if (existing.says("pool_passwd") || existing.says("auth_user") || existing.says("pool_hba_file")) {
         return part;
     }
-    const bool is_own = !present.says("health_check_user") || present.config.health_check_user == own.user;
+    const bool is_own = !existing.says("health_check_user") || existing.config.health_check_user == own.user;
     part.settings.emplace_back("pool_passwd", "pool_passwd");
     if (passwords == ClientPasswords::in_pool_passwd || !is_own) {
         part.comment = "Only users listed in this file can log in. To add one: pgbalancer passwd --plain USER";
@@ -234,9 +234,9 @@ DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own
     }
     part.comment =
         "Clients log in with their PostgreSQL passwords, which auth_query fetches. pool_passwd lists exceptions.";
-    const bool knows = present.says("health_check_password");
+    const bool knows = existing.says("health_check_password");
     part.settings.emplace_back("auth_user", own.user);
-    part.settings.emplace_back("auth_password", knows ? present.config.health_check_password : own.user_password);
+    part.settings.emplace_back("auth_password", knows ? existing.config.health_check_password : own.user_password);
     part.settings.emplace_back("auth_query", kPasswordFunctionQuery);
     if (passwords == ClientPasswords::from_servers_with_md5) {
         part.settings.emplace_back("client_auth_method", "md5"); // users with a SCRAM verifier still use SCRAM
@@ -244,11 +244,11 @@ DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own
     return part;
 }
 
-DraftPart draft_api(const PresentConfiguration &present, const std::string &work_dir, const std::string &secret) {
+DraftPart draft_api(const PresentConfiguration &existing, const std::string &work_dir, const std::string &secret) {
     DraftPart part{
         .comment =
             "The REST API, which bctl and the dashboard use. Run \"bctl login admin\" before other bctl commands."};
-    if (!present.says("rest_api_auth") && !present.says("rest_api_users_file")) {
+    if (!existing.says("rest_api_auth") && !existing.says("rest_api_users_file")) {
         part.settings = {{"rest_api_auth", "on"},
                          {"rest_api_secret_key", secret},
                          {"rest_api_users_file", work_dir + "/api_users"},
@@ -286,10 +286,10 @@ bool may_write(const ServiceOwner &owner, const std::string &directory) {
     return is_writable_directory(directory);
 }
 
-DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner) {
+DraftPart draft_sockets(const PresentConfiguration &existing, const ServiceOwner &owner) {
     DraftPart part{.comment = "The last directory is where psql looks for sockets on this machine."};
     const std::string usual = DEFAULT_PGSOCKET_DIR;
-    std::vector<std::string> directories = present.config.unix_socket_directories;
+    std::vector<std::string> directories = existing.config.unix_socket_directories;
     if (std::ranges::find(directories, usual) == directories.end() && may_write(owner, usual)) {
         directories.push_back(usual);
         part.settings.emplace_back("unix_socket_directories", fmt::format("{}", fmt::join(directories, ", ")));
@@ -297,11 +297,11 @@ DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner 
     return part;
 }
 
-DraftPart draft_free_ports(const PresentConfiguration &present) {
+DraftPart draft_free_ports(const PresentConfiguration &existing) {
     DraftPart part{.comment = "The default port was already in use."};
-    const Config &config = present.config;
-    draft_free_port(present, "port", config.port, "localhost", part);
-    draft_free_port(present, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);
+    const Config &config = existing.config;
+    draft_free_port(existing, "port", config.port, "localhost", part);
+    draft_free_port(existing, "rest_api_port", config.rest_api_port, config.rest_api_hostname, part);
     return part;
 }
 

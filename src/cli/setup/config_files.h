@@ -40,16 +40,16 @@ struct NodeDraft {
     std::string manager;                         // the other tool that chooses the primary; empty if pgbalancer does
     std::span<const ServerPortrait> former = {}; // configured nodes that are former primaries
 };
-DraftPart draft_nodes(const PresentConfiguration &present, const NodeDraft &draft);
+DraftPart draft_nodes(const PresentConfiguration &existing, const NodeDraft &draft);
 
 // Drafts the commands for recovery, switchover and restart. `program` is the path of pgbalancer-server.
-DraftPart draft_commands(const PresentConfiguration &present, const std::string &program);
+DraftPart draft_commands(const PresentConfiguration &existing, const std::string &program);
 
 // Whether pgbalancer should manage the servers. False if another manager was detected or is configured.
-bool manages_servers(const PresentConfiguration &present, const std::string &manager);
+bool manages_servers(const PresentConfiguration &existing, const std::string &manager);
 
 // Returns the file's text with the settings of `parts` that it lacks, or the errors that this text would have.
-Result<std::string> with_parts(const PresentConfiguration &present, const std::vector<DraftPart> &parts);
+Result<std::string> with_parts(const PresentConfiguration &existing, const std::vector<DraftPart> &parts);
 
 // ---- pgbalancer's own logins, its clients and its API ----
 
@@ -63,14 +63,14 @@ struct OwnRoles {
     std::string admin() const { return user + "_admin"; }
 };
 
-DraftPart draft_logins(const PresentConfiguration &present, const OwnRoles &own, bool operates);
+DraftPart draft_logins(const PresentConfiguration &existing, const OwnRoles &own, bool needs_admin);
 // Converts the TLS options of a connection string to pgbalancer's backend_ssl* parameters.
 DraftPart draft_server_tls(const std::vector<ConninfoOption> &options);
 
 enum class ClientPasswords : uint8_t { from_servers, from_servers_with_md5, in_pool_passwd };
-DraftPart draft_clients(const PresentConfiguration &present, const OwnRoles &own, ClientPasswords passwords);
+DraftPart draft_clients(const PresentConfiguration &existing, const OwnRoles &own, ClientPasswords passwords);
 
-DraftPart draft_api(const PresentConfiguration &present, const std::string &work_dir, const std::string &secret);
+DraftPart draft_api(const PresentConfiguration &existing, const std::string &work_dir, const std::string &secret);
 
 // ---- Locations and owners ----
 
@@ -90,9 +90,9 @@ bool may_write(const ServiceOwner &owner, const std::string &directory);
 // Drafts the settings that put pgbalancer's state and PID file next to its configuration file.
 DraftPart draft_own_places();
 // Adds libpq's default directory to unix_socket_directories, if the parameter is unset and the service may write there.
-DraftPart draft_sockets(const PresentConfiguration &present, const ServiceOwner &owner);
+DraftPart draft_sockets(const PresentConfiguration &existing, const ServiceOwner &owner);
 // Drafts a free port for each unset port parameter whose default is in use. Opens the ports briefly to test them.
-DraftPart draft_free_ports(const PresentConfiguration &present);
+DraftPart draft_free_ports(const PresentConfiguration &existing);
 
 // Creates the directory that will hold `file`, and checks that it is writable.
 Status provide_parent(const std::string &file);

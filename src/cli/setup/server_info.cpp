@@ -17,9 +17,9 @@
 
 namespace pgbalancer {
 
-namespace {
-
 using namespace std::chrono_literals;
+
+namespace {
 
 constexpr auto kInitLoginTimeout = 5s;
 constexpr uint16_t kDefaultServerPort = 5432;
@@ -69,6 +69,100 @@ std::string without_conninfo(std::string message, const std::string &conninfo) {
 // Whether the host is a TCP address or name of this machine.
 bool is_here(const std::string &host) {
     return !host.starts_with('/') && (names_own_machine(host) || is_own_name(host) || is_own_address(host));
+}
+
+// Reads restricted settings from pg_settings, which omits what the user may not see. current_setting() would fail.
+const char *const kServerInfoQuery =
+    "SELECT pg_catalog.pg_is_in_recovery(), (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
+    "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
+    "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr(), "
+    "pg_catalog.current_setting('is_superuser') = 'on', "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'data_directory'), "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'listen_addresses'), "
+    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'unix_socket_directories'), "
+    "w.sender_host, w.sender_port, w.conninfo, "
+    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN '' "
+    "ELSE pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 1, 8) END "
+    "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
+
+enum ServerInfoColumn : size_t {
+    kInRecovery,
+    kCluster,
+    kInstance,
+    kIsHere,
+    kBySuperuser,
+    kDataDirectory,
+    kListenAddresses,
+    kSocketDirectories,
+    kSenderHost,
+    kSenderPort,
+    kReceiverConninfo,
+    kTimeline
+};
+
+// Lists the standbys, without backup tools and logical subscribers. An unprivileged user gets rows without details.
+const char *const kReplicasQuery =
+    "SELECT pg_catalog.host(r.client_addr), r.application_name FROM pg_catalog.pg_stat_replication r "
+    "LEFT JOIN pg_catalog.pg_replication_slots s ON s.active_pid = r.pid "
+    "WHERE s.slot_type IS DISTINCT FROM 'logical' AND coalesce(r.state, 'streaming') IN ('streaming', 'catchup') "
+    "AND coalesce(r.application_name, '') !~ '^(pg_basebackup|pg_receivewal|barman|pgbackrest)' ORDER BY 1, 2";
+
+// Tests whether all users can log in and replicate over the socket by password. Debian's default uses peer instead.
+const char *const kSocketRulesQuery = "SELECT bool_and(auth_method IN ('scram-sha-256', 'md5', 'password', 'trust')) "
+                                      "AND bool_or('all' = ANY (database) AND 'all' = ANY (user_name)) "
+                                      "AND bool_or('replication' = ANY (database) AND 'all' = ANY (user_name)) "
+                                      "FROM pg_catalog.pg_hba_file_rules WHERE type = 'local' AND error IS NULL";
+
+const char *const kManagerQuery =
+    "SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'Patroni%') "
+    "THEN 'Patroni' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = 'pgautofailover_replicator') "
+    "THEN 'pg_auto_failover' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'repmgr%') OR "
+    "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name = 'shared_preload_libraries' AND setting LIKE '%repmgr%') "
+    "THEN 'repmgr' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name LIKE 'cnpg.%') THEN 'CloudNativePG' "
+    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname IN "
+    "('rds_superuser', 'azure_pg_admin', 'cloudsqlsuperuser', 'alloydbsuperuser')) THEN 'the provider' END";
+
+// Returns the name that libpq sends: application_name, or else the last fallback_application_name.
+std::string name_in(const std::string &conninfo) {
+    std::string fallback;
+    const auto options = options_in(conninfo);
+    for (const ConninfoOption &option : options ? *options : std::vector<ConninfoOption>()) {
+        if (option.keyword == "application_name" && !option.value.empty()) {
+            return option.value;
+        }
+        fallback = option.keyword == "fallback_application_name" ? option.value : fallback;
+    }
+    return fallback;
+}
+
+std::set<std::string> addresses_of(const std::string &host) {
+    addrinfo wanted{};
+    wanted.ai_socktype = SOCK_STREAM;
+    addrinfo *found = nullptr;
+    if (host.starts_with('/') || getaddrinfo(host.c_str(), nullptr, &wanted, &found) != 0) {
+        return {};
+    }
+    const CHandle<addrinfo, freeaddrinfo> list(found);
+    std::set<std::string> addresses;
+    for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
+        char text[NI_MAXHOST]{};
+        if (getnameinfo(one->ai_addr, one->ai_addrlen, text, sizeof text, nullptr, 0, NI_NUMERICHOST) == 0) {
+            addresses.emplace(text);
+        }
+    }
+    return addresses;
+}
+
+bool is_loopback(const std::string &host) {
+    return host == "localhost" || host == "127.0.0.1" || host == "::1" || host.starts_with('/');
+}
+
+// Requires `one` to be loopback or a socket, because two other addresses of this machine may each have a server.
+bool both_mean_own_machine(const std::string &one, const std::string &other) {
+    return is_loopback(one) && (is_loopback(other) || is_own_name(other) || is_own_address(other));
 }
 
 } // namespace
@@ -169,77 +263,6 @@ Result<ServerLink> GivenLogin::finish(const ServerAddress &server, LoginAttempt 
     return ServerLink(std::move(tried.connection), {.host = host, .port = server.port});
 }
 
-namespace {
-
-// Reads restricted settings from pg_settings, which omits what the user may not see. current_setting() would fail.
-const char *const kServerInfoQuery =
-    "SELECT pg_catalog.pg_is_in_recovery(), (SELECT system_identifier FROM pg_catalog.pg_control_system()), "
-    "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text || ' ' || pg_catalog.current_setting('port'), "
-    "pg_catalog.inet_client_addr() IS NOT DISTINCT FROM pg_catalog.inet_server_addr(), "
-    "pg_catalog.current_setting('is_superuser') = 'on', "
-    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'data_directory'), "
-    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'listen_addresses'), "
-    "(SELECT setting FROM pg_catalog.pg_settings WHERE name = 'unix_socket_directories'), "
-    "w.sender_host, w.sender_port, w.conninfo, "
-    "CASE WHEN pg_catalog.pg_is_in_recovery() THEN '' "
-    "ELSE pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 1, 8) END "
-    "FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_wal_receiver w ON true";
-
-enum ServerInfoColumn : size_t {
-    kInRecovery,
-    kCluster,
-    kInstance,
-    kIsHere,
-    kBySuperuser,
-    kDataDirectory,
-    kListenAddresses,
-    kSocketDirectories,
-    kSenderHost,
-    kSenderPort,
-    kReceiverConninfo,
-    kTimeline
-};
-
-// Lists the standbys, without backup tools and logical subscribers. An unprivileged user gets rows without details.
-const char *const kReplicasQuery =
-    "SELECT pg_catalog.host(r.client_addr), r.application_name FROM pg_catalog.pg_stat_replication r "
-    "LEFT JOIN pg_catalog.pg_replication_slots s ON s.active_pid = r.pid "
-    "WHERE s.slot_type IS DISTINCT FROM 'logical' AND coalesce(r.state, 'streaming') IN ('streaming', 'catchup') "
-    "AND coalesce(r.application_name, '') !~ '^(pg_basebackup|pg_receivewal|barman|pgbackrest)' ORDER BY 1, 2";
-
-// Tests whether all users can log in and replicate over the socket by password. Debian's default uses peer instead.
-const char *const kSocketRulesQuery = "SELECT bool_and(auth_method IN ('scram-sha-256', 'md5', 'password', 'trust')) "
-                                      "AND bool_or('all' = ANY (database) AND 'all' = ANY (user_name)) "
-                                      "AND bool_or('replication' = ANY (database) AND 'all' = ANY (user_name)) "
-                                      "FROM pg_catalog.pg_hba_file_rules WHERE type = 'local' AND error IS NULL";
-
-const char *const kManagerQuery =
-    "SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'Patroni%') "
-    "THEN 'Patroni' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = 'pgautofailover_replicator') "
-    "THEN 'pg_auto_failover' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE application_name LIKE 'repmgr%') OR "
-    "EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name = 'shared_preload_libraries' AND setting LIKE '%repmgr%') "
-    "THEN 'repmgr' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_settings WHERE name LIKE 'cnpg.%') THEN 'CloudNativePG' "
-    "WHEN EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname IN "
-    "('rds_superuser', 'azure_pg_admin', 'cloudsqlsuperuser', 'alloydbsuperuser')) THEN 'the provider' END";
-
-// Returns the name that libpq sends: application_name, or else the last fallback_application_name.
-std::string name_in(const std::string &conninfo) {
-    std::string fallback;
-    const auto options = options_in(conninfo);
-    for (const ConninfoOption &option : options ? *options : std::vector<ConninfoOption>()) {
-        if (option.keyword == "application_name" && !option.value.empty()) {
-            return option.value;
-        }
-        fallback = option.keyword == "fallback_application_name" ? option.value : fallback;
-    }
-    return fallback;
-}
-
-} // namespace
-
 Result<ServerPortrait> portray(const ServerLink &link) {
     const auto answer = link.query(kServerInfoQuery);
     const auto replicas = answer ? link.query(kReplicasQuery) : answer;
@@ -277,37 +300,6 @@ std::string detect_cluster_manager(const ServerLink &link) {
     const auto answer = link.query(kManagerQuery);
     return answer ? answer->front().front() : std::string();
 }
-
-namespace {
-
-std::set<std::string> addresses_of(const std::string &host) {
-    addrinfo wanted{};
-    wanted.ai_socktype = SOCK_STREAM;
-    addrinfo *found = nullptr;
-    if (host.starts_with('/') || getaddrinfo(host.c_str(), nullptr, &wanted, &found) != 0) {
-        return {};
-    }
-    const CHandle<addrinfo, freeaddrinfo> list(found);
-    std::set<std::string> addresses;
-    for (const addrinfo *one = found; one != nullptr; one = one->ai_next) {
-        char text[NI_MAXHOST]{};
-        if (getnameinfo(one->ai_addr, one->ai_addrlen, text, sizeof text, nullptr, 0, NI_NUMERICHOST) == 0) {
-            addresses.emplace(text);
-        }
-    }
-    return addresses;
-}
-
-bool is_loopback(const std::string &host) {
-    return host == "localhost" || host == "127.0.0.1" || host == "::1" || host.starts_with('/');
-}
-
-// Requires `one` to be loopback or a socket, because two other addresses of this machine may each have a server.
-bool both_mean_own_machine(const std::string &one, const std::string &other) {
-    return is_loopback(one) && (is_loopback(other) || is_own_name(other) || is_own_address(other));
-}
-
-} // namespace
 
 bool lead_to_one_server(const ServerAddress &one, const ServerAddress &other) {
     if (one.port != other.port) {

@@ -98,7 +98,7 @@ bool asks_password_command(const Config &config, std::string_view user, std::str
 
 class AskedPassword {
   public:
-    void ask(const std::string &socket, const PasswordQuestion &question);
+    void ask(const std::string &socket, const PasswordQuestion &request);
     // The descriptor to watch until read() returns an answer. Each call of read() may change it. -1 means: read() now.
     int fd() const { return fd_.get(); }
     // Returns the password or an error. Returns nullopt if the reply has not arrived yet.
@@ -108,14 +108,14 @@ class AskedPassword {
     void send();
 
     std::string socket_;
-    std::string question_;
+    std::string request_;
     UniqueFd fd_;
     std::string problem_;
     int attempts_ = 0;
 };
 
 // Requests the password and blocks for at most `timeout`. Only for processes that may block.
-Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &question,
+Result<IssuedPassword> wait_for_password(const std::string &socket, const PasswordQuestion &request,
                                          std::chrono::milliseconds timeout);
 
 } // namespace pgbalancer

@@ -93,7 +93,7 @@ class NodeConnection {
     void enter(Stage stage, Deadline deadline = kNoDeadline);
     void on_deadline() { close_with({.during = stage_, .timed_out = true}); }
     void fail();
-    void close_with(Failure failure);
+    void close_with(const Failure &failure);
 
     EventLoop &loop_;
     const char *application_name_;
