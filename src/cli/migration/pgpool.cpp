@@ -770,7 +770,7 @@ void read_text(Translation &translation, std::string_view text, const std::strin
                                    "put the value in single quotes, and do not end the line with a semicolon");
             continue;
         }
-        if (setting.meets_comment) {
+        if (setting.ends_at_comment) {
             translation.out.remark(
                 RemarkKind::to_do, place + ": " + setting.name,
                 "the value ends at the #, which starts a comment: put the value in single quotes to include the rest");
