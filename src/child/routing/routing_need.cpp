@@ -151,10 +151,6 @@ RoutingNeed routing_need(const Classification &what, uint32_t effects, bool fact
     return need;
 }
 
-RoutingNeed unreadable_need() {
-    return {.standby = false, .why = RouteReason::unreadable, .changes = true, .hintable = false};
-}
-
 std::string describe_reason(const Route &route, const CatalogFacts &facts) {
     std::string text(route_reason_text(route.reason));
     if (const std::string_view table = facts.table_name(route.table); !table.empty()) {

@@ -24,8 +24,6 @@ namespace pgbalancer {
 [[nodiscard]] RoutingNeed routing_need(const Classification &what, uint32_t effects, bool facts_loaded);
 // Returns the kind of transaction that this BEGIN starts in a session with the default level `isolation`.
 [[nodiscard]] Announced announced_by(const Classification &begin, DefaultIsolation isolation);
-// Returns the need of a FunctionCall, or of a message too large to be examined. Both go to the primary.
-[[nodiscard]] RoutingNeed unreadable_need();
 
 // Sets the need's table_mark_us and table. A mark of the whole database, or of all, counts as unknown_change_key().
 inline void add_table_marks(RoutingNeed &need, const TableSet &read, const CatalogFacts &facts,

@@ -380,7 +380,6 @@ TEST(what_counts_as_a_write) {
             fail_msg("%s", c.sql);
         }
     }
-    assert_true(unreadable_need().changes);
 }
 
 // Where a statement's need is remembered, nothing of it is lost.
